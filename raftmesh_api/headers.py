@@ -10,3 +10,4 @@ STALE_HEADER = "X-Raftmesh-Stale"  # no quorum confirms the view of this replica
 LEADER_HEADER = "X-Raftmesh-Leader"
 OLDEST_HEADER = "X-Raftmesh-Oldest-Index"
 REASON_HEADER = "X-Raftmesh-Reason"
+REQUIRE_CURRENT_HEADER = "X-Raftmesh-Require-Current"  # a stale replica is to respond with 503

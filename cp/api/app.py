@@ -15,9 +15,10 @@ from aiohttp.typedefs import Handler, Middleware
 from cp.api.context import Context
 from cp.api.requests.auditing import audit_failure
 from cp.api.requests.auth import USER, Authorizer, depends_on_view
-from cp.api.requests.consistency import INDEX
+from cp.api.requests.consistency import INDEX, is_stale, require_current
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
+from cp.api.requests.public_url import has_forwarded_origin
 from cp.api.requests.scope import check_scope
 from cp.api.routing import Route, served_routes
 from cp.auth.rights import Right
@@ -25,7 +26,13 @@ from cp.enrollment.addresses import published_version
 from cp.http_errors import Problem
 from cp.net.request_body import BODY_TIMEOUT
 from cp.net.slow_clients import connection_of
-from raftmesh_api.headers import INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER, STALE_HEADER
+from raftmesh_api.headers import (
+    INDEX_HEADER,
+    REPLICAS_HEADER,
+    REQUEST_ID_HEADER,
+    REQUIRE_CURRENT_HEADER,
+    STALE_HEADER,
+)
 
 log = logging.getLogger(__name__)
 access_log = logging.getLogger("cp.access")
@@ -49,8 +56,15 @@ def create_app(context: Context) -> web.Application:
         cors.mark(request, response)
         if version := published_version(context.config, context.live.view):
             response.headers[REPLICAS_HEADER] = version
-            if context.live.cut_off or not context.live.was_current:
-                response.headers[STALE_HEADER] = "true"
+        if is_stale(context):
+            response.headers[STALE_HEADER] = "true"
+        if response.headers.get("Content-Type") == "text/event-stream":
+            response.headers["X-Accel-Buffering"] = (
+                "no"  # nginx would hold events back until its buffer is full
+            )
+        if has_forwarded_origin(request):
+            # A cache must not serve links that one client has shaped to other clients.
+            response.headers.setdefault("Cache-Control", "no-store")
 
     app.on_response_prepare.append(prepare)
     app.add_routes(web.route(route.method, prefix + route.path, handler) for route, handler in served)
@@ -134,6 +148,8 @@ async def _admit(
     request: web.Request, context: Context, authorizer: Authorizer, routes: Mapping[Handler, Route]
 ) -> None:
     """Authorize a request, and wait for the view that its route needs. Raises Problem or StoreError."""
+    if request.headers.get(REQUIRE_CURRENT_HEADER, "false") != "false":
+        require_current(context)
     match = request.match_info
     route = routes[match.handler] if match.http_exception is None else None
 

@@ -106,6 +106,7 @@ PAGES: tuple[Spec, ...] = (
         "items per page",
     ),
     query("offset", {"type": "integer", "minimum": 0, "maximum": 999_999_999}, "position of the first item"),
+    query("after", TEXT, "from the link `next`: continue after this item, instead of at the offset"),
 )
 FILTERS: tuple[Spec, ...] = (
     query("name", TEXT, "a substring of the name"),

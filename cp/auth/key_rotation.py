@@ -37,7 +37,7 @@ def announced_ca(view: View, server: str) -> tuple[str, int]:
 def session_secret(view: View) -> str:
     """Return a value that sessions of the web UI must contain, and that no disk from before a rotation has.
 
-    Their own key is derived from the local token, which stays the same until the replica restarts.
+    Their own key may be derived from the local token, which stays the same until the replica restarts.
     """
     newest = USER.newest(view) if KEY_ROTATION.stored(view) is not None else None
     return hashlib.sha256(newest[1]).hexdigest()[:32] if newest else ""

@@ -18,7 +18,7 @@ from typing import Any
 from cp.api.app import create_app
 from cp.api.context import Context
 from cp.auth.access import Access
-from cp.auth.login.local_admin import LocalAdmin
+from cp.auth.login.local_admin import LocalAdmin, sign_in_secrets
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
@@ -184,7 +184,13 @@ class Worker:
             source_files=SourceFiles(config.general.data_source_dir, lambda: None),
             external=self._external,
             connections=self.connections,
-            local_admin=LocalAdmin(config.raft.data_dir if local_token else "", local_token),
+            local_admin=LocalAdmin(
+                config.raft.data_dir if local_token else "",
+                local_token,
+                lambda: sign_in_secrets(
+                    self.live.view, use_secrets=config.api_server.authn.tokens.validator.use_secrets
+                ),
+            ),
             workers=workers,
         )
 

@@ -89,7 +89,7 @@ VERSION_SPLIT = Record("version-split.", VersionSplit, unreadable=None, cached=2
 GLOBAL_VERSION_SPLIT = Record("global-version-split.", VersionSplit, unreadable=None, cached=256, synced=True)
 
 # --- proxies -----------------------------------------------------------------------------------
-# By the id of a join token (cp/enrollment/join_tokens.py).
+# By the id of a join token (cp/enrollment/join_tokens.py), or of a sign-in link (cp/auth/login/link_uses.py).
 JOIN_TOKEN_USES = Record("enrollment-uses-", JoinTokenUses)
 # By a hash of the mesh and the name of a proxy that has joined with such a token; for a replica or a zone, by a hash
 # of the token's ID and the name.

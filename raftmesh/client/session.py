@@ -5,7 +5,9 @@ address freely only if it was certainly not applied. Otherwise it is sent again 
 its request id, and with a warning; if that does not succeed, the outcome is reported as unknown (ADR 83).
 
 Discovery: the replicas that the control plane lists are tried after the configured addresses (ADR 194). A read
-also leaves a replica without a quorum, if another has one.
+also leaves a replica without a quorum, if another has one; otherwise its result comes with a warning.
+
+Load balancers: a configured address is tried several times if it turns out to lead to a healthy replica, too (ADR 267).
 
 Read-your-writes: each request carries the highest log index that the session has seen, and a replica that is behind
 waits until it has reached it.
@@ -55,10 +57,13 @@ from raftmesh_api.transport.urls import is_confidential
 log = logging.getLogger("raftmesh.client")
 
 T = TypeVar("T")
+ReceivedT = TypeVar("ReceivedT", bound=Response | ApiResponse)
 ITEMS_MAX = 1_000_000
 TRY_ANOTHER = (502, 503, 504)  # this replica could not serve the request, but another one may
 # While no replica has a quorum, not every read should wait for the unreachable ones.
 SEARCH_PAUSE_S = 10.0
+# A load balancer may choose the same bad replica several times in a row, because it also serves other clients.
+BALANCED_ATTEMPTS = 6
 _DEFAULT_HEADERS = {"User-Agent": "raftmesh", "Accept": "*/*"}
 # These concern the replica that the user has named, so a learned one cannot stand in for it.
 _OF_ONE_REPLICA = ("/cluster/checks", "/cluster/snapshot", "/healthy", "/ready")
@@ -106,6 +111,7 @@ class Session:
         self._addresses = list(self.known_addresses)  # the one that responded last comes first
         self._unverified: set[str] = set()
         self._next_search_at = 0.0
+        self._has_warned_of_staleness = False
         self._index = 0
         self._target = _Target(self._addresses[0], {})  # of the last response
         self._tls: ssl.SSLContext | None = None
@@ -214,12 +220,12 @@ class Session:
         request = self._request(method, path, query, headers or {}, body)
         is_write = method != "GET" and path not in _HARMLESS and query.get("dryRun") != "true"
         response = self._with_failover(request, Response.read, None, is_write=is_write)
-        if (
-            method == "GET"
-            and path not in _OF_ONE_REPLICA
-            and self._leave_if_stale(self._addresses[0], response)
-        ):
-            response = self._with_failover(request, Response.read, None)
+        # A stale replica serves these from its own view. Its sign-in links work nowhere else.
+        is_served_locally = method == "GET" or query.get("dryRun") == "true" or path == "/login/links"
+        if is_served_locally and path not in _OF_ONE_REPLICA:
+            response = self._avoiding_stale(
+                response, lambda: self._with_failover(request, Response.read, None)
+            )
         if response.status < 300 or response.status == 304 or (missing_ok and response.status == 404):
             return response
         raise self._error(response)
@@ -240,10 +246,16 @@ class Session:
                 raise Error(f"{path}: more than {ITEMS_MAX} resources")
             if not (link := str(response.body.get("next") or "")):
                 return items
-            offset = parse_qs(urlsplit(link).query).get("offset", [""])[0]
+            # Only the query is used: the credential must not follow a link to another host.
+            following = parse_qs(urlsplit(link).query)
+            offset = following.get("offset", [""])[0]
             if not offset.isdecimal() or int(offset) <= int(query["offset"]):
                 raise Error(f"{path}: the link to the next page is invalid: {link[:200]}")
             query["offset"] = offset
+            if "after" in following:
+                query["after"] = following["after"][0]
+            else:
+                query.pop("after", None)  # this page is from Kuma, or from a replica of release 0.4.0
             if pin and response.index:
                 query["at"] = str(response.index)
 
@@ -267,10 +279,7 @@ class Session:
         request = self._request("GET", path, params or {}, {}, None)
         silence_s = self._timeout_s if silence_s is None else silence_s
         response = self._with_failover(request, receive, silence_s)
-        if self._leave_if_stale(self._addresses[0], response):
-            if isinstance(response, Response):
-                response.close()
-            response = self._with_failover(request, receive, silence_s)
+        response = self._avoiding_stale(response, lambda: self._with_failover(request, receive, silence_s))
         if isinstance(response, ApiResponse):
             raise self._error(response)
         address = self._addresses[0]  # other requests may fail over while the body is read
@@ -281,16 +290,9 @@ class Session:
                 raise Unreachable(f"{address}: {error}") from None
 
     def refresh_replicas(self, address: str) -> None:
-        """Learn of new replicas from the one that serves a watch. A failed request is ignored.
-
-        Raises:
-            Unreachable: That replica has no quorum, and another has one.
-        """
-        if self._discovery is None or (response := self._probe(address)) is None:
-            return
-        if self._leave_if_stale(address, response):
-            raise Unreachable(f"{address}: is overloaded or has no quorum")
-        self._note_response(address, response, [])
+        """Learn of new replicas from the one that serves a watch. A failed request is ignored."""
+        if self._discovery is not None and (response := self._probe(address)) is not None:
+            self._note_response(address, response, [])
 
     def _probe(self, address: str) -> Response | None:
         """Return a replica's response to a health check, for its headers; None if it fails."""
@@ -300,13 +302,38 @@ class Session:
         except (RequestFailed, ResponseTooLarge):
             return None
 
-    def _leave_if_stale(self, address: str, response: Response | ApiResponse) -> bool:
+    def _has_healthy_replica(self, address: str) -> bool:
+        """Return whether an address that has just failed also leads to a current replica, as a load balancer does."""
+        if address not in self.addresses:
+            return False
+        target = self._target
+        probes = filter(None, (self._probe(address) for _ in range(BALANCED_ATTEMPTS)))
+        is_found = any(
+            REPLICAS_HEADER in probe.headers and STALE_HEADER not in probe.headers for probe in probes
+        )
+        self._target = target
+        return is_found
+
+    def _avoiding_stale(self, response: ReceivedT, repeat: Callable[[], ReceivedT]) -> ReceivedT:
+        """Return the response of a current replica in place of a stale one. If there is none, log a warning."""
+        if _is_stale(response) and time.monotonic() >= self._next_search_at:
+            address = self._addresses[0]
+            if self._has_healthy_replica(address) or self._leave_stale_replica(address):
+                for _ in range(BALANCED_ATTEMPTS):
+                    if isinstance(response, Response):
+                        response.close()
+                    response = repeat()
+                    if not _is_stale(response):
+                        break
+        if _is_stale(response) and not self._has_warned_of_staleness:
+            log.warning(
+                "%s: is overloaded or has no quorum, so the result may be outdated", self._addresses[0]
+            )
+        self._has_warned_of_staleness = _is_stale(response)
+        return response
+
+    def _leave_stale_replica(self, address: str) -> bool:
         """Prefer a replica with a quorum to one that has responded without. Return whether there is one."""
-        if self._discovery is None or STALE_HEADER not in response.headers:
-            return False
-        # After such a status, all replicas have been tried.
-        if response.status in TRY_ANOTHER or time.monotonic() < self._next_search_at:
-            return False
         target = self._target
         for other in self._candidates(""):
             probe = None if other == address else self._probe(other)
@@ -362,7 +389,8 @@ class Session:
         unavailable: ApiResponse | None = None
         may_be_applied = False
         remedy = ""
-        for address in self._candidates(path):
+        retriable: set[str] = set()
+        for address in self._attempts(path, retriable):
             if may_be_applied:
                 if request.method == "POST" and path not in ("/transactions", "/guards", "/canaries"):
                     break
@@ -382,8 +410,12 @@ class Session:
                 remedy = remedy or error.remedy
                 log.info("%s %s%s: %s", request.method, address, path, error)
                 may_be_applied |= is_write and not isinstance(error, NotSent)
+                if error.was_closed:
+                    retriable.add(address)
                 continue
             failures.append(f"{address}: {self._error(unavailable)}")
+            if _concerns_one_replica(unavailable):
+                retriable.add(address)
             if (
                 unavailable.status not in TRY_ANOTHER
             ):  # perhaps refused only because the first attempt was applied
@@ -400,6 +432,21 @@ class Session:
         if unavailable is None:
             raise Unreachable(f"cannot reach the control plane: {'; '.join(failures)}", remedy=remedy)
         return unavailable
+
+    def _attempts(self, path: str, retriable: set[str]) -> Iterator[str]:
+        """Yield the address for each attempt of a request: each candidate once, but a load balancer several times.
+
+        Args:
+            retriable: The caller adds an address after a failure that another replica behind it might not have.
+        """
+        for address in self._candidates(path):
+            yield address
+            if address in retriable and path not in _OF_ONE_REPLICA and self._has_healthy_replica(address):
+                for _ in range(BALANCED_ATTEMPTS):
+                    retriable.remove(address)
+                    yield address
+                    if address not in retriable:
+                        break
 
     def _candidates(self, path: str) -> list[str]:
         """Return the addresses to try, in order."""
@@ -481,6 +528,18 @@ class Session:
         if response.status == 404 and not isinstance(response.body, dict):
             error.args = (f"{error}; {CHECK_PORT}",)
         return error
+
+
+def _is_stale(response: Response | ApiResponse) -> bool:
+    """Return whether a replica has served a request from a view that no quorum confirms."""
+    return STALE_HEADER in response.headers and response.status not in TRY_ANOTHER
+
+
+def _concerns_one_replica(unavailable: ApiResponse) -> bool:
+    """Return whether a 5xx response shows that a replica is stale or cannot be reached."""
+    # The API's own errors are JSON.
+    is_from_load_balancer = not isinstance(unavailable.body, dict)
+    return is_from_load_balancer or STALE_HEADER in unavailable.headers
 
 
 @contextlib.contextmanager

@@ -44,9 +44,11 @@ class RequestFailed(Exception):
 
     Attributes:
         remedy: What to do if the server is a replica; "" if the reason already says it.
+        was_closed: Whether the peer closed the connection, as a TCP load balancer does if its server is lost.
     """
 
     remedy = ""
+    was_closed = False
 
 
 class NotSent(RequestFailed):
@@ -179,6 +181,9 @@ def _failing_as(failure: type[RequestFailed]) -> Iterator[None]:
             cause = cause.__cause__
         failed = failure(_reason(cause))
         failed.remedy = _remedy(cause)
+        failed.was_closed = isinstance(
+            cause, ConnectionResetError | ssl.SSLEOFError | ssl.SSLZeroReturnError | IncompleteRead
+        )
         raise failed from None
 
 

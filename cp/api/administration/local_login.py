@@ -8,11 +8,13 @@ import time
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.auth import token_of
+from cp.api.requests.auth import token_of, user_of
+from cp.api.requests.consistency import is_stale
 from cp.api.requests.local_requests import ends_on_this_machine
 from cp.api.routing import Json, Reply, gui_path, route
 from cp.api.schemas import FLAG, TEXT, obj, query
 from cp.auth.key_rotation import session_secret
+from cp.auth.login.link_uses import LinkBudget, claim_link
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations, unverified_claims
@@ -23,6 +25,7 @@ from cp.net.responses import json_response
 from cp.runtime import audit
 from raftmesh_api.tokens import CREATE_SIGN_IN_LINK, SignInLink
 from raftmesh_api.transport.local_token import NONCE_BYTES, proof
+from raftstore.errors import StoreError
 
 TITLE = "Could not sign in"
 LINK_S = 120
@@ -67,6 +70,10 @@ async def create_sign_in_link(request: web.Request, context: Context) -> Reply[S
         raise bad_request("reusable: must be true or false", TITLE)
     if not token or token.startswith(SESSION_PREFIX):  # a session must not prolong itself
         raise bad_request("a sign-in link needs a user token or the local token", TITLE)
+    if not context.services.get_or_create(LinkBudget).take(user_of(request, context).name, time.monotonic()):
+        detail = "this user has requested too many sign-in links; retry later"
+        raise Problem(429, "Too many requests", detail, headers={"Retry-After": "10"})
+    may_share = reusable == "true" or await _can_record_use(context)
     valid_s = SESSION_S if reusable == "true" else LINK_S
     # A session is as old as its link, so that revoking the administrator also ends a reusable link.
     issued_s = read_revocations(context.live.view, USER).issue_time(ADMIN.name, int(context.live.clock.now()))
@@ -74,11 +81,20 @@ async def create_sign_in_link(request: web.Request, context: Context) -> Reply[S
         "" if is_local(token) else token,
         int(time.time()) + valid_s,
         is_reusable=reusable == "true",
+        may_share=may_share,
         iat=issued_s,
         secret=session_secret(context.live.view),
     )
     path = f"{gui_path(context)}#/?sign-in={code}"
     return Reply(SignInLink(path, valid_s), with_keys=True)
+
+
+async def _can_record_use(context: Context) -> bool:
+    """Return whether the log accepts writes. Operators must also be able to sign in while it does not."""
+    try:
+        return not is_stale(context) and not (await context.store.status()).read_only_reason
+    except StoreError:
+        return False
 
 
 @route(
@@ -97,7 +113,16 @@ async def create_session(request: web.Request, context: Context) -> web.Response
         case _:
             raise bad_request("code: must be the code of a sign-in link", TITLE)
     try:
-        token = context.local_admin.redeem(code, time.time())
+        now_s = time.time()
+        link = await context.live.recheck_if_rejected(
+            lambda: context.local_admin.read_link(code, now_s), InvalidLink
+        )
+        if link.id and link.is_shared:
+            await claim_link(context.store, context.live, link)
+        token = context.local_admin.redeem(code, now_s)
+    except StoreError as error:
+        detail = "no quorum has confirmed the link; run `raftmesh gui` for a new one"
+        raise Problem(503, TITLE, detail) from error
     except InvalidLink as error:
         raise Problem(403, TITLE, f"{error}; run `raftmesh gui` for a new link") from None
     except OSError as error:

@@ -14,7 +14,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.scope import mesh_in_scope, within_scope
-from cp.api.resources.lists import filters_of, next_page, page_of
+from cp.api.resources.lists import filters_of, paginate, resource_position
 from cp.api.routing import Json, route
 from cp.api.schemas import (
     ANYTHING,
@@ -48,15 +48,15 @@ _TOTAL = obj({"total": NUMBER})
 async def list_mesh_insights(request: web.Request, context: Context) -> Json:
     """List of MeshInsight."""
     view = await view_for(request, context)
-    offset, size = page_of(request.query)
     names = {each.name for kind in ("Mesh", "MeshInsight") for each in within_scope(request, view.list(kind))}
     insights = await asyncio.to_thread(lambda: [mesh_insight(view, name) for name in sorted(names)])
     keep = filters_of(request, KINDS["MeshInsight"])
     kept = [insight for insight in insights if all(accept(insight) for accept in keep)]
+    shown, following = paginate(request, context, kept, resource_position)
     return {
         "total": len(kept),
-        "items": [to_document(insight) for insight in kept[offset : offset + size]],
-        "next": next_page(request, context, offset + size, len(kept)),
+        "items": [to_document(insight) for insight in shown],
+        "next": following,
     }
 
 

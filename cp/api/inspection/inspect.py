@@ -17,7 +17,7 @@ from cp.api.context import Context
 from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import expect_kind
-from cp.api.resources.lists import filters_of, next_page, page_of
+from cp.api.resources.lists import filters_of, paginate, resource_position
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, FILTERS, LABELS, NUMBER, PAGES, READ, SHADOW, TEXT, array, obj, page, ref
 from cp.auth.rights import Right, Scope
@@ -312,11 +312,11 @@ async def list_hostnames(request: web.Request, context: Context, plural: str) ->
 
 def _page(request: web.Request, context: Context, dataplanes: Sequence[Resource]) -> web.Response:
     """A page of Dataplanes, with the filters of their list; `next` is present only if there are more."""
-    offset, size = page_of(request.query)
     keep = filters_of(request, KINDS["Dataplane"])
     matching = [each for each in dataplanes if all(accept(each) for accept in keep)]
-    items = [documents.meta_json(item_of(each).meta) for each in matching[offset : offset + size]]
-    following = next_page(request, context, offset + size, len(matching))
+    matching.sort(key=resource_position)
+    shown, following = paginate(request, context, matching, resource_position)
+    items = [documents.meta_json(item_of(dataplane).meta) for dataplane in shown]
     more = {"next": following} if following else {}
     return json_response({"items": items, "total": len(matching)} | more)
 

@@ -9,7 +9,7 @@ from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see
 from cp.api.requests.scope import mesh_in_scope
-from cp.api.resources.lists import next_page, page_of
+from cp.api.resources.lists import Position, paginate
 from cp.api.routing import route
 from cp.api.schemas import PAGES, READ, TEXT, query
 from cp.auth.issued.records import is_key_removed, keys_of, unrevoked
@@ -38,18 +38,21 @@ from raftmesh_api.tokens import LIST_TOKENS, TokenPage, TokenRecord
 async def list_tokens(request: web.Request, context: Context) -> TokenPage:
     """The issued tokens, oldest first: those that the user may revoke, has issued or holds."""
     view = await view_for(request, context)
-    offset, size = page_of(request.query)
     selected = (token for token in ISSUED_TOKEN.values(view) if _is_selected(request, token))
     tokens = [token for token in selected if _is_visible(request, context, token)]
-    tokens.sort(key=lambda token: token.issued_s)
-    shown = tokens[offset : offset + size]
+    tokens.sort(key=_position)
+    shown, following = paginate(request, context, tokens, _position)
     now_s = context.live.clock.now()
     statuses = {token.id: _unrevoked_status(view, token, now_s) for token in unrevoked(view, shown)}
     return TokenPage(
         total=len(tokens),
         items=[_document(token, statuses.get(token.id, "revoked")) for token in shown],
-        next=next_page(request, context, offset + size, len(tokens)),
+        next=following,
     )
+
+
+def _position(token: IssuedToken) -> Position:
+    return f"{token.issued_s:020}", token.id
 
 
 def _unrevoked_status(reader: Reader, token: IssuedToken, now_s: float) -> str:

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.enrollment.addresses import published_version
 from cp.http_errors import Problem, bad_parameter, bad_request
 from cp.limits import AT_AHEAD_S_MAX, INDEX_WAIT_S
 from cp.runtime.view.live import LiveView
@@ -31,6 +32,23 @@ def synced_view(context: Context) -> LiveView:
         detail = "this replica has not received the cluster's log yet; use another replica, or retry"
         raise Problem(503, "Service unavailable", detail, headers={"Retry-After": "1"})
     return context.live
+
+
+def is_stale(context: Context) -> bool:
+    """Return whether other replicas may have newer state than this one, beyond the usual replication lag."""
+    live = context.live
+    if live.cut_off:
+        return True
+    # A single replica that is starting or busy has nobody to fall behind.
+    is_unconfirmed = live.is_unconfirmed or not live.was_current
+    return is_unconfirmed and bool(published_version(context.config, live.view))
+
+
+def require_current(context: Context) -> None:
+    """Raise Problem (503) if this replica is stale."""
+    if is_stale(context):
+        detail = "no quorum confirms this replica's view; use another replica, or retry"
+        raise Problem(503, "Service unavailable", detail, headers={"Retry-After": "1"})
 
 
 async def view_for(request: web.Request, context: Context) -> View:
@@ -99,11 +117,11 @@ def moment(text: str, live: LiveView, name: str = "at") -> int:
 
 def min_index(request: web.Request) -> int:
     """Return the lowest index that the view must have; 0 if the client requires none."""
-    if MIN_INDEX_HEADER in request.headers:
-        return read_number(MIN_INDEX_HEADER, request.headers[MIN_INDEX_HEADER])
-    if "index" in request.query:
-        return read_number("index", request.query["index"])
-    return 0
+    # The link to the next page has the parameter, and a client may add the header.
+    return max(
+        read_number(MIN_INDEX_HEADER, request.headers.get(MIN_INDEX_HEADER, "0")),
+        read_number("index", request.query.get("index", "0")),
+    )
 
 
 def read_number(name: str, text: str) -> int:

@@ -15,7 +15,7 @@ from cp.runtime.settings.loader import origin_pattern
 
 _METHODS = "GET, PUT, POST, DELETE"
 _HEADERS = "Authorization, Content-Type, If-Match, If-None-Match, X-Raftmesh-Min-Index, X-Raftmesh-Request-Id"
-_EXPOSED = "ETag, X-Raftmesh-Index, X-Raftmesh-Leader"
+_EXPOSED = "ETag, X-Raftmesh-Index, X-Raftmesh-Leader, X-Raftmesh-Stale"
 _MAX_AGE_S = 600
 
 

@@ -70,7 +70,7 @@ _FILTERS: dict[str, Callable[[Event], str]] = {
         query("format", one_of("json", "jsonl"), "jsonl: one event per line, oldest first"),
         query("include", one_of("changes"), "list the changed fields"),
         *WATCH,
-        *PAGES,
+        *(parameter for parameter in PAGES if parameter["name"] != "after"),
         *READ[1:],
     ),
 )
@@ -110,12 +110,12 @@ async def _page(request: web.Request, context: Context, with_changes: bool) -> J
         if total >= offset and (len(items) < size or event.index == items[-1]["index"]):
             items.append(_body(request, context, event, before, with_changes))
         total += 1
-    following = next_page(request, context, offset + len(items), total, until=str(until))
+    following = next_page(request, context, offset + len(items), until=str(until))
     return JsonReply(
         {
             "total": total,
             "items": items,
-            "next": following if items else None,
+            "next": following if offset + len(items) < total else None,
             "oldestIndex": context.live.history.base_index,
         }
     )

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
-from urllib.parse import urlsplit, urlunsplit
+from typing import TypeVar
 
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import view_for
+from cp.api.requests.consistency import INDEX, view_for
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
+from cp.api.requests.public_url import public_origin
 from cp.api.requests.scope import is_scoped, within_scope
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
@@ -32,6 +34,9 @@ from raftmesh_api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 NONE = {"total": 0, "items": [], "next": None}
 RETRIEVE = "Could not retrieve resources"
 Filter = Callable[[Resource], bool]
+T = TypeVar("T")
+Position = tuple[str, str]
+"""The unique sort key of a list item, such as its mesh and name. The first part contains no slash."""
 _LABEL_FILTER = re.compile(r"filter\[labels\.([^\]]+)\](.*)", re.DOTALL)
 
 
@@ -79,30 +84,55 @@ async def list_all(request: web.Request, context: Context, plural: str) -> web.S
 def _page(
     request: web.Request, context: Context, kind: Kind, resources: Sequence[Resource], view: View
 ) -> web.Response:
-    offset, size = page_of(request.query)
     if keep := filters_of(request, kind):
         resources = [resource for resource in resources if all(accept(resource) for accept in keep)]
-    following = next_page(request, context, offset + size, len(resources))
-    shown = [with_status(resource, view) for resource in resources[offset : offset + size]]
+    items, following = paginate(request, context, resources, resource_position)
+    shown = [with_status(resource, view) for resource in items]
     return context.documents.page(
         len(resources), shown, following, sees_keys(request, context), failures(view)
     )
 
 
-def next_page(request: web.Request, context: Context, offset: int, total: int, **pinned: str) -> str | None:
-    """The absolute URL of the page at `offset`, or None at the end; based on apiServer.rootUrl or the request's URL.
+def resource_position(resource: Resource) -> Position:
+    """Return the sort key of a resource in a list."""
+    return resource.mesh, resource.name
 
-    pinned: query parameters that replace the client's.
+
+def paginate(
+    request: web.Request, context: Context, items: Sequence[T], position: Callable[[T], Position]
+) -> tuple[Sequence[T], str | None]:
+    """Return the requested page, and the link to the next one or None. Raises Problem for an invalid parameter.
+
+    The link continues after the page's last item, so that writes in between neither skip nor repeat another item.
+    It also has `offset`, which Kuma's clients take from it.
+
+    Args:
+        items: The whole list, sorted by `position`.
     """
-    if offset >= total:
-        return None
-    kept = [(name, value) for name, value in request.query.items() if name not in ("offset", "size", *pinned)]
-    size = [("size", request.query["size"])] if "size" in request.query else []
-    url = request.url.with_query([("offset", str(offset)), *pinned.items(), *kept, *size])
-    root = urlsplit(context.config.api_server.root_url)
-    if not root.netloc:
-        return str(url)
-    return urlunsplit((root.scheme, root.netloc, url.raw_path, url.raw_query_string, ""))
+    offset, size = page_of(request.query)
+    start = offset
+    if after := request.query.get("after"):
+        group, separator, name = after.partition("/")
+        if not separator:
+            raise bad_parameter("after", "must be the value from the link to the next page")
+        start = bisect_right(items, (group, name), key=position)
+    shown = items[start : start + size]
+    if start + size >= len(items):
+        return shown, None
+    return shown, next_page(request, context, offset + size, after="/".join(position(shown[-1])))
+
+
+def next_page(request: web.Request, context: Context, offset: int, **pinned: str) -> str:
+    """Return the link to the page at `offset`.
+
+    Args:
+        pinned: Query parameters that replace the client's.
+    """
+    # The next request may reach a replica that is behind this one.
+    pinned["index"] = str(request[INDEX])
+    kept = [(name, value) for name, value in request.query.items() if name not in ("offset", *pinned)]
+    url = request.rel_url.with_query([("offset", str(offset)), *kept, *pinned.items()])
+    return public_origin(request, context.config.api_server.root_url) + str(url)
 
 
 def expect_kind_of_any_scope(plural: str, path: str) -> Kind:

@@ -15,7 +15,12 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.scope import in_scope, within_scope
-from cp.api.resources.lists import filter_parameters, filters_of, next_page, page_of
+from cp.api.resources.lists import (
+    filter_parameters,
+    filters_of,
+    paginate,
+    resource_position,
+)
 from cp.api.routing import Json, Operation, route
 from cp.api.schemas import PAGES, READ, TEXT, TIME, Spec, obj, page, query
 from cp.auth.rights import Right, Scope
@@ -90,12 +95,12 @@ async def list_overviews(request: web.Request, context: Context) -> Json:
     resources = within_scope(request, view.list(kind.name, mesh))
     keep = filters_of(request, kind)
     kept = [resource for resource in resources if all(accept(resource) for accept in keep)]
-    offset, size = page_of(request.query)
-    items = [to_overview(each, insight_of(each, view)) for each in kept[offset : offset + size]]
+    shown, following = paginate(request, context, kept, resource_position)
+    items = [to_overview(resource, insight_of(resource, view)) for resource in shown]
     return {
         "total": len(kept),
         "items": items,
-        "next": next_page(request, context, offset + size, len(kept)),
+        "next": following,
     }
 
 
@@ -148,15 +153,17 @@ async def _kind(request: web.Request, context: Context) -> tuple[View, Any]:
 async def list_services(request: web.Request, context: Context) -> Json:
     """The services of all meshes."""
     wanted = _types(request)
-    offset, size = page_of(request.query)
     name = request.query.get("name", "")
     services = [each for each in await _services(request, context) if name in each["name"]]
     if wanted:
         services = [each for each in services if each.get("serviceType", "internal") in wanted]
+    shown, following = paginate(
+        request, context, services, lambda service: (service["mesh"], service["name"])
+    )
     return {
         "total": len(services),
-        "items": services[offset : offset + size],
-        "next": next_page(request, context, offset + size, len(services)),
+        "items": shown,
+        "next": following,
     }
 
 

@@ -8,6 +8,8 @@ One message is one commit: all of its matching events, in order. Without `since`
 idle stream sends a `bookmark`: everything up to its index was delivered. A client that is too far behind, or
 whose `since` was compacted, gets `compacted` and must start again. The message id is the index, so a browser's
 EventSource resumes by itself (`Last-Event-ID`). Key material is redacted; GET returns it to those with the right.
+
+A replica that is cut off ends its watches and accepts no new ones, because their silence would mean "no change".
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from cp.api.context import Context
 from cp.api.encoding.documents import Documents
 from cp.api.encoding.sse_messages import encode_message, message
 from cp.api.requests.auth import while_authenticated
-from cp.api.requests.consistency import moment
+from cp.api.requests.consistency import moment, require_current
 from cp.api.requests.scope import in_scope
 from cp.http_errors import Problem, bad_parameter
 from cp.limits import WATCH_CHUNK
@@ -86,6 +88,7 @@ async def watch(
     with_changes: bool = False,
 ) -> web.StreamResponse:
     """Respond with the stream; returns when the client disconnects or the worker stops. See _Watch."""
+    require_current(context)
     live = context.live
     asked = _Watch(lambda key: wanted(key) and in_scope(request, key), kind, mesh, matches, with_changes)
     since = _since(request, live)
@@ -119,7 +122,7 @@ def _since(request: web.Request, live: LiveView) -> int | None:
 
 
 async def _messages(context: Context, asked: _Watch, since: int | None) -> AsyncIterator[bytes]:
-    """The stream's messages; ends with `compacted` or when the worker stops."""
+    """The stream's messages; ends with `compacted`, or when the worker stops or is cut off."""
     live = context.live
     if since is None and asked.kind is not None:
         view = live.view
@@ -142,6 +145,8 @@ async def _messages(context: Context, asked: _Watch, since: int | None) -> Async
                 yield message("bookmark", sent, {"index": sent})
                 bookmark_at = now() + WATCH_BOOKMARK_S
                 continue
+            if live.cut_off:
+                return
             sent = item.index
             if isinstance(item, Commit) and (positions := asked.positions(item)):
                 before = live.history.at(item.index - 1) if asked.with_changes else None

@@ -197,6 +197,7 @@ class CatchUp:
         if live.cut_off:
             self.visits, self._cut_off = Visits(), asyncio.get_running_loop().create_future()
         live.was_current, live.stale_reason, live.cut_off, self._failing_since = True, "", "", None
+        live.is_unconfirmed = False
         for waiter in self._waiting[:served]:
             _settle(waiter)
 
@@ -211,12 +212,14 @@ class CatchUp:
             is_check: Whether this was only a periodic check, for which no stream waited.
         """
         live, since = self._live, self._failing_since
+        live.is_unconfirmed = True
         if since is None:
             self._failing_since = began
         elif live.cut_off or asyncio.get_running_loop().time() >= since + patience_s:
             if not live.cut_off and live.was_current:
                 log.warning("this replica is not ready, because its view may be stale: %s", reason)
             live.cut_off = reason
+            live.wake_readers()  # so that watches end
             _settle(self._cut_off)
         if live.cut_off or not is_check:
             if not live.stale_reason:

@@ -83,6 +83,7 @@ class LiveView:
         has_synced_view: Whether `catch_up` has returned, so that an empty view means an empty cluster.
         was_current: Whether a quorum has confirmed the view at some time since this worker started.
         stale_reason: The reason why other replicas may have newer state; otherwise "" (cp/runtime/view/catch_up.py).
+        is_unconfirmed: Whether the last attempt to have a quorum confirm the view has failed. This precedes `cut_off`.
         cut_off: The reason why no quorum has confirmed the view for some time; "" if one has.
         unreadable: The records that this build cannot decode. The view has their previous version, or none.
         before_skipping: Awaited before a view without newly unreadable records becomes visible. It raises to prevent
@@ -112,6 +113,7 @@ class LiveView:
         self.has_synced_view = False
         self.stale_reason = ""
         self.was_current = False
+        self.is_unconfirmed = False
         self.cut_off = ""
         self.history = History(self.view)
         self.clock = Clock()
@@ -449,6 +451,10 @@ class LiveView:
             reached = heapq.heappop(self._waiting)[2]
             if not reached.done():
                 reached.set_result(None)
+        self.wake_readers()
+
+    def wake_readers(self) -> None:
+        """Make each reader of `commits` get its next item, at least a Bookmark."""
         moved, self._moved = self._moved, asyncio.Event()
         moved.set()
 

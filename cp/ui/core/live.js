@@ -1,5 +1,5 @@
 /** Follows the log by the watch API. It uses fetch, because an EventSource cannot send a token. */
-import { indexOf, request, session } from "./api.js";
+import { ApiError, indexOf, isStale, request, session } from "./api.js";
 import { redraw } from "./redraw.js";
 
 const RETRY_MS = 1000;
@@ -8,8 +8,9 @@ const SILENCE_MS_MAX = 25_000; // an idle watch sends a bookmark every 10 s
 /**
  * index: of the latest commit. changeIndex: of the latest one that wrote more than insights.
  * epoch: counts the connections; after a restore, the same index means another state.
+ * isStale: whether the watch was rejected, because the replica has no quorum.
  */
-export const live = { isConnected: false, index: 0, changeIndex: 0, epoch: 0 };
+export const live = { isConnected: false, isStale: false, index: 0, changeIndex: 0, epoch: 0 };
 
 let stream = new AbortController();
 
@@ -23,7 +24,10 @@ export function watch() {
 
 async function keepWatching(attempted) {
   while (!session.refusal) {
-    await follow(attempted).catch(() => {}); // whatever ended it: the frame shows that the page is not live
+    const error = await follow(attempted).catch((error) => error); // the frame shows that the page is not live
+    live.isStale = error instanceof ApiError && isStale(error);
+    // Without a quorum, the page still shows the last state of the replica.
+    if (live.isStale) live.index ||= indexOf(error);
     live.isConnected = false;
     attempted();
     redraw();

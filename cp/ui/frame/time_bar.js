@@ -22,7 +22,9 @@ export function timeBar(mesh) {
       linkButton(href("timeline", { from: at, at: null }), "Compare with now"),
       button(() => setParams({ at: null }), "Back to now"),
     ]
-    : badge(...(live.isConnected ? ["ok", "Live"] : ["error", "Reconnecting…"]));
+    : badge(
+      ...(live.isConnected ? ["ok", "Live"] : ["error", live.isStale ? "No quorum: may be outdated" : "Reconnecting…"]),
+    );
   return h(
     "footer.time-bar",
     { class: at && "past" },

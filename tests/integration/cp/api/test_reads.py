@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from raftstore.errors import OVERLOADED, Unavailable
 from tests.support.cp.api.resources.crud import T1, TIMEOUT, dataplane
 from tests.support.cp.worker import Answer, Api, ApiFactory
@@ -33,10 +34,66 @@ async def test_pages_name_the_next_one(api: Api) -> None:
     await meshes(api, "m1", "m2", "m3")
     first = (await api.get("/meshes?size=2")).json
     assert [item["name"] for item in first["items"]] == ["m1", "m2"]
-    assert first["next"] == f"{api.base}/meshes?offset=2&size=2"
+    assert first["next"] == f"{api.base}/meshes?offset=2&size=2&after=/m2&index=3"
     rest = await api.call("GET", first["next"].removeprefix(api.base))
     assert ([item["name"] for item in rest.json["items"]], rest.json["next"]) == (["m3"], None)
     assert (await api.get("/meshes?size=2&offset=9")).json["items"] == []
+
+
+@pytest.mark.parametrize("path", ["/meshes/default/dataplanes", "/dataplanes/_overview", "/service-insights"])
+@pytest.mark.parametrize("change", ["delete", "insert"])
+async def test_writes_between_pages_skip_and_repeat_nothing(api: Api, path: str, change: str) -> None:
+    async def add(name: str) -> None:
+        document = builders.dataplane(name)
+        assert (await api.put(f"/meshes/default/dataplanes/{name}", document)).status == 201
+
+    await api.mesh()
+    names = ["m", "ma", "mb", "n", "o"]
+    for name in names:
+        await add(name)
+    listed: list[str] = []
+    link = f"{path}?size=2"
+    while link:
+        page = (await api.get(link.removeprefix(api.base))).json
+        listed += [item["name"] for item in page["items"]]
+        if change == "delete":
+            await api.delete(f"/meshes/default/dataplanes/{listed[-1]}")
+        else:
+            await add(f"a{len(listed)}")
+        link = page["next"]
+    assert listed == names
+
+
+@pytest.mark.parametrize(
+    ("headers", "origin"),
+    [
+        ({"X-Forwarded-Proto": "https"}, "https://inner"),
+        ({"X-Forwarded-Proto": "https", "X-Forwarded-Port": "443"}, "https://inner"),
+        ({"X-Forwarded-Host": "api.example, edge", "X-Forwarded-Port": "81"}, "http://api.example:81"),
+        ({"Forwarded": 'proto=https;host="[::1]:8443"'}, "https://[::1]:8443"),
+        ({"X-Forwarded-Proto": "ftp", "X-Forwarded-Host": "a/b", "X-Forwarded-Port": "x"}, "http://inner"),
+    ],
+)
+async def test_links_have_the_forwarded_origin(open_api: Api, headers: dict[str, str], origin: str) -> None:
+    await meshes(open_api, "m1", "m2")
+    page = await open_api.get("/meshes?size=1", headers=headers | {"Host": "inner"})
+    assert page.json["next"].startswith(f"{origin}/meshes?")
+    assert page.headers["Cache-Control"] == "no-store"
+
+
+async def test_a_replica_that_is_cut_off_ends_watches_and_says_so(
+    make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cp.runtime.view.catch_up.QUORUM_CHECK_S", 0.05)
+    monkeypatch.setattr("cp.runtime.view.catch_up.CUT_OFF_S", 0.05)
+    api = await make_api()
+    async with api.session.get(f"{api.base}/meshes?watch=true") as watch:
+        assert watch.headers["X-Accel-Buffering"] == "no"
+        api.store.refuse = Unavailable("no quorum")
+        assert b"bookmark" not in await asyncio.wait_for(watch.read(), 60)
+    assert (await api.get("/meshes?watch=true")).status == 503
+    assert (await api.get("/meshes")).headers["X-Raftmesh-Stale"] == "true"
+    assert (await api.get("/meshes", headers={"X-Raftmesh-Require-Current": "true"})).status == 503
 
 
 async def test_the_next_page_is_of_the_same_list(make_api: ApiFactory) -> None:

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.support.cp.worker import Api
+import pytest
+
+from cp.auth.login.local_admin import SESSION_PREFIX, sign_in_secrets
+from tests.support.cp.auth.access import SETTINGS, until_there
+from tests.support.cp.worker import Api, ApiFactory
 
 
-async def new_link(api: Api) -> str:
+async def new_link(api: Api, reusable: str = "true") -> str:
     local = {"Authorization": f"Bearer {api.worker.context.local_admin.token}"}
-    link = await api.call("POST", "/login/links?reusable=true", headers=local)
+    link = await api.call("POST", f"/login/links?reusable={reusable}", headers=local)
     return str(link.json["path"].partition("sign-in=")[2])
 
 
@@ -40,3 +44,23 @@ async def test_revoking_the_administrator_ends_sessions_and_links(api: Api) -> N
     assert not await reads_secrets(api, session)
     assert not await reads_secrets(api, await sign_in(api, code))
     assert await reads_secrets(api, await sign_in(api, await new_link(api)))
+
+
+@pytest.mark.slow
+async def test_a_link_works_once_at_any_replica_and_its_session_at_all(make_api: ApiFactory) -> None:
+    first = await make_api(**SETTINGS)
+    await until_there(first, "GlobalSecret", "user-token-signing-key-1")
+    second = await make_api(first.store, **SETTINGS)
+    code = await new_link(first, reusable="false")
+    session = await sign_in(second, code)
+    assert await reads_secrets(first, session)
+    assert "already used" in (await first.call("POST", "/login/session", {"code": code})).text
+    assert not await reads_secrets(first, {"Authorization": f"Bearer {SESSION_PREFIX}{code}"})
+    assert not sign_in_secrets(first.worker.live.view, use_secrets=False)
+
+
+async def test_the_links_of_a_user_are_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cp.auth.login.link_uses.LINKS_AT_ONCE", 1)
+    await new_link(api)
+    local = {"Authorization": f"Bearer {api.worker.context.local_admin.token}"}
+    assert (await api.call("POST", "/login/links", headers=local)).status == 429
