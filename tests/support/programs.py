@@ -26,6 +26,7 @@ SYSTEM_PROGRAMS = {
     "glewlwyd": ("glewlwyd",),
     "golang-go": ("go",),
     "groff-base": ("groff",),
+    "haproxy": ("haproxy",),
     "iproute2": ("ip", "ss"),
     "iptables": ("iptables", "iptables-nft"),
     "nftables": ("nft",),

@@ -1,0 +1,37 @@
+"""docs/howto/load-balancer.md works as it is written, and each of its configurations avoids a stale replica."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from chaos.commands import missing
+from tests.support.howto.federation import run
+from tests.support.howto.pages import PAGES, steps, terminal
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.long,
+    pytest.mark.skipif(bool(missing(["nginx", "haproxy"])), reason="needs nginx and haproxy"),
+]
+STATUSES = """for n in 1 2 3 4 5 6; do
+  curl -sk -m 20 -o /dev/null -w '%{{http_code}}\\n' -H "Authorization: Bearer $(cat ada.token)" https://{}/meshes/later
+done | sort -u"""
+
+
+def test_the_guide_works_and_avoids_a_stale_replica(tmp_path: Path) -> None:
+    *guide, clean_up = steps((PAGES / "load-balancer.md").read_text())
+    with terminal(tmp_path) as shell:
+        for step in (*steps((PAGES / "README.md").read_text()), *guide):
+            shell.follow(step)
+        run(shell, "./start-replica cp-1 127.0.0.1; raftmesh doctor replicas --wait 2m --quiet")
+        # A removed replica that keeps running gets no further commits.
+        run(shell, "raftmesh cluster remove cp-1")
+        run(shell, "curl -sI 127.0.0.1:5681/healthy | grep -c X-Raftmesh-Stale", "1")
+        run(shell, "echo '{type: Mesh, name: later}' | raftmesh apply -f -")
+        run(shell, STATUSES.format("127.0.0.1:5682"), "404")
+        for port in (8443, 9443, 5682):
+            run(shell, STATUSES.format(f"127.0.0.10:{port}"), "200")
+        run(shell, "raftmesh cluster add cp-1 127.0.0.1:5683; ./stop cp-1")
+        shell.follow(clean_up)
