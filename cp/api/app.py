@@ -137,6 +137,8 @@ def _around(
             response = to_response(method_not_allowed(error, request, methods), request)
         if not response.prepared and INDEX_HEADER not in response.headers:
             response.headers[INDEX_HEADER] = str(request.get(INDEX, context.live.index))
+        if is_stale(context):
+            response.force_close()  # a TCP load balancer can only choose another replica for a new connection
         if REQUEST_ID in request:
             response.headers[REQUEST_ID_HEADER] = request[REQUEST_ID]
         return response

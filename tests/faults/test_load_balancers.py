@@ -55,6 +55,8 @@ http {{
 # The timeouts are those of Debian's file.
 HAPROXY = """listen api
   mode {mode}
+  log stdout format raw local0
+  option {mode}log
   timeout connect 5s
   timeout client 50s
   timeout server 50s
@@ -189,7 +191,8 @@ async def check_clients(operator: Operator, visitor: Visitor, watches: list[Proc
     for value in "abc":
         written = await asyncio.to_thread(client.apply, document(name, value))
     assert (await asyncio.to_thread(client.get, KIND, name)).version == written.index
-    with pytest.raises(raftmesh.Conflict):
+    # After the load balancer's own error, the first attempt may have been the cause of the conflict (ADR 83).
+    with pytest.raises((raftmesh.Conflict, raftmesh.UnknownOutcome), match=f"is at version {written.index}"):
         await asyncio.to_thread(client.delete, KIND, name, if_version=1)
     await visitor.sees(visitor.main, name)
     for _ in operator.cluster.replicas:
