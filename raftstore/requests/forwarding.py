@@ -151,7 +151,8 @@ class Forwarder:
         requests: list[Request] = []
         while self._unsent:
             requests.append(self._next_request(self._route))
-        return requests
+        # All unsent transactions may have expired, and the leader closes a connection after an empty request.
+        return [request for request in requests if request.txns]
 
     def answered(self, epoch: int, answers: Iterable[Answer], now: float) -> list[int]:
         """Handle the leader's responses. Returns the indexes of the outcomes, for tests and traces."""

@@ -66,6 +66,14 @@ def test_writes_go_to_the_leader_in_order_and_answers_come_back() -> None:
     assert results.got == {2: Outcome(9)} and len(sender) == 2
 
 
+def test_a_write_that_expires_before_it_is_sent_causes_no_empty_request() -> None:
+    sender = forwarder()
+    sender.set_route("n1", 0.0)
+    sender.submit(txn(1), 1.0, 0.0, Results().of(1))
+    sender.tick(2.0)
+    assert sender.flush(2.0) == []
+
+
 @pytest.mark.parametrize("is_sent", [True, False])
 def test_a_timeout_is_not_blamed_on_an_election_that_has_ended(is_sent: bool) -> None:
     sender, results = forwarder(), Results()
