@@ -1,8 +1,8 @@
-"""How much one zone may store on Global (`raftmesh zone allow --max-resources --max-bytes`).
+"""Enforces a zone's storage quota on Global (`raftmesh zone allow --max-resources --max-bytes`).
 
-Two parts of the budget have smaller limits, because they cost more than disk and memory: what other zones and their
-proxies get, and what belongs to a mesh that Global does not have, which nobody can see or delete. The entries
-of its services are limited, too: a few resources can list more ports than any proxy of another zone can hold.
+Two categories have smaller limits, because they cost more than disk and memory: resources that are forwarded to other
+zones and their proxies, and resources in a mesh that does not exist on Global, which nobody can see or delete. Service
+ports, identities and names are limited too: a few resources can list more ports than a proxy in another zone can hold.
 """
 
 from __future__ import annotations
@@ -24,7 +24,13 @@ EXCEEDED = "exceeds the zone's budget"
 
 
 class Share(NamedTuple):
-    """A part of the budget. what: completes "resources …". The limits are divided by the divisors."""
+    """A category of resources that may use only a fraction of a zone's quota.
+
+    Attributes:
+        what: The category's description, which follows the word "resources" in error messages.
+        resources_divisor: Divides the zone's limit on the number of resources.
+        bytes_divisor: Divides its limit on their total size.
+    """
 
     what: str
     resources_divisor: int
@@ -40,7 +46,7 @@ ENTRIES_DIVISOR = 3
 
 
 class _Charge(NamedTuple):
-    """What one resource takes of the budget. size: in bytes."""
+    """One resource's quota usage: its size in bytes, its categories, and its service ports, identities and names."""
 
     size: int = 0
     shares: tuple[Share, ...] = ()
@@ -48,9 +54,10 @@ class _Charge(NamedTuple):
 
 
 class Budget:
-    """The resources of one zone, counted once for each connection and then with each change.
+    """Tracks one zone's quota usage, which is counted once per connection and then updated with each change.
 
-    owned: returns all that the zone has in a view.
+    Args:
+        owned: Returns all resources in a view that belong to the zone.
     """
 
     def __init__(self, zone: str, owned: Callable[[Reader], Iterable[Resource]]) -> None:
@@ -62,9 +69,15 @@ class Budget:
         self._bytes: Counter[Share] = Counter()
 
     def charge(self, new: Resource, size: int, reader: Reader) -> str:
-        """Count a resource of `size` bytes in place of its previous version. Idempotent.
+        """Charge a resource to the zone's quota, in place of its previous version. Idempotent.
 
-        Returns why it does not fit, or "". What does not grow always fits, also under a limit that was lowered.
+        A change that does not increase the usage always fits, even if the limit has been lowered.
+
+        Args:
+            size: The resource's encoded size in bytes.
+
+        Returns:
+            An error message if the quota would be exceeded, or "".
         """
         self._count_stored(reader)
         limits, charge = permissions_of(reader, self._zone), _charge_of(new, size, reader)
@@ -78,8 +91,8 @@ class Budget:
             if growth > 0 and self._bytes[share] + growth > bytes_max:
                 return self._refusal(f"{bytes_max} bytes of resources {share.what}", "--max-bytes")
         entries_max = -(-limits.max_resources // ENTRIES_DIVISOR)
-        more = sum(each not in self._entries for each in charge.entries)
-        more -= sum(self._entries[each] == 1 for each in old_entries - charge.entries)
+        more = sum(entry not in self._entries for entry in charge.entries)
+        more -= sum(self._entries[entry] == 1 for entry in old_entries - charge.entries)
         if more > 0 and len(self._entries) + more > entries_max:
             return self._refusal(f"{entries_max} ports, identities and names of services", "--max-resources")
         self.release(new.key, reader)
@@ -87,7 +100,7 @@ class Budget:
         return ""
 
     def release(self, key: ResourceKey, reader: Reader) -> None:
-        """Stop counting a resource. Idempotent."""
+        """Subtract a resource from the zone's quota usage. Idempotent."""
         self._count_stored(reader)
         size, shares, entries = self._charges.pop(key, _Charge())
         for share in shares:
@@ -119,13 +132,17 @@ def _charge_of(resource: Resource, size: int, reader: Reader) -> _Charge:
 
 
 def _entries(resource: Resource) -> Iterator[Hashable]:
-    """What proxies of other zones get a cluster or a principal for. A service counts once for all ingresses."""
+    """Yield a key for each port, identity or service that adds a cluster or principal to other zones' proxies.
+
+    A service has the same key in all ZoneIngresses, so it counts once.
+    """
     if MESH_SERVICE.owns(resource):
         count = len(resource.spec.ports or ()) + len(resource.spec.identities or ())
         yield from ((resource.key, number) for number in range(count))
     elif resource.kind in ("ZoneIngress", "ZoneServices"):
         yield from (
-            (each.mesh, (each.tags or {}).get(SERVICE_TAG)) for each in resource.spec.available_services
+            (service.mesh, (service.tags or {}).get(SERVICE_TAG))
+            for service in resource.spec.available_services
         )
 
 

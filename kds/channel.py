@@ -1,4 +1,4 @@
-"""The connection of a zone to a global control plane: address, TLS, keepalive and limits of messages.
+"""Opens a zone's gRPC channel to the global control plane, with TLS, keepalive and message size limits.
 
 Both protocols use it, with one channel for all their calls.
 """
@@ -20,7 +20,8 @@ from raftmesh_api.transport.tls import verifying_context
 
 PORT = 5685
 CONNECT_TIMEOUT_S = 10.0
-# Kuma disconnects clients that ping more often than every 15 s. A Global that vanishes is noticed after both.
+# Kuma disconnects clients that ping more often than every 15 s. A dead Global is detected after the interval plus the
+# timeout.
 KEEPALIVE_INTERVAL_S = 20.0
 KEEPALIVE_TIMEOUT_S = 15.0
 # The channel is replaced after each failure, so gRPC's own reconnects only delay it.
@@ -43,11 +44,13 @@ class CannotConnect(Exception):
 
 @dataclass(frozen=True, slots=True)
 class GlobalAddress:
-    """The address of a global control plane.
+    """The address and connection options of a global control plane.
 
-    url: `grpcs://host:port`, or with `grpc` without TLS. ca: PEM certificates of the CA that signed the server's
-    certificate, b"" for those of the system. skip_verify: accept every certificate. message_bytes_max: of a received
-    message, uncompressed.
+    Attributes:
+        url: `grpcs://host:port`, or `grpc://host:port` without TLS.
+        ca: The CA certificates (PEM) that verify the server, or b"" for the system's trust store.
+        skip_verify: Whether any server certificate is accepted.
+        message_bytes_max: The size limit of a received message, after decompression.
     """
 
     url: str
@@ -61,7 +64,7 @@ class GlobalAddress:
 
     @property
     def host_port(self) -> tuple[str, int]:
-        """Raises CannotConnect."""
+        """The URL's host and port, which defaults to PORT. Raises CannotConnect if the URL is invalid."""
         try:
             parts = urlsplit(self.url)
             host, port = parts.hostname, parts.port or PORT
@@ -73,7 +76,7 @@ class GlobalAddress:
 
 
 async def open_channel(address: GlobalAddress, user_agent: str = "") -> grpc.aio.Channel:
-    """Return a channel that is connected. Raises CannotConnect."""
+    """Open a gRPC channel to Global, and wait until it is connected. Raises CannotConnect."""
     host, port = address.host_port
     target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     options = [
@@ -86,7 +89,7 @@ async def open_channel(address: GlobalAddress, user_agent: str = "") -> grpc.aio
         channel = grpc.aio.insecure_channel(target, options, grpc.Compression.Gzip)
     else:
         ca = address.ca or _system_cas()
-        if address.skip_verify:  # gRPC cannot skip the verification, but accept exactly this certificate
+        if address.skip_verify:  # gRPC cannot skip verification, so trust exactly the presented certificate.
             ca = presented
             options.append(("grpc.ssl_target_name_override", _name_in(presented) or host))
         credentials = grpc.ssl_channel_credentials(ca)
@@ -106,9 +109,10 @@ async def open_channel(address: GlobalAddress, user_agent: str = "") -> grpc.aio
 
 
 async def _presented_certificate(host: str, port: int, address: GlobalAddress) -> bytes:
-    """The server's certificate in PEM, b"" without TLS.
+    """Probe the server with a separate connection, and return its certificate in PEM; b"" without TLS.
 
-    Raises CannotConnect: gRPC would only say, after a while, that it failed to connect.
+    Raises:
+        CannotConnect: The probe failed. gRPC would report that only after a delay, and without the reason.
     """
     context = _tls(address) if address.is_secure else None
     try:
@@ -144,13 +148,13 @@ def _tls(address: GlobalAddress) -> ssl.SSLContext:
 
 
 def _system_cas() -> bytes | None:
-    """The CAs that this machine trusts; gRPC would use a list of its own."""
+    """Return the host's CA bundle, or None if it has none. By default, gRPC would use its own bundle."""
     file = ssl.get_default_verify_paths().cafile
     return Path(file).read_bytes() if file else None
 
 
 def _name_in(certificate: bytes) -> str:
-    """A name for which a certificate is valid; "" if it has none."""
+    """Return a host name or IP address that matches the certificate's SANs, or "" if there is none."""
     parsed = x509.load_pem_x509_certificate(certificate)
     try:
         names = parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value

@@ -1,4 +1,4 @@
-"""Tell the entries of the current restore epoch from those that came with a backup or a reverted disk.
+"""Distinguishes log entries of the current restore epoch from those that came from a backup or a reverted disk.
 
 A restore moves the log to a new range of indexes (ADR 22). A revert of all disks keeps the range, so its epoch begins
 with the record that notes it (ADR 243).
@@ -16,7 +16,10 @@ _RANGES_MAX = 10_000_000
 
 
 def index_range(view: View) -> str:
-    """Return the number of the log's range of indexes, which names the records that end with the next restore."""
+    """Return the number of the log's current index range.
+
+    Records that are named after it expire with the next restore.
+    """
     return str(view.index // RESTORE_EPOCH_GAP)
 
 

@@ -87,7 +87,9 @@ class LastResorts:
         if MESH_SERVICE.owns(source):
             return replace(source, spec=msgspec.structs.replace(source.spec, state="Unavailable"))
         gone = self._withdrawn(view)[source.key]
-        kept = tuple(each for each in source.spec.available_services if (each.mesh, _tags(each)) not in gone)
+        kept = tuple(
+            offer for offer in source.spec.available_services if (offer.mesh, _tags(offer)) not in gone
+        )
         return replace(source, spec=msgspec.structs.replace(source.spec, available_services=kept))
 
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
@@ -102,7 +104,7 @@ class LastResorts:
         """Return all offers that are withdrawn in a view. The result is cached as long as the view exists."""
         if view not in self._known:
             zones = _Zones(view, self._receiver, self._own, self._offers)
-            self._offers = {each.record.key: each for found in zones.offers.values() for each in found}
+            self._offers = {offers.record.key: offers for found in zones.offers.values() for offers in found}
             self._known[view] = {**dict(zones.entries()), **dict.fromkeys(zones.services(), frozenset())}
         return self._known[view]
 
@@ -127,7 +129,7 @@ class _Zones:
             if is_serving(ingress) and ingress.spec.is_advertised and self._is_enabled(zone):
                 self._ingresses[zone].append(ingress)
         heard = {
-            zone: [each for each in ingresses if UNREACHABLE_LABEL not in each.labels]
+            zone: [candidate for candidate in ingresses if UNREACHABLE_LABEL not in candidate.labels]
             for zone, ingresses in self._ingresses.items()
         }
         # The zones that have at least one reachable ingress.
@@ -160,25 +162,29 @@ class _Zones:
                 for service, offers in unreachable.items()
                 for tags in self._replaced(service, offers)
             )
-            yield from ((each.key, gone) for each in self._ingresses[zone] if gone)
+            yield from ((ingress.key, gone) for ingress in self._ingresses[zone] if gone)
 
     def _replaced(self, service: Service, unreachable: set[Tags]) -> Iterator[Tags]:
         """Yield the tags of a service's unreachable entries for which every caller has a reachable alternative."""
         others = [
             tags
             for zone in self._heard
-            for each in self.offers[zone]
-            for tags in each.served.get(service, ())
+            for offers in self.offers[zone]
+            for tags in offers.served.get(service, ())
         ]
         # The receiving zone's own instances count too. Read its Dataplanes, because it may have no ingress.
         for key in self._view.lookup("dataplane_by_service", *service) if self._receiver else ():
             proxy = self._view.get(*key)
             if proxy is not None and proxy.zone == self._receiver:
                 inbounds = proxy.spec.networking.inbound
-                others += [_tags(each) for each in inbounds if each.is_ready and each.service == service[1]]
+                others += [
+                    _tags(inbound)
+                    for inbound in inbounds
+                    if inbound.is_ready and inbound.service == service[1]
+                ]
         for tags in unreachable if others else ():
             needed = {pair for pair in tags if self._is_selected(service[0], pair, tags)}
-            if any(needed <= each for each in others):
+            if any(needed <= alternative for alternative in others):
                 yield tags
 
     def _is_selected(self, mesh: str, pair: Pair, tags: Tags) -> bool:
@@ -246,7 +252,9 @@ class _Zones:
         if zone == self._receiver or zone in self._heard:
             return True
         addresses = (
-            each for each in MESH_ZONE_ADDRESS.list(self._view, mesh) if (each.zone or self._own) == zone
+            address
+            for address in MESH_ZONE_ADDRESS.list(self._view, mesh)
+            if (address.zone or self._own) == zone
         )
         return self._is_enabled(zone) and any(map(is_serving, addresses))
 

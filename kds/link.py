@@ -1,4 +1,4 @@
-"""What the control plane sees of the link between a zone and Global, in either protocol and on either side."""
+"""The common interface to a link between a zone and Global, for both protocols and both sides."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from mesh.records.links import Held, LinkStatus
 
 
 class Link(Protocol):
-    """One connection: a `kds.events.link.EventLink` between clusters of raftmesh, or a `KumaLink`."""
+    """One connection between a zone and Global: a `kds.events.link.EventLink` with raftmesh, or a `KumaLink`."""
 
     @property
     def is_connected(self) -> bool:
@@ -24,22 +24,25 @@ class Link(Protocol):
 
     @property
     def is_complete(self) -> bool:
-        """Whether `status` has all held differences, so that a confirmation is no longer needed if there are none."""
+        """Whether `status` lists all changes that await an operator.
+
+        If it then lists none, a confirmation is obsolete.
+        """
 
     @property
     def counters(self) -> Mapping[str, Counters] | None:
-        """The responses of each kind, for the ZoneInsight; None if the link does not count them."""
+        """The response counters by kind, for the ZoneInsight; None if the link does not keep any."""
 
     def status(self) -> LinkStatus:
-        """Return the state of the link, but for what only the caller knows: connected, since, replica, last_error."""
+        """Return the link's status. The caller must fill in `connected`, `since`, `replica` and `last_error`."""
 
 
 @dataclass(eq=False, slots=True)
 class KumaLink:
-    """A link in Kuma's protocol. Its two directions are separate calls, whose parts are set when they open.
+    """A link that uses Kuma's KDS. Each direction is a separate gRPC stream, whose session is set when it opens.
 
     Attributes:
-        held: What was held on the previous connection; it is reported until copies are received.
+        held: The changes that awaited confirmation on the previous connection. They are reported until `copies` is set.
     """
 
     zone: str
@@ -53,16 +56,16 @@ class KumaLink:
 
     @property
     def is_complete(self) -> bool:
-        """See Link."""
+        """Whether the peer has listed every kind, so that all changes that need confirmation are known."""
         return self.receiving is not None and not self.receiving.waiting
 
     @property
     def counters(self) -> Mapping[str, Counters] | None:
-        """See Link."""
+        """The response counters by kind, or None until the sending stream has opened."""
         return None if self.sending is None else self.sending.counters
 
     def status(self) -> LinkStatus:
-        """See Link."""
+        """Return the lag, counters, problems and held changes of both directions."""
         sending, copies = self.sending, self.copies
         lag_events, lag_s = sending.lag(asyncio.get_running_loop().time()) if sending else (0, 0.0)
         refused = {} if copies is None else copies.refused

@@ -25,51 +25,58 @@ _DEFAULT_PERMISSIONS = Permissions()
 
 
 def truncate_problem(kind: str, mesh: str, name: str, reason: str) -> tuple[str, str, str, str]:
-    """Return the parts of a problem, truncated for records and messages: a peer chooses them."""
+    """Truncate a rejected resource's key and reason for storage and display, since the peer controls their length."""
     return kind[:KEY_CHARS_MAX], mesh[:KEY_CHARS_MAX], name[:KEY_CHARS_MAX], reason[:_REASON_CHARS_MAX]
 
 
 def count_of(held: Iterable[Held]) -> int:
     """Return the number of held deletions and changes."""
-    return sum(each.deleted + each.changed for each in held)
+    return sum(summary.deleted + summary.changed for summary in held)
 
 
 def newly_held(before: LinkStatus, link: LinkStatus) -> str:
-    """Return the line for the log when a link begins to hold differences of a kind; "" otherwise."""
+    """Return a log message if changes of an additional kind now await an operator's confirmation, and "" otherwise."""
     held, known = (*link.held, *link.held_by_peer), (*before.held, *before.held_by_peer)
-    if {each.kind for each in held} <= {each.kind for each in known}:
+    if {summary.kind for summary in held} <= {summary.kind for summary in known}:
         return ""
-    kinds = ", ".join(f"{count_of((each,))} {each.kind}" for each in held)
+    kinds = ", ".join(f"{count_of((summary,))} {summary.kind}" for summary in held)
     return f"the link of {link.zone} holds differences ({kinds}); see `raftmesh zone status {link.zone}`"
 
 
 def urgent(link: LinkStatus) -> tuple[object, ...]:
-    """Return the fields that are recorded as soon as they change."""
+    """Return the link status fields whose changes are written to the log immediately, without throttling."""
     return link.connected, link.held, link.held_by_peer, link.peer_epoch, link.roots, link.notice
 
 
 def plan_of(link: LinkStatus) -> str:
-    """Return the id of what both sides hold; a confirmation that names another one is refused."""
+    """Return a hash of the changes that await confirmation on both sides.
+
+    A confirmation with another hash is rejected.
+    """
     sides = [
-        [(each.kind, each.deleted, each.digest) for each in held] for held in (link.held, link.held_by_peer)
+        [(summary.kind, summary.deleted, summary.digest) for summary in held]
+        for held in (link.held, link.held_by_peer)
     ]
     return hashlib.blake2b(msgspec.json.encode(sides), digest_size=8).hexdigest()
 
 
 def holder_of(reader: Reader, zone: str) -> Holder:
-    """See Holder; empty if the zone has not connected since this record exists."""
+    """Return the record of the cluster that has connected under a zone's name; an empty one if none is stored."""
     return ZONE_HOLDER.get(reader, zone) or Holder()
 
 
 def permissions_of(reader: Reader, zone: str) -> Permissions:
-    """Return the permissions of a zone, which need not exist."""
+    """Return a zone's permissions, or the defaults if none are stored. The zone need not exist."""
     return ZONE_PERMISSIONS.get(reader, zone) or _DEFAULT_PERMISSIONS
 
 
 def read_allowed(view: View, zone: str, record: Record[Allowed] = CONFIRMATION) -> Allowed:
-    """Return what the operator has confirmed. A confirmation that a backup has brought back does not count.
+    """Return the operator's confirmation of a link's held changes; an empty one if there is none.
 
-    record: CONFIRMATION_FOR_ZONE for what Global passes on to the zone.
+    A confirmation that was restored from a backup is ignored.
+
+    Args:
+        record: Pass CONFIRMATION_FOR_ZONE to read the confirmation that Global forwards to the zone.
     """
     confirmed = record.get(view, zone) if is_current(view, record.key(zone)) else None
     return confirmed or Allowed()

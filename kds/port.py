@@ -48,7 +48,7 @@ class LiveViews(Protocol):
     def index(self) -> int: ...
 
     def subscribe(self, subscriber: Callable[[View, Changes, Commit | None], None]) -> Callable[[], None]:
-        """Call `subscriber` after each change, on the event loop. Returns a function that ends this."""
+        """Call `subscriber` after each change, on the event loop. Returns a function that unsubscribes."""
         ...
 
     def commits(self, after: int) -> AsyncIterator[Commit | Bookmark]:
@@ -59,7 +59,12 @@ class LiveViews(Protocol):
 
 
 class CallRefused(Exception):
-    """A call of the peer ends with this gRPC status. detail: what is wrong and what to do, for the peer's log."""
+    """An error that terminates a peer's gRPC call.
+
+    Attributes:
+        code: The name of the gRPC status.
+        detail: The problem and its remedy, for the peer's log.
+    """
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(detail)

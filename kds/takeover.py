@@ -1,6 +1,8 @@
-"""Keeps a Global from wiping a zone whose state it does not have (ADR 62).
+"""Prevents Global from overwriting a zone's meshes with empty or outdated state (ADR 62).
 
-A zone of Kuma deletes every mesh, CA and policy that the first lists of its Global lack. So before Global sends
+A zone is *taken over* once Global may send it resources.
+
+A Kuma zone deletes every mesh, CA and policy that the first lists of its Global lack. So before Global sends
 anything to a zone for the first time, it finds out whether the zone has meshes:
 
 | the zone | has meshes if |
@@ -15,7 +17,7 @@ After a restore of Global (ADR 69), more zones wait:
 
 | the zone | gets nothing until |
 |---|---|
-| runs Kuma | the operator confirms. Global takes the resources of a zone of Kuma meanwhile |
+| runs Kuma | the operator confirms. Global still accepts the zone's resources meanwhile |
 | reports that its permissions were changed after the backup | the operator confirms |
 | is new | Global has caught up with all other zones, or the operator confirms |
 """
@@ -46,7 +48,7 @@ from raftstore.types import Absent, Key, Txn
 
 # Kuma lists all kinds within seconds, but nothing at all while it has no resource.
 LISTED_S_MAX = 60.0
-# Of the first lists of a zone without meshes, which are kept in memory until it is taken over.
+# The size limit of a new zone's initial lists, which are buffered in memory until the zone is taken over.
 LISTED_BYTES_MAX = 1 << 20
 
 
@@ -55,7 +57,10 @@ NOT_LISTED = Takeover("unknown", "has not listed its resources, so it may have m
 
 
 def takeover_of(reader: Reader, zone: str) -> Takeover | None:
-    """None for a zone that has never tried to connect. One that an earlier release has served is taken over."""
+    """Return the record of whether Global may sync to a zone, or None if the zone has never tried to connect.
+
+    A zone that an earlier release has served has only a ZoneInsight, and counts as confirmed.
+    """
     if (takeover := ZONE_TAKEOVER.get(reader, zone)) is not None:
         return takeover
     return CONFIRMED if ZONE_INSIGHT.get(reader, "", zone) is not None else None
@@ -74,7 +79,7 @@ def zones_ahead(view: View) -> list[str]:
         is_compared = link is not None and link.peer_epoch == epoch
         return not is_compared and (takeover.restored or not is_current(view, ZONE_TAKEOVER.key(zone)))
 
-    return [each.name for each in ZONE.list(view) if is_ahead(each.name)] if epoch else []
+    return [resource.name for resource in ZONE.list(view) if is_ahead(resource.name)] if epoch else []
 
 
 def why_refused(reader: Reader, zone: str) -> str:
@@ -100,7 +105,7 @@ def why_refused(reader: Reader, zone: str) -> str:
 
 
 def as_new(view: View) -> Takeover:
-    """Return the takeover state of a zone without meshes."""
+    """Return the takeover state for a zone without meshes: confirmed, unless a restored Global is still catching up."""
     if ahead := zones_ahead(view):
         reason = f"is new, and would get CAs and policies that zone {ahead[0]} may have replaced since"
         return Takeover("unknown", reason, restored=True)
@@ -108,7 +113,7 @@ def as_new(view: View) -> Takeover:
 
 
 def takeover_from_metadata(reader: View, headers: Mapping[str, str]) -> Takeover:
-    """Return what follows from the metadata of a zone of raftmesh."""
+    """Decide from a raftmesh zone's gRPC metadata whether Global may sync to it without an operator's confirmation."""
     meshes, own = headers.get(MESHES_HEADER), CLUSTER_ID.get(reader)
     if meshes is None:
         return Takeover("unknown", "runs a release that does not report whether it has meshes")
@@ -120,7 +125,7 @@ def takeover_from_metadata(reader: View, headers: Mapping[str, str]) -> Takeover
 
 
 def lost_permissions(view: View, zone: str, headers: Mapping[str, str]) -> str:
-    """Return the state of a raftmesh zone that knows later permissions than this Global; "" for any other."""
+    """Return a reason to pause syncing if a zone reports a permission change that Global has lost; "" otherwise."""
     known = headers.get(PERMITTED_HEADER, "")[:20]
     if known.isdecimal() and int(known) > ZONE_PERMISSIONS.version(view, zone):
         return "had its permissions changed after that (`raftmesh zone allow`), so those here may be wider"
@@ -128,7 +133,9 @@ def lost_permissions(view: View, zone: str, headers: Mapping[str, str]) -> str:
 
 
 async def first_lists(read: Callable[[], Awaitable[bytes | None]]) -> tuple[Takeover, list[bytes]]:
-    """Read a zone's responses until it is known whether it has meshes. Returns that, and the responses.
+    """Read a Kuma zone's initial lists until it is known whether it has meshes that Global would overwrite.
+
+    Return the takeover state and, if that is confirmed, the responses that were read.
 
     All kinds must have been requested. Raises CallRefused.
     """
@@ -155,7 +162,11 @@ async def first_lists(read: Callable[[], Awaitable[bytes | None]]) -> tuple[Take
 
 
 class Takeovers:
-    """Records and enforces what is found out about zones. actor: of the writes."""
+    """Records and enforces whether Global may sync to each zone, or must wait for an operator's confirmation.
+
+    Args:
+        actor: The author of the writes, for the audit history.
+    """
 
     def __init__(self, store: Store, live: LiveViews, actor: str) -> None:
         self._store = store
@@ -163,12 +174,15 @@ class Takeovers:
         self._actor = actor
 
     def is_decided(self, zone: str) -> bool:
-        """Return whether the zone is taken over, or only the operator can change that."""
+        """Return whether syncing to a zone is confirmed, or rejected until an operator confirms it."""
         known = takeover_of(self._live.view, zone)
         return known is not None and known.state != "unknown"
 
     async def record(self, zone: str, takeover: Takeover) -> None:
-        """Record the state, unless there is a decision. It creates the Zone, so that its link is shown."""
+        """Store a zone's takeover state, unless it is already decided.
+
+        Create a missing Zone, so that its link is shown.
+        """
         while not self.is_decided(zone) and takeover_of(self._live.view, zone) != takeover:
             view, record = self._live.view, Key("Zone", "", zone)
             writes = [put_of(ZONE_TAKEOVER.resource(takeover, zone))]
@@ -187,7 +201,10 @@ class Takeovers:
             )
 
     async def wait(self, zone: str) -> None:
-        """Wait for the decision, which another call of the zone brings about, perhaps on another replica."""
+        """Wait until another call, perhaps on another replica, has decided whether Global may sync to a zone.
+
+        After LISTED_S_MAX seconds, record that the zone has not listed its resources, unless a restore is blocking it.
+        """
         clock = asyncio.get_running_loop().time
         deadline = clock() + LISTED_S_MAX
         while not self.is_decided(zone) and clock() < deadline:
@@ -196,9 +213,10 @@ class Takeovers:
             await self.record(zone, NOT_LISTED)
 
     async def note_restore(self, zone: str, why: str = "") -> None:
-        """Let a zone wait for the operator, if it is the first contact after a restore.
+        """On a zone's first connection after Global was restored, pause syncing to it until an operator confirms.
 
-        why: the state; by default, that it cannot hold differences.
+        Args:
+            why: The reason to show. By default, it is that the zone cannot hold outdated changes itself.
         """
         while True:
             view, key = self._live.view, ZONE_TAKEOVER.key(zone)
@@ -223,7 +241,7 @@ class Takeovers:
         return known is not None and known.restored
 
     def require(self, zone: str) -> None:
-        """Raises CallRefused unless the zone is taken over."""
+        """Raise CallRefused unless it is confirmed that Global may take over the zone's meshes."""
         known = takeover_of(self._live.view, zone)
         if known is None or known.state != "confirmed":
             reason = why_refused(self._live.view, zone) or f"zone {zone!r} was deleted on Global"
@@ -231,9 +249,19 @@ class Takeovers:
 
 
 def _was_served(view: View, zone: str) -> bool:
-    """Whether a zone has connected since the restore, so under a release that did not record it."""
+    """Return whether a zone's insight shows a connection since the restore, which an earlier release did not record."""
     insight = ZONE_INSIGHT.get(view, "", zone)
     first = first_index(view)
-    times = [each.connect_time for each in insight.spec.subscriptions if each.connect_time] if insight else []
-    since_ms = min((each.modified_ms for each in view.unordered() if each.version >= first), default=0)
+    times = (
+        [
+            subscription.connect_time
+            for subscription in insight.spec.subscriptions
+            if subscription.connect_time
+        ]
+        if insight
+        else []
+    )
+    since_ms = min(
+        (resource.modified_ms for resource in view.unordered() if resource.version >= first), default=0
+    )
     return bool(times and since_ms) and datetime.fromisoformat(times[-1]).timestamp() * 1000 >= since_ms

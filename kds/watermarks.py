@@ -44,7 +44,7 @@ class Watermark(NamedTuple):
 
 
 def with_new_term(view: View) -> Resource:
-    """Return the lineage record with which a new leader begins its term."""
+    """Return the lineage record for a new leader, with a new random term ID, the earlier ones and the signing key."""
     suffix = index_range(view)
     term = secrets.randbits(32)
     before = LINEAGE.get(view, suffix)

@@ -46,7 +46,7 @@ from raftstore.types import (
 
 # Leaves room for the preconditions of the link and of its position, which the caller adds to each transaction.
 _PRECONDITIONS_MAX = TXN_PRECONDITIONS_MAX - 2
-# What the encoding of a write and its precondition adds to their keys and value, generously.
+# A generous estimate of the encoding overhead of one write and its precondition, beyond their keys and value.
 _OVERHEAD_BYTES = 64
 
 AgeOf = Callable[[Resource, Resource | None], Age]

@@ -86,7 +86,7 @@ class Comparison:
             self._look(self._received.popleft())
             return []
         if self._ask:
-            return [self._next_question()]
+            return [self._next_request()]
         if self._first or self._send or self._absent:
             return [self._next_differences()]
         if self._asked or not self._may_end(self.index):
@@ -148,7 +148,7 @@ class Comparison:
             else:
                 self._send.append(key)
 
-    def _next_question(self) -> Ask:
+    def _next_request(self) -> Ask:
         some = [self._ask.popleft() for _ in range(min(RANGES_MAX, len(self._ask)))]
         self._asked += len(some)
         return Ask(

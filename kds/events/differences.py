@@ -63,7 +63,9 @@ class Differences:
         """Record the resources that the sender lacks, and the kinds of which it has sent new or changed resources."""
         self._sent_kinds.update(change.kind for change in frame.changes if change.kind in KINDS)
         if self._own is not None:
-            self._absent.update(key for each in frame.absent if (key := self._own.find(each)) is not None)
+            self._absent.update(
+                key for key_hash in frame.absent if (key := self._own.find(key_hash)) is not None
+            )
 
     def forget_deleted(self, get: Callable[[ResourceKey], Resource | None]) -> None:
         """Drop the resources that no longer exist locally from the candidates for deletion.
@@ -88,11 +90,11 @@ class Differences:
         responses: list[Frame] = []
         if frame.digests:
             responses.append(
-                Digests(self._id, tuple(_sums(self._own, Range(*each)) for each in frame.digests))
+                Digests(self._id, tuple(_sums(self._own, Range(*bounds)) for bounds in frame.digests))
             )
         if frame.contents:
             responses.append(
-                Contents(self._id, tuple(_items(self._own, Range(*each)) for each in frame.contents))
+                Contents(self._id, tuple(_items(self._own, Range(*bounds)) for bounds in frame.contents))
             )
         return responses
 
@@ -162,7 +164,11 @@ class Differences:
 def _sums(own: digests.Digests, part: Range) -> tuple[int, int, tuple[int, ...], tuple[int, ...]]:
     """Return a range's entry in a Digests frame: start, bits, and the checksums and counts of its subranges."""
     parts = tuple(part.parts())
-    return (*part, tuple(own.sum(each) for each in parts), tuple(own.count(each) for each in parts))
+    return (
+        *part,
+        tuple(own.sum(subrange) for subrange in parts),
+        tuple(own.count(subrange) for subrange in parts),
+    )
 
 
 def _items(own: digests.Digests, part: Range) -> tuple[int, int, tuple[int, ...], tuple[int, ...]]:

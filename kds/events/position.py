@@ -28,6 +28,6 @@ def current_zones(view: View) -> tuple[str, ...]:
 
     Global has caught up with a zone once it has completed a comparison, and holds none of that zone's changes.
     """
-    zones = (each.name for each in ZONE.list(view)) if current_epoch(view) else ()
+    zones = (resource.name for resource in ZONE.list(view)) if current_epoch(view) else ()
     positions = ((zone, read(view, zone)[0]) for zone in zones if is_current(view, LINK_POSITION.key(zone)))
-    return tuple(zone for zone, each in positions if not each.incomplete and not each.held)
+    return tuple(zone for zone, stored in positions if not stored.incomplete and not stored.held)

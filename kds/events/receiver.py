@@ -319,7 +319,10 @@ class Receiver:
             frame = self._queue[0].frame
             if isinstance(frame, frames.Compare) and batch.units:
                 break  # Commit the pending writes first, so that the comparison's snapshot includes them.
-            if isinstance(frame, frames.Differences | frames.Compared) and not self._is_enough():
+            if (
+                isinstance(frame, frames.Differences | frames.Compared)
+                and not self._should_write_differences()
+            ):
                 break
             self._taken.append(queued := self._queue.popleft())
             self.processed += 1
@@ -404,7 +407,9 @@ class Receiver:
     def _deletes_mesh_in_use(self, commit: frames.Commit, view: View) -> bool:
         """Return whether a commit from Global deletes a Mesh that still has proxies in this zone."""
         deleted = (
-            ResourceKey(each.kind, each.mesh, each.name) for each in commit.changes if each.value is None
+            ResourceKey(change.kind, change.mesh, change.name)
+            for change in commit.changes
+            if change.value is None
         )
         return self._rules.sends_meshes and bool(meshes_in_use(deleted, view))
 
@@ -447,7 +452,7 @@ class Receiver:
         if (differences := self._differences) is not None:
             self._state = State.CONCLUDING
             differences.forget_deleted(batch.get)
-            before = {each.kind for each in self.held if each.deleted}
+            before = {summary.kind for summary in self.held if summary.deleted}
             delete = differences.decide(
                 view, self.hold, before, self._allowed.deletions, is_outdated=self._is_outdated
             )
@@ -468,10 +473,12 @@ class Receiver:
         )
         return self._divided([*batch.units, *used], after)
 
-    def _is_enough(self) -> bool:
+    def _should_write_differences(self) -> bool:
         """Return whether to write the queued differences now: the comparison has ended, or they fill a transaction."""
         size = self._queue[-1].end_bytes - self.processed_bytes
-        return size >= WRITE_BYTES_MAX or any(isinstance(each.frame, frames.Compared) for each in self._queue)
+        return size >= WRITE_BYTES_MAX or any(
+            isinstance(queued.frame, frames.Compared) for queued in self._queue
+        )
 
     def _report(self) -> None:
         """Record the batch's rejected resources for the link's status, and queue a Refused frame for the sender."""
@@ -479,9 +486,9 @@ class Receiver:
         if not refusals:
             return
         self.refused_count += len(refusals)
-        self._has_deferred |= any(each.reason.startswith((EXCEEDED, NAME_IN_USE)) for each in refusals)
-        some = tuple(truncate_problem(*each.key, each.reason) for each in refusals[:PROBLEMS_MAX])
-        newest = ((ResourceKey(*each[:3]), each[3]) for each in some)
+        self._has_deferred |= any(refusal.reason.startswith((EXCEEDED, NAME_IN_USE)) for refusal in refusals)
+        some = tuple(truncate_problem(*refusal.key, refusal.reason) for refusal in refusals[:PROBLEMS_MAX])
+        newest = ((ResourceKey(*problem[:3]), problem[3]) for problem in some)
         self.refused = dict([*self.refused.items(), *newest][-PROBLEMS_MAX:])
         # A peer that does not read its responses must not make this queue grow without limit.
         if len(self._responses) < PROBLEMS_MAX:

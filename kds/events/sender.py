@@ -248,7 +248,7 @@ class Sender:
         if self.withheld:
             for key in self.withheld.keys() & set(self._rules.affected(before, after, changed)):
                 self._copy(key, after)  # This clears the entry in `withheld` if it no longer applies.
-        self.withheld.update((each.key, each.reason) for each in copies.withheld)
+        self.withheld.update((withheld.key, withheld.reason) for withheld in copies.withheld)
         there = {copy.key for copy in copies.copies}
         yield from (Change(*key) for key in copies.removed if key not in there)
         yield from (change_of(copy, after, is_event=True) for copy in copies.copies)

@@ -272,7 +272,7 @@ class Session:
         if (receiver.is_settled or self.notice) and (told is None or told.held != receiver.held):
             meshes = () if self._is_global else sorted(receiver.hold.meshes())
             roots = {mesh: pem.decode(errors="replace") for mesh in meshes if (pem := self.roots(view, mesh))}
-            is_held = not self._is_global and any(each.kind == "GlobalSecret" for each in receiver.held)
+            is_held = not self._is_global and any(summary.kind == "GlobalSecret" for summary in receiver.held)
             secret = GLOBAL_SECRET.get(view, "", ZONE_REVOCATIONS) if is_held else None
             revoked = secret.spec.value()[-REVOKED_CHARS_MAX:].decode(errors="replace") if secret else ""
             self._told_holding = frames.Holding(receiver.held, roots, self.notice, revoked)
@@ -301,7 +301,7 @@ class Session:
             size += len(mesh) + len(pem)
             if size <= ROOTS_BYTES_MAX and MESH.get(view, "", mesh) and permissions.allows_mesh(mesh):
                 roots[mesh] = pem
-        held = {each.kind: each.bounded() for each in frame.held if each.kind in KINDS}
+        held = {summary.kind: summary.bounded() for summary in frame.held if summary.kind in KINDS}
         notice = "" if self._is_global else truncate_problem("", "", "", frame.notice)[3]
         return frames.Holding(tuple(held.values()), roots, notice, frame.revoked[-REVOKED_CHARS_MAX:])
 
@@ -310,8 +310,8 @@ class Session:
         if isinstance(frame, Applied):
             self._credit_bytes = frame.bytes
         if isinstance(frame, frames.Refused):
-            newest = (truncate_problem(*each) for each in frame.events[-PROBLEMS_MAX:])
-            known = [*self.refused.items(), *((each[:3], each[3]) for each in newest)]
+            newest = (truncate_problem(*event) for event in frame.events[-PROBLEMS_MAX:])
+            known = [*self.refused.items(), *((problem[:3], problem[3]) for problem in newest)]
             self.refused = dict(known[-PROBLEMS_MAX:])
         sender.received(frame)
 

@@ -1,9 +1,9 @@
-"""Resources as KDS sends them: a KumaResource with metadata, spec and status, under a name and a version.
+"""Encodes and decodes resources in the KDS wire format: a named and versioned KumaResource message.
 
-A spec travels as protobuf, or as JSON in an Any without a type URL; which of both is fixed for each kind, and a peer
-that meets the other form ends the connection. Here both are read.
+Depending on the kind, a spec is sent as protobuf, or as JSON in an Any without a type URL. Kuma closes the connection
+if it receives the wrong form. This module decodes both.
 
-The zones get the same copies of most resources (kds/rules caches them), so an encoded copy is kept while there is room.
+Most resources are the same object for all zones (kds/rules caches them), so their encodings are cached too.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _SPECS = {
         "ZoneIngressInsight",
     )
 }
-"""The kinds whose specs travel as protobuf, with their messages."""
+"""The protobuf message class for each kind whose spec is sent as protobuf."""
 
 _CACHE_BYTES_MAX = 64 << 20
 _CACHE_ENTRY_BYTES = 600  # the size of an entry besides the encoded bytes
@@ -53,7 +53,11 @@ _from_json = msgspec.json.Decoder().decode
 
 
 class UndecodableResource(ValueError):
-    """A received resource that cannot be read. reason: the faulty fields and what is wrong with them."""
+    """A received resource cannot be decoded.
+
+    Attributes:
+        reason: The invalid fields and their errors.
+    """
 
     def __init__(self, kind: str, name: str, reason: str) -> None:
         super().__init__(f"{kind} {name}: {reason}")
@@ -64,7 +68,13 @@ class UndecodableResource(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Encoded:
-    """A resource on the wire. name: `<name>.<mesh>`. entry: the bytes that a DeltaDiscoveryResponse has of it."""
+    """A resource in the KDS wire format.
+
+    Attributes:
+        name: `<name>.<mesh>`.
+        version: The SHA-256 of the serialized KumaResource, in hex.
+        entry: The serialized element of a DeltaDiscoveryResponse's `resources` field.
+    """
 
     name: str
     version: str
@@ -80,16 +90,16 @@ def wire_name(mesh: str, name: str) -> str:
 
 
 class Encoder:
-    """Encodes resources and keeps the results, at most `bytes_max`; the oldest are dropped first."""
+    """Encodes resources for KDS, and keeps the results in a size-limited cache that evicts the oldest first."""
 
     def __init__(self, bytes_max: int = _CACHE_BYTES_MAX) -> None:
         self._bytes_max = bytes_max
         self._bytes = 0
-        # By identity. The values hold the resource, so that its id is not used again.
+        # Keyed by `id`. Each value references its resource, so that Python cannot reuse the id.
         self._known: dict[int, tuple[Resource, Encoded]] = {}
 
     def encode(self, resource: Resource) -> Encoded:
-        """Return the resource on the wire."""
+        """Return a resource in the KDS wire format, from the cache if this object was encoded before."""
         known = self._known.get(id(resource))
         if known is not None:
             return known[1]
@@ -103,7 +113,7 @@ class Encoder:
 
 
 def encode(resource: Resource) -> Encoded:
-    """Return the resource on the wire, encoded anew."""
+    """Encode a resource in the KDS wire format, without caching."""
     message = KumaResource()
     message.meta.name = resource.name
     message.meta.mesh = resource.mesh
@@ -129,7 +139,11 @@ def encode(resource: Resource) -> Encoded:
 def response(
     kind: str, nonce: str, control_plane: str, resources: Iterable[Encoded], removed: Iterable[str] = ()
 ) -> bytes:
-    """Return the bytes of a DeltaDiscoveryResponse. control_plane: the zone's name, or "global"."""
+    """Serialize a DeltaDiscoveryResponse from resources that are already encoded.
+
+    Args:
+        control_plane: The sender's identifier: the zone's name, or "global".
+    """
     parts = [resource.entry for resource in resources]
     parts += [_field(4, kind.encode()), _field(5, nonce.encode())]
     parts += [_field(6, name.encode()) for name in removed]
@@ -138,7 +152,7 @@ def response(
 
 
 def _field(number: int, body: bytes) -> bytes:
-    """A length-delimited field of a protobuf message. number: less than 16."""
+    """Encode a length-delimited protobuf field. Only field numbers below 16 are supported."""
     length = len(body)
     head = [number << 3 | 2]
     while length > 0x7F:
@@ -152,7 +166,7 @@ _GO_ESCAPES = tuple((char.encode(), f"\\u{ord(char):04x}".encode()) for char in 
 
 
 def _to_json(value: Any) -> bytes:
-    """The bytes that Kuma makes of the same value, so that versions are equal, too."""
+    """Encode a value as JSON exactly as Kuma does, so that both compute the same resource version."""
     text = _encode_json(value)
     for char, escaped in _GO_ESCAPES:
         if char in text:
@@ -181,7 +195,7 @@ def _resource(kind: str, message: Any) -> Resource:
     if declared.scope == "mesh" and not meta.mesh:
         raise ValueError("meta.mesh: must be set")
     if kind == "DataplaneInsight" and not message.spec.value:
-        # Its content is observed, so that later releases may send it as the status.
+        # An insight is observed state, so later releases may send it as the status.
         message.spec.CopyFrom(message.status)
     mesh = meta.mesh if declared.scope == "mesh" else ""
     head = {"type": kind, "name": meta.name, "mesh": mesh, "labels": dict(meta.labels)}
@@ -190,7 +204,8 @@ def _resource(kind: str, message: Any) -> Resource:
         try:
             typed = msgspec.convert(fields, declared.spec_type)
         except msgspec.ValidationError:
-            return decode_document(fields | head)  # names all errors, or reads another spelling
+            # The full decoder reports all errors, and accepts alternative spellings.
+            return decode_document(fields | head)
         return Resource(kind, mesh, meta.name, dict(meta.labels), typed)
     # The bytes are not decoded here: the decoder of the kind does so in one step.
     raw = msgspec.Raw(message.spec.value or b"null")
@@ -200,7 +215,7 @@ def _resource(kind: str, message: Any) -> Resource:
 
 
 def _spec(kind: str, packed: Any) -> dict[str, Any]:
-    """The JSON form of a spec."""
+    """Decode a spec from an Any with protobuf or JSON into a JSON object. Raises ValueError."""
     if not packed.type_url:
         spec = _from_json(packed.value)
         if not isinstance(spec, dict):

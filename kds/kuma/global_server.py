@@ -1,15 +1,15 @@
-"""Accepts the calls of zones: KDSSyncService and GlobalKDSService on grpc.aio, raw bytes in and out.
+"""Global's gRPC server for zones: KDSSyncService and GlobalKDSService on grpc.aio, with messages as raw bytes.
 
-A zone opens six calls on one connection, in any order, each of which is served by itself: behind a load balancer they
-may reach different replicas. `Zones` decides who may connect and serves the calls; this module has gRPC's part:
-metadata, limits, pings, and how a call ends.
+A zone opens six calls on one connection, in any order. Each is served independently, because a load balancer may route
+them to different replicas. `Zones` authenticates and serves the calls. This module handles metadata, limits, pings and
+final statuses.
 
 - Kuma pings every 15 s, and in bursts while data flows. gRPC would disconnect such a client by default.
-- A call ends with a status and its reason, never by returning from the handler: Kuma takes a plain end of
-  ZoneToGlobalSync for success and does not reconnect.
-- A call of an unauthenticated client ends before any of its messages is read or decompressed. gRPC does both before it
-  calls the handler of a unary method, so the health check is served as a stream, whose empty request is never read.
-- `Zones` learns of each refusal, so that the operator of Global can see it, too.
+- A stream always ends with an error status and a reason: Kuma treats a normal end of ZoneToGlobalSync as success, and
+  does not reconnect.
+- An unauthenticated call is rejected before any of its messages is read or decompressed. gRPC does both before it calls
+  a unary handler, so the health check is served as a stream, whose empty request is never read.
+- Rejections are reported to `Zones`, so that Global's operator sees them too.
 """
 
 from __future__ import annotations
@@ -38,18 +38,18 @@ ZONE_HEADER = "client-id"
 FEATURES_HEADER = "features"
 _LOG_CHARS_MAX = 300
 CLUSTER_HEADER = "cluster-id"
-# A dead connection is noticed after both.
+# A dead connection is detected after the interval plus the timeout.
 PING_INTERVAL_S = 15.0
 PING_TIMEOUT_S = 10.0
 CLIENT_PING_INTERVAL_MIN_S = 1.0
 PING_STRIKES_MAX = 100
-# Of one connection; a zone needs six, and one for the event stream of raftmesh.
+# The most concurrent calls per connection. A zone needs six, plus one for raftmesh's event stream.
 CALLS_MAX = 32
-# gRPC refuses messages above this multiple of the limit itself, without a word to this process.
+# gRPC itself rejects messages above this multiple of the size limit, without notifying the handler.
 HARD_LIMIT = 4
-# The zone is not at fault.
+# These statuses are not reported, because the zone has not caused them.
 _UNREPORTED = ("UNAVAILABLE", "CANCELLED", "UNIMPLEMENTED")
-# A connection without calls, as of a client that never authenticates itself.
+# How long a connection without calls stays open, such as that of a client that never authenticates.
 IDLE_S_MAX = 30.0
 # When many zones come back at once, their calls queue. gRPC would cancel those that wait for 30 s: their zones would
 # begin again, and wait longer still.
@@ -58,11 +58,16 @@ QUEUED_S_MAX = 300
 
 @dataclass(eq=False)
 class ZoneCall:
-    """One call of a zone.
+    """One gRPC call from a zone that Global has admitted.
 
-    method: its full name, from kds.kuma.messages. connection: equal for the calls of one connection. client: the
-    IP address of that connection. has_token: the zone has authenticated itself. headers: of its metadata.
-    read: the next message, or None at the end. write: waits for a slow client.
+    Attributes:
+        method: The full method name, from kds.kuma.messages.
+        connection: An identifier that all calls on one connection share.
+        client: The client's IP address.
+        has_token: Whether the zone has authenticated with a token.
+        headers: The call's metadata.
+        read: Returns the next message, or None at the end of the stream.
+        write: Sends a message, and waits if the client is slow.
     """
 
     zone: str
@@ -99,14 +104,23 @@ class ZoneCall:
 
 
 class Zones(Protocol):
-    """What the control plane does with zones."""
+    """The callbacks through which Global's KDS server authenticates and serves zones."""
 
     def admit(self, zone: str, headers: Mapping[str, str], client: str, connection: str) -> bool:
-        """Return whether the zone has a valid token. client, connection: see ZoneCall. Raises CallRefused."""
+        """Authenticate a call, and return whether it has a valid zone token. Raises CallRefused to reject it.
+
+        Args:
+            client: The client's IP address.
+            connection: An identifier that all calls on one connection share.
+        """
         ...
 
     def refused(self, zone: str, client: str, refused: CallRefused) -> None:
-        """A call ends because of something that the zone did. client: its address. Called for each call."""
+        """Record that a call was rejected or aborted because of an error by the zone. Called for each such call.
+
+        Args:
+            client: The client's IP address.
+        """
         ...
 
     async def serve(self, call: ZoneCall) -> None:
@@ -119,9 +133,12 @@ class Zones(Protocol):
 
 
 class GlobalServer:
-    """Serves zones. register: adds further services to the same port. client_of: the address behind gRPC's `peer()`.
+    """The gRPC server on which Global accepts KDS calls from zones.
 
-    on_admission: called for each call with its `peer()`, and with whether it is admitted.
+    Args:
+        register: Adds further services to the same port.
+        client_of: Maps gRPC's `peer()` to the client's address.
+        on_admission: Is called for each call with its `peer()`, and with whether it was admitted.
     """
 
     def __init__(
@@ -156,7 +173,7 @@ class GlobalServer:
             _, service, name = method.split("/")
             by_service.setdefault(service, {})[name] = handler
         self._server.add_generic_rpc_handlers(
-            tuple(grpc.method_handlers_generic_handler(name, each) for name, each in by_service.items())
+            tuple(grpc.method_handlers_generic_handler(name, methods) for name, methods in by_service.items())
         )
         self._register(self._server)
         try:
@@ -180,7 +197,10 @@ class GlobalServer:
         return [call for call in self._calls if call.zone == zone]
 
     def admitted(self, method: str, context: Any) -> ZoneCall:
-        """Return the call that a gRPC context belongs to. Raises CallRefused."""
+        """Authenticate a gRPC call, report the result to `on_admission`, and return its ZoneCall.
+
+        Raises CallRefused.
+        """
         try:
             call = self._call(method, context)
         except CallRefused:
@@ -204,7 +224,7 @@ class GlobalServer:
         client = self._client_of(context.peer())
 
         async def read() -> bytes | None:
-            message = await context.read() or None  # gRPC's end of the stream is false, too
+            message = await context.read() or None  # gRPC's EOF marker is falsy too.
             if message is not None and len(message) > self._message_bytes_max:
                 raise CallRefused(
                     "RESOURCE_EXHAUSTED",
@@ -228,8 +248,11 @@ class GlobalServer:
 
     @contextlib.asynccontextmanager
     async def opened(self, method: str, context: Any) -> AsyncIterator[ZoneCall]:
-        """A call of another service on this port, while it is served. Raises CallRefused, also when the call is ended
-        from this side."""
+        """Authenticate a call to another service on this port, and track it as open for the duration of the context.
+
+        Raises:
+            CallRefused: The call was rejected, or Global has aborted it with `ZoneCall.end`.
+        """
         call, task = self.admitted(method, context), asyncio.current_task()
         assert task is not None
         try:
@@ -262,7 +285,7 @@ class GlobalServer:
         await context.abort(grpc.StatusCode[refused.code], refused.detail)
 
     def report(self, context: Any, refused: CallRefused) -> None:
-        """Tell `Zones` why a call ends, unless the zone is not at fault."""
+        """Report a failed call to `Zones`, unless its status shows that the zone has not caused the failure."""
         if refused.code not in _UNREPORTED:
             zone = str(dict(context.invocation_metadata() or ()).get(ZONE_HEADER, ""))
             self._zones.refused(zone, self._client_of(context.peer()), refused)

@@ -56,12 +56,12 @@ HealthResponse = message_class("kuma.mesh.v1alpha1.ZoneHealthCheckResponse")
 
 
 def serialize(message: Message) -> bytes:
-    """Return the bytes of a message; equal content has equal bytes in every process."""
+    """Serialize a protobuf message deterministically, so that equal content gives equal bytes in every process."""
     return message.SerializeToString(deterministic=True)
 
 
 def parse(cls: type[Any], data: bytes) -> Any:
-    """Return the message in `data`. Raises ValueError that names the message."""
+    """Parse a protobuf message of the given class. Raises ValueError, with the class's name, if it is malformed."""
     try:
         return cls.FromString(data)
     except DecodeError as error:

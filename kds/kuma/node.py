@@ -1,4 +1,4 @@
-"""How the subscriber introduces itself: the node of its requests."""
+"""Builds and parses the xDS Node in a subscriber's first KDS requests, which carries its version and features."""
 
 from __future__ import annotations
 
@@ -31,11 +31,13 @@ _Node = message_class("envoy.service.discovery.v3.Node")
 def make_node(
     zone: str, *, instance: str, version: str, config: str = "", features: Iterable[str] = ZONE_FEATURES
 ) -> Any:
-    """Return the node of the first requests. Its id is the zone's name in both directions.
+    """Return the xDS Node for the first KDS requests. Its ID is the zone's name in both directions.
 
-    instance: id of this control plane. version: of Kuma, with which this one is compatible.
-    config: the zone's configuration as JSON, without secrets; "" from Global. Global keeps it, and asks for proxies by
-    other names if `store.type` is "kubernetes".
+    Args:
+        instance: The ID of this control plane instance.
+        version: The Kuma version with which this control plane is compatible.
+        config: The zone's configuration as JSON, without secrets; "" on Global. Global stores it, and uses different
+            names in requests about proxies if `store.type` is "kubernetes".
     """
     known = {"version": version, "gitTag": version, "gitCommit": "", "buildDate": ""}
     metadata = {
@@ -48,7 +50,11 @@ def make_node(
 
 
 def receiver_of(node: Any, zone: str) -> Receiver:
-    """Return the subscriber that a first request describes. zone: its authenticated name, "" for Global."""
+    """Return the subscriber's version and features, parsed from the xDS Node in its first request.
+
+    Args:
+        zone: The subscriber's authenticated zone name, or "" if it is Global.
+    """
     fields = node.metadata.fields
     version = fields["version"].struct_value.fields["kumaCp"].struct_value.fields["version"].string_value
     features = frozenset(value.string_value for value in fields["features"].list_value.values)
@@ -57,7 +63,12 @@ def receiver_of(node: Any, zone: str) -> Receiver:
 
 @dataclass(frozen=True, slots=True)
 class Introduction:
-    """What a zone says about its control plane. instance: id of the process. config: its configuration as JSON."""
+    """The details that a peer reports about its control plane in its first KDS request.
+
+    Attributes:
+        instance: The ID of the peer's process.
+        config: Its configuration as JSON.
+    """
 
     instance: str = ""
     version: KumaCpVersion = field(default_factory=KumaCpVersion)
@@ -65,7 +76,10 @@ class Introduction:
 
 
 def introduction_of(data: bytes) -> Introduction:
-    """Return what the first request of a call says about its sender. Raises ValueError if it is not a request."""
+    """Parse the peer's instance ID, version and configuration from its first request.
+
+    Raises ValueError if malformed.
+    """
     fields = parse(DeltaRequest, data).node.metadata.fields
     version = fields["version"].struct_value.fields["kumaCp"].struct_value.fields
     return Introduction(

@@ -1,7 +1,6 @@
-"""Specs as protobuf messages and back, driven by the descriptors of the messages.
+"""Converts resource specs between their JSON form and protobuf messages, using the message descriptors.
 
-The other side of the conversion is the JSON form of documents. protobuf's own json_format does the same in
-ten times the time, and does not know the durations that users write ("1h30m").
+protobuf's own json_format takes ten times as long, and does not accept the durations that users write ("1h30m").
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ _NS = 1_000_000_000
 _TIME_CHARS = len("2006-01-02T15:04:05")
 _TIME_CHARS_MAX = _TIME_CHARS + len(".000000000Z")
 _Timestamp = message_class("google.protobuf.Timestamp")
-# Enumerations whose zero value differs from what absence means in documents.
+# The values to send for absent enum fields, where protobuf's zero value would mean something else.
 _ABSENT = {"kuma.mesh.v1alpha1.ServiceInsight.Service.status": "not_available"}
 
 
@@ -147,7 +146,7 @@ def _same(value: Any) -> Any:
 
 
 def _read_time(time: Any) -> str:
-    """As protobuf writes it, with 0, 3, 6 or 9 decimals."""
+    """Format a Timestamp in RFC 3339 as protobuf does, with 0, 3, 6 or 9 fractional digits."""
     text = datetime.fromtimestamp(time.seconds, UTC).isoformat()[:_TIME_CHARS]
     nanos = f"{time.nanos:09d}"
     while nanos.endswith("000"):
@@ -156,7 +155,7 @@ def _read_time(time: Any) -> str:
 
 
 def _read_value(value: Any) -> Any:
-    """A google.protobuf.Value, whose numbers are all floats."""
+    """Convert a google.protobuf.Value to a JSON value. Whole floats become integers, and non-finite ones None."""
     sort = value.WhichOneof("kind")
     if sort == "struct_value":
         return _read_struct(value.struct_value)

@@ -1,7 +1,7 @@
-"""Requests of Global for the configuration, statistics and clusters of a proxy, answered by its zone.
+"""Sends Global's requests for a proxy's configuration dump, statistics or clusters to the proxy's zone.
 
-The zone opens a stream for each of the three, on which Global asks. Late answers, to requests that were given up, are
-ignored. A Global of raftmesh also sends zones of raftmesh its own queries on the stream for statistics (ADR 103).
+The zone opens one stream for each request type. Responses that arrive after a timeout are ignored. A raftmesh Global
+also sends its own queries to raftmesh zones on the statistics stream (ADR 103).
 """
 
 from __future__ import annotations
@@ -18,11 +18,15 @@ from mesh.resource import ResourceKey
 # A zone answers within 10 s, also if the proxy does not respond.
 RESPONSE_TIMEOUT_S = 15.0
 QUERY_PREFIX = "raftmesh.io/"
-"""Begins the `resource_type` of a query to the zone itself, whose `resource_name` is the query as JSON."""
+"""The `resource_type` prefix of a query to the zone's control plane. Its `resource_name` is the query as JSON."""
 
 
 class Aspect(NamedTuple):
-    """One of the three streams. field: of the response, with the result."""
+    """The gRPC method and message classes for one type of proxy inspection: configuration, statistics or clusters.
+
+    Attributes:
+        field: The name of the response field that holds the result.
+    """
 
     method: str
     request: type[Any]
@@ -35,17 +39,17 @@ ASPECTS: Final[Mapping[str, Aspect]] = {
     "stats": Aspect(messages.STATS, messages.StatsRequest, messages.StatsResponse, "stats"),
     "clusters": Aspect(messages.CLUSTERS, messages.ClustersRequest, messages.ClustersResponse, "clusters"),
 }
-"""By the last part of the API's path."""
+"""The types of proxy inspection, by the last segment of their HTTP API path."""
 BY_METHOD: Final = {aspect.method: aspect for aspect in ASPECTS.values()}
 _FORMATS = {"text": 0, "json": 1}
 
 
 class CannotInspect(Exception):
-    """There is no response; the message has the reason that the zone gave."""
+    """A request for a proxy's Envoy admin data has failed. The message gives the reason, often from the zone."""
 
 
 class ProxyRequests:
-    """The requests on one stream."""
+    """Sends proxy inspection requests to a zone on one stream, and matches the responses by request ID."""
 
     def __init__(self, method: str, write: Callable[[bytes], Awaitable[None]]) -> None:
         self._aspect = BY_METHOD[method]
@@ -54,9 +58,14 @@ class ProxyRequests:
         self._writing = asyncio.Lock()
 
     async def ask(self, proxy: ResourceKey, options: Mapping[str, str]) -> bytes:
-        """Return the response of the proxy's Envoy. proxy: as its zone names it. options: query parameters of the API.
+        """Request a proxy's Envoy admin data from its zone, and return the response body.
 
-        Raises CannotInspect.
+        Args:
+            proxy: The proxy's key in its own zone.
+            options: The query parameters of the HTTP API request.
+
+        Raises:
+            CannotInspect: The format is unsupported, or the zone reported an error, timed out or disconnected.
         """
         format = options.get("format", "text")
         if format not in _FORMATS:
@@ -87,7 +96,7 @@ class ProxyRequests:
             self._waiting.pop(request.request_id, None)
 
     def answered(self, data: bytes) -> None:
-        """Handle a message of the zone. Raises CallRefused."""
+        """Complete the pending request that a zone's response belongs to. Raises CallRefused if it is malformed."""
         try:
             response = messages.parse(self._aspect.response, data)
         except ValueError as error:
@@ -101,7 +110,7 @@ class ProxyRequests:
             waiting.set_result(bytes(getattr(response, self._aspect.field)))
 
     def close(self) -> None:
-        """The stream has ended: no request will be answered any more."""
+        """Fail all pending requests with CannotInspect, because the stream has closed."""
         for waiting in self._waiting.values():
             if not waiting.done():
                 waiting.set_exception(CannotInspect("the connection with the zone was lost"))

@@ -1,23 +1,23 @@
-"""The side of a KDS call that has the resources: Global for GlobalToZoneSync, the zone for ZoneToGlobalSync.
+"""The sending side of a KDS stream: Global for GlobalToZoneSync, and the zone for ZoneToGlobalSync.
 
 A sans-io core for one call: events come in with the time, and the bytes to send come out.
 
-    receive(data, now)           a request: the peer subscribes to a kind, or accepts or refuses a response
+    receive(data, now)           a request: the peer subscribes to a kind, or ACKs or NACKs a response
     update(view, changes, now)   the local store has changed; the first time, it is complete
 
-Rules, each of which prevents lost resources at the peer or here:
+These rules prevent the loss of resources on either side:
 
-- The first response of a kind is the whole truth for the peer, which deletes what is missing. So it is one message,
-  made from a complete view, and there is none while nothing at all is to be sent, as after the loss of a store.
-- Kinds that this side does not carry are never answered: the peer keeps what it has.
-- Later responses have only differences. One response per kind is unanswered at any time; what changes meanwhile is sent
-  in the next one.
-- What was sent counts as delivered, also if the peer refused it. It is sent again when it changes, or on a new call.
-- A refusal does not say which resources of the response it means, and the peer has stored the others. So the halves of
-  a refused response are sent once more, until each refused resource is known.
+- The peer treats the first response of a kind as complete, and deletes the resources that it omits. So it is a single
+  message, built from a complete view. Nothing is sent while there are no resources at all, as after data loss.
+- Subscriptions to unsupported kinds are never answered, so the peer keeps its resources.
+- Later responses contain only differences. At most one response per kind is unacknowledged, and changes in the meantime
+  go into the next one.
+- A sent resource counts as delivered even after a NACK. It is sent again when it changes, or on a new stream.
+- A NACK does not identify the rejected resources, and the peer has stored the others. So a rejected response is
+  bisected and resent until each rejected resource is known.
 
-What the peer has is not kept: it is the conversion of the view at the time of the last response. Only for resources
-that have changed since, that view is remembered.
+The peer's state is not stored, since it follows from the view at the time of the last response. That view is only
+remembered for resources that have changed since.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from mesh.view import Changes, View
 
 # Room for the other fields of a response.
 _HEAD_BYTES = 64 << 10
-# Once this many resources of a kind are known to be refused, all of a refused response count as refused.
+# Bisection stops once this many resources of a kind are rejected. A NACK then counts for the whole response.
 _SOUGHT_MAX = 100
 # Kuma puts this line before each resource whose name is taken.
 _FILLER = "user error"
@@ -60,7 +60,7 @@ class Send:
 
 @dataclass(slots=True)
 class Counters:
-    """Responses of one kind, as ZoneInsight has them."""
+    """The numbers of sent, ACKed and NACKed responses for one kind, as a ZoneInsight reports them."""
 
     sent: int = 0
     acknowledged: int = 0
@@ -69,9 +69,16 @@ class Counters:
 
 @dataclass(slots=True)
 class _Subscription:
-    """One kind. has: what the peer says it has, until the first response. changed: the views in which the peer knows
-    the resources that have changed since. unanswered: the resources of the last response, by name. suspects: parts of
-    refused responses. refused: the peer's reason, by name. refusal: concerns no single resource."""
+    """The state of the peer's subscription to one kind.
+
+    Attributes:
+        has: The peer's `initial_resource_versions`; None once the first response is sent.
+        changed: For each resource with an unsent change, the view from before that change.
+        unanswered: The resources in the unacknowledged response, by name.
+        suspects: The halves of NACKed responses that must be resent to find the rejected resources.
+        refused: The peer's reason for each rejected resource, by name.
+        refusal: A problem that concerns no single resource, such as an oversized first response.
+    """
 
     has: Mapping[str, str] | None
     nonce: int = 0
@@ -85,12 +92,18 @@ class _Subscription:
 
 
 class RespondingSession:
-    """See the module.
+    """The state machine that answers a peer's subscriptions on one KDS stream with local resources. No I/O.
 
-    identifier: "global", or the zone's name. kinds: those that this side carries (kds/kuma/kinds.py).
-    make_rule: returns the rule for the peer. peer: its authenticated name, "" for Global.
-    encoder: shared by all calls of this process. message_bytes_max: of one response; the peer must accept as much.
-    sent: the number of resources and removals.
+    Args:
+        identifier: This control plane's name: "global", or the zone's name.
+        kinds: The kinds that this side sends (kds/kuma/kinds.py).
+        make_rule: Returns the rules that select and convert resources for the peer.
+        encoder: The encoding cache, which all streams in this process share.
+        peer: The peer's authenticated zone name, or "" if it is Global.
+        message_bytes_max: The size limit of a response. The peer must accept this size.
+
+    Attributes:
+        sent: The number of resources and removals that were sent.
     """
 
     def __init__(
@@ -119,7 +132,7 @@ class RespondingSession:
     # --- events --------------------------------------------------------------------------
 
     def prepare(self, data: bytes) -> Steps[None]:
-        """Encode in steps what `receive` will need for this request, so that it takes little time."""
+        """Fill the encoding cache for a subscription request, one resource per step, so that `receive` is fast."""
         request, rule = self._read(data)
         if self._view is None or request.response_nonce or request.type_url not in self._kinds:
             return
@@ -130,7 +143,7 @@ class RespondingSession:
             yield
 
     def receive(self, data: bytes, now: float) -> list[Send]:
-        """Handle a request. Raises CallRefused if it is not one."""
+        """Process a subscription, ACK or NACK, and return the responses to send. Raises CallRefused if malformed."""
         request, _ = self._read(data)
         kind = request.type_url
         if kind not in self._kinds:
@@ -146,7 +159,10 @@ class RespondingSession:
         return list(self._respond((kind,), now))
 
     def update(self, view: View, changes: Changes, now: float) -> list[Send]:
-        """Handle a change of the store. The first view must be complete: what it lacks, the peer will delete."""
+        """Process a change of the local resources, and return the responses to send.
+
+        The first view must be complete, because the peer deletes the resources that are missing from it.
+        """
         before, self._view = self._view, view
         if self._rule is None:
             return []
@@ -162,7 +178,7 @@ class RespondingSession:
         return list(self._respond(touched, now))
 
     def _read(self, data: bytes) -> tuple[Any, OutgoingRules]:
-        """A request, and the rules for the peer, which the first request describes."""
+        """Parse a request, and return it with the peer's conversion rules, which the first request determines."""
         try:
             request = parse(DeltaRequest, data)
         except ValueError as error:
@@ -172,7 +188,7 @@ class RespondingSession:
         return request, self._rule
 
     def _answered(self, kind: str, known: _Subscription, request: Any) -> bool:
-        """Note an ACK or NACK. Returns whether it is one of the last response."""
+        """Record an ACK or NACK. Return False, and ignore it, if it does not refer to the outstanding response."""
         if not known.nonce or request.response_nonce not in ("", str(known.nonce)):
             return False
         sent, known.unanswered, known.nonce = list(known.unanswered.items()), {}, 0
@@ -217,10 +233,10 @@ class RespondingSession:
     def _everything(
         self, kind: str, known: _Subscription, view: View, rule: OutgoingRules
     ) -> tuple[list[Encoded], list[str]] | None:
-        """The first response, or None if it is too large for one message."""
+        """Return the resources and removed names for a kind's first response; None if they exceed one message."""
         has = known.has or {}
         found = all_copies(rule, kind, view)
-        self._withheld.update((each.key, each.reason) for each in found.withheld)
+        self._withheld.update((withheld.key, withheld.reason) for withheld in found.withheld)
         copies = [self._encoder.encode(copy) for copy in found.copies]
         resources = [copy for copy in copies if has.get(copy.name) != copy.version]
         size = sum(len(copy.entry) for copy in resources)
@@ -239,7 +255,7 @@ class RespondingSession:
     def _differences(
         self, known: _Subscription, view: View, rule: OutgoingRules
     ) -> tuple[list[Encoded], list[str]] | None:
-        """What has changed for the peer, as much as one message can have, or None if nothing has."""
+        """Dequeue as many changes as fit into one message. Return the resources and removed names, or None if none."""
         resources: dict[str, Encoded] = {}
         removed: list[str] = []
         size = 0
@@ -301,7 +317,7 @@ class RespondingSession:
         return sum(len(known.refused) + (known.refusal is not None) for known in self._subscriptions.values())
 
     def problems(self) -> Iterator[Problem]:
-        """Yield what the peer has refused, and what it does not get."""
+        """Yield a problem for each resource that the peer has rejected, or that cannot be sent to it."""
         for kind, known in self._subscriptions.items():
             if known.refusal is not None:
                 yield known.refusal
@@ -312,12 +328,12 @@ class RespondingSession:
             yield Problem(*key, reason)
 
     def _unusable(self) -> Mapping[ResourceKey, str]:
-        """What is withheld, also of kinds that the peer does not ask for because its version does not have them."""
+        """Return the reason for each withheld resource, including kinds to which the peer has not subscribed."""
         if self._rule is None or self._view is None:
             return self._withheld
         unasked = self._kinds - self._subscriptions.keys()
         found = [all_copies(self._rule, kind, self._view).withheld for kind in sorted(unasked)]
-        return self._withheld | {each.key: each.reason for withheld in found for each in withheld}
+        return self._withheld | {resource.key: resource.reason for withheld in found for resource in withheld}
 
     def lag(self, now: float) -> tuple[int, float]:
         """Return the number of unanswered responses, and the age of the oldest in seconds."""

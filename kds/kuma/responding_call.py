@@ -1,6 +1,6 @@
-"""Runs an RespondingSession over one call: requests and changes of the view in, responses out.
+"""Runs a RespondingSession on one gRPC stream: passes it requests and view changes, and sends its responses.
 
-Changes that arrive while the peer reads slowly are united, and the session compares once.
+Changes that arrive while the peer reads slowly are merged, so that the session processes them once.
 """
 
 from __future__ import annotations
@@ -26,14 +26,19 @@ async def serve_call(
     write: Write,
     on_progress: Callable[[], None] = lambda: None,
 ) -> None:
-    """Answer until `read` returns None. The view must be complete, because the peer deletes what it lacks.
+    """Send local resources to a KDS subscriber until the stream closes. Errors of `read` and `write` are passed on.
 
-    on_progress: called after each message in either direction. Raises CallRefused, and what `read` and `write` raise.
+    Args:
+        live: The local resources. They must be complete, because the peer deletes those that are missing.
+        on_progress: Is called after each message in either direction.
+
+    Raises:
+        CallRefused: A request is malformed.
     """
     clock = asyncio.get_running_loop().time
     outbox: deque[Send] = deque()
     wakeup = asyncio.Event()
-    changed, is_current = Changes.none(), False  # since the session has seen the view
+    changed, is_current = Changes.none(), False  # The changes that the session has not seen yet.
 
     def follow(view: View, changes: Changes, *_: object) -> None:
         nonlocal changed, is_current
@@ -46,7 +51,7 @@ async def serve_call(
             outbox.extend(session.receive(message, clock()))
             on_progress()
             wakeup.set()
-            await asyncio.sleep(0)  # between the kinds of a full sync
+            await asyncio.sleep(0)  # Let other tasks run between the kinds of a full sync.
 
     async def send() -> None:
         nonlocal changed, is_current

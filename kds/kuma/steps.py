@@ -17,7 +17,7 @@ SLICE_S = 0.005
 
 
 def at_once(steps: Steps[T]) -> T:
-    """Return the result of all steps."""
+    """Run a stepwise computation to its end without pausing, and return its result."""
     while True:
         try:
             next(steps)
@@ -27,7 +27,7 @@ def at_once(steps: Steps[T]) -> T:
 
 
 async def in_slices(steps: Steps[T]) -> T:
-    """The same, with pauses for the event loop."""
+    """Run a stepwise computation and return its result, yielding to the event loop every SLICE_S seconds."""
     until = perf_counter() + SLICE_S
     while True:
         try:

@@ -1,14 +1,14 @@
-"""The side of a KDS call that gets copies: the zone for GlobalToZoneSync, Global for ZoneToGlobalSync.
+"""The receiving side of a KDS stream: the zone for GlobalToZoneSync, and Global for ZoneToGlobalSync. No I/O.
 
-A sans-io core for one call: events come in, and effects come out. `begin` subscribes to every kind. `receive` returns
-the copies of a response as `Received`; the caller writes them (kds/apply/lists.py decides what they change), and
-says with `stored` how that went. Only then the peer gets its ACK, or a NACK that names what was refused.
+`begin` subscribes to every kind. `receive` returns a response's resources as `Received`. The caller writes them
+(kds/apply/lists.py), and reports the outcome to `stored`. Only then does the peer get an ACK, or a NACK that names the
+rejected resources.
 
-- The first response of a kind is complete: what it lacks, the peer does not have. Kuma deletes that without a question;
-  here suspicious deletions are held, and the NACK says so.
-- A resource that cannot be decoded is refused like an invalid one. The stored one is kept, and the others of the
-  response are stored. Nothing that a peer sends inside a response ends the call.
-- A kind that was not requested is refused.
+- The first response of a kind is a complete list. Kuma deletes omitted resources unconditionally. raftmesh holds
+  suspicious deletions for an operator's confirmation, and says so in a NACK.
+- An undecodable resource is rejected like an invalid one: its stored version is kept, and the rest of the response is
+  stored. No resource in a response can terminate the stream.
+- A response for a kind that was not requested is NACKed.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ _REASONS_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """The copies of one response. Write what they change, then call `stored` with this object.
+    """One decoded KDS response. The caller must write its changes, and then pass this object to `stored`.
 
-    refused: resources that cannot be decoded.
+    Attributes:
+        refused: The errors for resources that could not be decoded.
     """
 
     message: Message
@@ -42,18 +43,23 @@ class Received:
 
 
 class SubscribingSession:
-    """See the module.
+    """The state machine that subscribes to a peer's resources on one KDS stream, and ACKs or NACKs them. No I/O.
 
-    node: of the first requests (kds/kuma/node.py). kinds: to subscribe to (kds/kuma/kinds.py).
-    received, refused: numbers of resources.
+    Args:
+        node: The xDS Node for the first requests (kds/kuma/node.py).
+        kinds: The kinds to subscribe to (kds/kuma/kinds.py).
+
+    Attributes:
+        received: The number of received resources.
+        refused: The number of rejected resources.
     """
 
     def __init__(self, node: Any, kinds: Iterable[str]) -> None:
         self._node = node
         self._kinds = frozenset(kinds)
         self._unrequested = sorted(self._kinds)
-        self._waiting = set(self._kinds)  # for their first response
-        self._open: set[str] = set()  # nonces of responses that have no response yet
+        self._waiting = set(self._kinds)  # The kinds that await their first response.
+        self._open: set[str] = set()  # The nonces of responses that are not ACKed or NACKed yet.
         self.received = 0
         self.refused = 0
 
@@ -65,11 +71,11 @@ class SubscribingSession:
         return [self._request(kind, node=self._node, resource_names_subscribe=["*"]) for kind in kinds]
 
     def receive(self, data: bytes) -> list[Send | Received]:
-        """Handle a response. Raises CallRefused if it is not one."""
+        """Decode a response into resources to store, or NACK an unrequested kind. Raises CallRefused if malformed."""
         return at_once(self.receive_in_steps(data))
 
     def receive_in_steps(self, data: bytes) -> Steps[list[Send | Received]]:
-        """The same in steps; nothing else may be called before the last one."""
+        """Decode a response like `receive`, one resource per step. Call no other method until the last step is done."""
         try:
             response = parse(DeltaResponse, data)
         except ValueError as error:
@@ -98,7 +104,12 @@ class SubscribingSession:
     def stored(
         self, received: Received, refused: Sequence[Problem] = (), held: Held | None = None
     ) -> list[Send]:
-        """Answer a response whose changes are written. refused, held: of the result."""
+        """Return the ACK or NACK for a response whose changes were written; nothing if it was already answered.
+
+        Args:
+            refused: The resources that the writer has rejected.
+            held: The deletions that await an operator's confirmation. They also cause a NACK.
+        """
         if received.nonce not in self._open:
             return []
         self._open.discard(received.nonce)
@@ -138,12 +149,15 @@ class SubscribingSession:
 
     @property
     def waiting(self) -> frozenset[str]:
-        """Kinds without a first response. Kuma sends none until it has any resource, and for kinds it lacks."""
+        """The kinds that await their first response.
+
+        Kuma sends none for unknown kinds, or while it has no resources.
+        """
         return frozenset(self._waiting)
 
 
 def _key(kind: str, name: str) -> ResourceKey:
-    """The key of a name on the wire, `<name>.<mesh>`."""
+    """Parse a KDS resource name, `<name>.<mesh>`, into a resource key."""
     name, _, mesh = name.rpartition(".")
     return ResourceKey(kind, mesh, name)
 

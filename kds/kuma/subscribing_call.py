@@ -1,4 +1,4 @@
-"""Runs a SubscribingSession over one call: copies in, acknowledgements out when they are in the log."""
+"""Runs a SubscribingSession on one gRPC stream, and acknowledges received resources once they are committed."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from mesh.tasks.concurrency import race
 
 Read = Callable[[], Awaitable[bytes | None]]
 Write = Callable[[bytes], Awaitable[None]]
-# What waits for a Mesh or the operator is looked at again after each change of the view, but not more often.
+# The interval at which changes that wait for a Mesh or an operator are retried, if the view has changed.
 RETRY_S = 1.0
-# Kuma lists all kinds within seconds. A peer that never lists one of them is believed after this time without a list.
+# Kuma lists all kinds within seconds. If a peer omits one, the initial sync ends this long after its last list.
 SETTLED_AFTER_S = 30.0
 
 
@@ -27,13 +27,20 @@ async def subscribe(
     write: Write,
     on_progress: Callable[[], None] = lambda: None,
 ) -> None:
-    """Take copies until `read` returns None.
+    """Subscribe to a peer's resources, and store them until the stream closes.
 
-    on_progress: called after each message. Raises CallRefused, and what `read` and `write` raise.
+    Errors of `read` and `write` are passed on.
+
+    Args:
+        on_progress: Is called after each message and each retry.
+
+    Raises:
+        CallRefused: A response is malformed, or its resources cannot be committed.
     """
-    writing = asyncio.Lock()  # of the log: what waits is evaluated between two messages
+    writing = asyncio.Lock()  # Serializes log writes, so that retries run between messages.
     clock = asyncio.get_running_loop().time
-    listed_at: float | None = None  # the last first response of a kind, until all kinds are listed
+    # When the latest complete list arrived. It is reset once the initial sync ends.
+    listed_at: float | None = None
 
     async def settle() -> None:
         nonlocal listed_at

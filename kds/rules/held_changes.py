@@ -1,4 +1,4 @@
-"""Decides what a receiver keeps while the sender is behind it (ADR 69). Pure.
+"""Decides which changes from a sender with outdated data are *held* for an operator's confirmation (ADR 69). No I/O.
 
 A sender is *behind* after a restore, a recovery or an empty start, until nothing differs any more or an operator has
 confirmed the differences. Meanwhile:
@@ -11,7 +11,7 @@ confirmed the differences. Meanwhile:
 | a revocation list, a zone's CAs, or the services of an ingress | merged with the stored one; what it lacks is held |
 | absent | held (kds/apply/deletions.py) |
 
-A Global that starts empty also has another identity. What it writes by itself looks new, such as a mesh `default`
+A Global that starts empty also has another identity. Its automatic writes look new, such as a mesh `default`
 without mTLS, so it may add resources, but not replace what the zone had when it connected.
 """
 
@@ -41,24 +41,34 @@ from mesh.resource import Resource, ResourceKey
 
 IDENTITY = CLUSTER_ID.key()
 RETURN = "zone confirm"
-"""The command of the rollout that leads the zones to the CA of a restored Global."""
+"""The command recorded in the CA rollout that moves the zones to a restored Global's CA."""
 _SECRETS = ("Secret", "GlobalSecret")
 _FIELDS_MAX = 4
 _FORMER_CAS_MAX = 8
 
 
 class _Difference(NamedTuple):
-    """fields: the paths that differ; none if the resource would be created. version: of the source on Global."""
+    """One received change that awaits an operator's confirmation.
+
+    Attributes:
+        fields: The paths of the fields that differ; empty if the resource would be created.
+        version: The version of the original resource on Global, or 0.
+    """
 
     fields: tuple[str, ...]
     version: int
 
 
 class LinkHold:
-    """What one connection holds. from_global: the receiver is a zone.
+    """Blocks and tracks the changes on one connection that need confirmation because the sender may have lost data.
 
-    is_behind: see the module. is_other: Global has another identity than the one that the zone knows.
-    deletions: stored resources that the sender lacks, if the protocol has handed them over.
+    Args:
+        from_global: Whether the sender is Global, and the receiver a zone.
+
+    Attributes:
+        is_behind: Whether the sender was restored, recovered or started empty, and has not caught up.
+        is_other: Whether Global's cluster ID differs from the one that the zone has stored.
+        deletions: The stored resources that are missing at the sender, as reported to `hold_deletions`.
     """
 
     def __init__(self, *, from_global: bool) -> None:
@@ -72,22 +82,30 @@ class LinkHold:
         self.is_behind = self.is_other = False
 
     def begin(self, *, is_behind: bool, confirmed: Collection[str] = ()) -> None:
-        """Forget what is held, because all differences follow. confirmed: kinds whose changes are not held again."""
+        """Clear the held changes at the start of a full resync, which will find them again.
+
+        Args:
+            confirmed: The kinds whose changes an operator has confirmed, so that they are applied this time.
+        """
         self.is_behind, self.is_other, self._confirmed = is_behind, False, confirmed
         self._changes, self._lacking, self.deletions, self._summary = {}, {}, set(), ()
 
     def meet_other_global(self) -> None:
-        """Note that Global has another identity than before, unless the operator has accepted that."""
+        """Treat Global as outdated because its cluster ID has changed, unless an operator has confirmed the new ID."""
         if IDENTITY.kind not in self._confirmed:
             self.is_other = self.is_behind = True
 
     def end(self) -> None:
-        """All differences are known. If none is held, the sender has caught up."""
+        """Finish a resync: expire the confirmations, and trust the sender again if none of its changes is held."""
         self._confirmed = ()
         self.is_behind &= bool(self._changes or self.deletions)
 
     def hold_deletions(self, keys: Collection[ResourceKey], present: int = 0) -> None:
-        """Add deletions of one kind. present: how many resources of that kind the sender decides about."""
+        """Record deletions of one kind as awaiting an operator's confirmation.
+
+        Args:
+            present: The number of stored resources of that kind that the sender owns.
+        """
         for key in keys:
             self._changes.pop(key, None)
             self.deletions.add(key)
@@ -95,7 +113,7 @@ class LinkHold:
             self._summary = None
 
     def release(self, key: ResourceKey) -> None:
-        """Note that both sides agree about a resource."""
+        """Drop a resource's held change or deletion, because both sides now agree about it."""
         if self._is_held(key):
             self._changes.pop(key, None)
             self._lacking.pop(key, None)
@@ -103,7 +121,11 @@ class LinkHold:
             self._summary = None
 
     def admit(self, new: Resource, stored: Resource | None, reader: Reader, age: Age) -> Resource | None:
-        """Return what to store for a valid copy that differs from the stored resource; None to keep that."""
+        """Decide whether a valid received change is applied, merged with the stored resource, or held for confirmation.
+
+        Returns:
+            The resource to store, or None to keep the stored one.
+        """
         key = new.key
         if key == IDENTITY and stored is not None and stored.origin == "global" and stored.spec != new.spec:
             self.meet_other_global()
@@ -118,19 +140,19 @@ class LinkHold:
         return None if kept is None or stored is None or kept.spec == stored.spec else kept
 
     def keeps(self, key: ResourceKey, reader: Reader) -> bool:
-        """Whether the sender may not delete a resource now: the CA that the zone still uses instead of the sender's."""
+        """Return whether a deletion must be held, because an outdated sender would remove a CA that is still in use."""
         stored = reader.get(*key) if self.is_behind and key.kind == "Secret" else None
         return stored is not None and key.kind not in self._confirmed and any(in_use(stored, reader))
 
     def summary(self) -> tuple[Held, ...]:
-        """Return what is held, by kind."""
+        """Return one summary per kind of the changes and deletions that await an operator's confirmation."""
         if self._summary is None:
             kinds = sorted({key.kind for key in (*self._changes, *self.deletions)})
             self._summary = tuple(map(self._of_kind, kinds))
         return self._summary
 
     def meshes(self) -> set[str]:
-        """Return the meshes of which the Mesh or a Secret is held, so that they may have another CA than on Global."""
+        """Return the meshes with a held change to the Mesh or a Secret. Their CA may differ from Global's."""
         keys = (*self._changes, *self.deletions)
         return {key.mesh or key.name for key in keys if key.kind in ("Mesh", "Secret")}
 
@@ -138,7 +160,10 @@ class LinkHold:
         return key in self._changes or key in self.deletions
 
     def _is_protected(self, new: Resource, stored: Resource | None) -> bool:
-        """What only Global shows of a zone affects no request, and neither does a status."""
+        """Return whether a change is unconfirmed, comes from an outdated sender, and could affect traffic.
+
+        Status changes cannot affect traffic, and neither can zone resources that Global only displays.
+        """
         if not self.is_behind or new.kind in self._confirmed:
             return False
         if stored is not None and (stored.labels, stored.spec) == (new.labels, new.spec):
@@ -180,21 +205,21 @@ class LinkHold:
         return stored is not None and ("-token-signing-" in new.name or any(in_use(stored, reader)))
 
     def _with_services(self, new: Resource, stored: Resource) -> Resource:
-        """The ingress with the stored services that it has not offered since the restore."""
+        """Return a restored zone's ingress, plus the stored services that it has not advertised again yet."""
         offers = stored.spec.available_services
-        lacking = self._lacking.setdefault(new.key, {(each.mesh, each.service) for each in offers})
-        lacking -= {(each.mesh, each.service) for each in new.spec.available_services}
-        kept = tuple(each for each in offers if (each.mesh, each.service) in lacking)
+        lacking = self._lacking.setdefault(new.key, {(offer.mesh, offer.service) for offer in offers})
+        lacking -= {(offer.mesh, offer.service) for offer in new.spec.available_services}
+        kept = tuple(offer for offer in offers if (offer.mesh, offer.service) in lacking)
         services = (*new.spec.available_services, *kept)
         return replace(new, spec=msgspec.structs.replace(new.spec, available_services=services))
 
     def _of_kind(self, kind: str) -> Held:
         deleted = sorted(key for key in self.deletions if key.kind == kind)
-        changes = sorted(each for each in self._changes.items() if each[0].kind == kind)
+        changes = sorted(change for change in self._changes.items() if change[0].kind == kind)
         versions = [(*key, difference.version) for key, difference in changes]
         lines = (
-            f"~ {name_of(key)}: {', '.join(each.fields)}" if each.fields else f"+ {name_of(key)}"
-            for key, each in changes[:NAMES_MAX]
+            f"~ {name_of(key)}: {', '.join(change.fields)}" if change.fields else f"+ {name_of(key)}"
+            for key, change in changes[:NAMES_MAX]
         )
         return Held(
             kind,
@@ -208,10 +233,12 @@ class LinkHold:
 
 
 class Age(NamedTuple):
-    """What is known of the time of a copy.
+    """Describes when the sender wrote a received resource, relative to its last restore from a backup.
 
-    is_new: it was written after the sender's restore. is_event: it was written while the link was connected.
-    version: the index of the sender's log that wrote it; 0 if unknown.
+    Attributes:
+        is_new: Whether it was written after the restore.
+        is_event: Whether it was written while the link was connected.
+        version: The index of the sender's log entry that wrote it, or 0 if unknown.
     """
 
     is_new: bool = True
@@ -220,7 +247,7 @@ class Age(NamedTuple):
 
 
 def zone_of(copy: Resource) -> str:
-    """Return the zone whose service or ingress a copy is; "" for the kinds that Global may write itself."""
+    """Return the zone from which a synced service or ingress originates; "" for kinds that Global may write itself."""
     return "" if Kds.GLOBAL_TO_ZONES in KINDS[copy.kind].kds else copy.zone
 
 
@@ -230,15 +257,15 @@ def is_revocation_list(resource: Resource) -> bool:
 
 
 def name_of(key: ResourceKey) -> str:
-    """Return the name of a resource in a plan."""
+    """Return `mesh/name`, or only the name if there is no mesh, for display in a summary of held changes."""
     return f"{key.mesh}/{key.name}" if key.mesh else key.name
 
 
 def with_revocations(new: Resource, stored: Resource) -> Resource:
-    """Return the list with the entries of both (cp/auth/revocations.py)."""
+    """Return the union of a received and a stored token revocation list (cp/auth/revocations.py)."""
 
     def entries(secret: Resource[SecretSpec]) -> set[bytes]:
-        return {each.strip() for each in secret.spec.value().replace(b"\n", b",").split(b",")} - {b""}
+        return {entry.strip() for entry in secret.spec.value().replace(b"\n", b",").split(b",")} - {b""}
 
     sent, known = entries(new), entries(stored)
     if known <= sent:
@@ -249,7 +276,10 @@ def with_revocations(new: Resource, stored: Resource) -> Resource:
 
 
 def _with_former_cas(new: Resource, stored: Resource) -> Resource | None:
-    """Return a zone's MeshTrust with the CAs that it has lost, whose certificates its proxies still have (ADR 239)."""
+    """Add the stored CAs to a restored zone's MeshTrust, since its proxies still have their certificates (ADR 239).
+
+    The result is None if the trust domain has changed.
+    """
     if new.spec.trust_domain != stored.spec.trust_domain:
         # A CA must not be trusted for another domain than its own.
         return None

@@ -1,4 +1,4 @@
-"""What becomes of received copies: how they are stored, and which stored resources the sender decides about.
+"""Decides which received resources are accepted, in which form they are stored, and which ones the sender owns.
 
     owned(kind, reader)         the stored resources of a kind that a complete list of the sender may delete
     owns(stored)                whether the sender decides about a stored resource
@@ -35,14 +35,18 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey, is_binding
 
 MESH_FIELDS_3_0 = ("skip_creating_initial_policies",)
-"""What a Mesh of Kuma 3.0 has."""
+"""The spec fields that a Mesh has in Kuma 3.0."""
 NAME_IN_USE = "this zone has another resource of that name; delete it there to get the one of Global"
 _ZONE_TOKENS = "zone-token-"
 _TO_ZONES = Kds.GLOBAL_TO_ZONES | Kds.TO_OTHER_ZONES
 
 
 class IncomingRules(Protocol):
-    """See the module. sends_meshes: the sender is where meshes are made."""
+    """The rules that authorize a peer's writes and deletions, and convert its resources for the local store.
+
+    Attributes:
+        sends_meshes: Whether the sender is authoritative for Meshes, as Global is.
+    """
 
     sends_meshes: bool
 
@@ -55,9 +59,10 @@ class IncomingRules(Protocol):
 
 
 class FromGlobal:
-    """How a zone stores what it receives from Global.
+    """The rules by which a zone accepts and stores resources from Global.
 
-    version: of a Global that runs Kuma, () for raftmesh or if unknown: a mesh of Kuma 3.0 does not say that it is one.
+    Args:
+        version: Global's Kuma version; () for raftmesh, or if unknown. A Mesh does not reveal that it is from Kuma 3.0.
     """
 
     sends_meshes = True
@@ -66,29 +71,34 @@ class FromGlobal:
         self.version = version
 
     def owned(self, kind: str, reader: Reader) -> Iterator[Resource]:
-        """See the module."""
+        """Yield the stored resources of a kind that may be deleted if Global's complete list omits them."""
         return (stored for stored in reader.list(kind) if self.owns(stored) and not self._is_unknown(stored))
 
     def _is_unknown(self, stored: Resource) -> bool:
-        """Whether a Global of Kuma 3.0 does not send such resources any more. It answers for their kinds as if they had
-        been deleted, though the proxies of this zone may need them."""
+        """Return whether Global runs Kuma 3.0 or later, which no longer sends resources like this one.
+
+        Its lists omit them as if they had been deleted, although this zone's proxies may need them.
+        """
         is_of_2_14 = stored.kind in KINDS_REMOVED_IN_3_0 or (
             stored.kind == "GlobalSecret" and stored.name.startswith(_ZONE_TOKENS)
         )
         return self.version >= (3,) and is_of_2_14
 
     def owns(self, stored: Resource) -> bool:
-        """See the module. A zone with a Global cannot write some kinds: all resources of these are Global's."""
+        """Return whether Global may change or delete a stored resource. This includes kinds that zones cannot write."""
         kind = KINDS[stored.kind]
         is_of_global = stored.origin == "global" or not kind.writable_on_zone
         return bool(kind.kds & _TO_ZONES) and is_of_global and may_travel(stored)
 
     def is_copy(self, stored: Resource) -> bool:
-        """See the module. Others were written here, before the zone joined."""
+        """Return whether a stored resource came from Global. Others were written here, for example before joining."""
         return stored.origin == "global"
 
     def stored_as(self, copy: Resource, stored: Resource | None) -> Resource | Refused | None:
-        """See the module. The zone computes the status itself."""
+        """Return the resource to store for a copy from Global, a rejection, or None if nothing changes.
+
+        An update keeps the stored status, which the zone computes itself.
+        """
         kind = KINDS[copy.kind]
         if not kind.kds & _TO_ZONES:
             return Refused(copy.key, f"Global is not authoritative for the kind {copy.kind}")
@@ -101,30 +111,30 @@ class FromGlobal:
         if isinstance(copy.spec, Mesh):
             copy = replace(copy, spec=self._with_kuma_version(copy.spec, stored))
         if stored is None or (CLUSTER_ID.matches(copy.key) and stored.origin != "global"):
-            return copy  # also instead of the identity that the zone had before it joined
+            return copy  # Global's cluster ID also replaces the one that the zone had before it joined.
         if not self.owns(stored) and kind.is_policy and is_binding(copy.labels):
             return copy  # otherwise a zone's user could keep it out by taking its name first
         if not self.owns(stored) and is_revocation_list(copy):
-            # The zone's own list gets the entries of Global, and passes to Global if it has no others.
+            # Merge Global's entries into the zone's own list. Global becomes its owner if it has no others.
             if (merged := with_revocations(copy, stored)) is not copy:
                 return None if merged is stored else replace(stored, spec=merged.spec)
-        # An equal resource passes to Global when a zone joins, but never a service or ingress of this zone.
+        # Global adopts an identical resource when a zone joins, but never the zone's services or ingresses.
         elif not self.owns(stored) and (stored.spec != copy.spec or Kds.GLOBAL_TO_ZONES not in kind.kds):
             return Refused(copy.key, NAME_IN_USE)
         new = replace(copy, status=stored.status)
         return None if (new.labels, new.spec) == (stored.labels, stored.spec) else new
 
     def charge(self, new: Resource, size: int, reader: Reader) -> Refused | None:
-        """See the module. Global has no budget."""
+        """Accept every resource, because no quota applies to Global."""
         return None
 
     def release(self, key: ResourceKey, reader: Reader) -> None:
-        """See the module."""
+        """Do nothing, because no quota applies to Global."""
 
     def _with_kuma_version(self, mesh: Mesh, stored: Resource | None) -> Mesh:
-        """The mesh with the Kuma version that it has here; Kuma does not know that field.
+        """Return a received Mesh spec with its `compatibility` field filled in, which Kuma does not send.
 
-        Kuma 3.0 has no settings in a Mesh. What the zone's mesh had before, such as mTLS, is kept: nobody changed it.
+        A Kuma 3.0 Mesh has no settings such as mTLS. Their stored values are kept, since no user has changed them.
         """
         if mesh.compatibility is not None:
             return mesh
@@ -142,10 +152,11 @@ class FromGlobal:
 
 
 class FromZone:
-    """How Global stores what it receives from a zone, on one connection (kds/rules/zone_fields.py).
+    """The rules by which Global accepts and stores a zone's resources on one connection (kds/rules/zone_fields.py).
 
-    zone: the authenticated name of the sender. any_name: an administrator imports the copies under the names that
-    another Global gave them.
+    Args:
+        zone: The sender's authenticated name.
+        any_name: Skips the name check, for an administrator's import of copies that another Global has named.
     """
 
     sends_meshes = False
@@ -154,26 +165,29 @@ class FromZone:
         self.zone = zone
         self._any_name = any_name
         self._budget = Budget(
-            zone, lambda reader: (each for kind in FIELDS for each in self.owned(kind, reader))
+            zone, lambda reader: (stored for kind in FIELDS for stored in self.owned(kind, reader))
         )
 
     def owned(self, kind: str, reader: Reader) -> Iterator[Resource]:
-        """See the module."""
+        """Yield the stored resources of a kind that came from this zone, and that it may therefore delete."""
         for key in reader.lookup("by_zone", kind, self.zone):
             stored = reader.get(*key)
             if stored is not None and self.owns(stored):
                 yield stored
 
     def owns(self, stored: Resource) -> bool:
-        """See the module. Resources that Global labelled with a zone are its own."""
+        """Return whether a resource came from this zone.
+
+        One that was written on Global with the zone's label did not.
+        """
         return stored.zone == self.zone and stored.origin == "zone"
 
     def is_copy(self, stored: Resource) -> bool:
-        """See the module."""
+        """Return whether a stored resource was received from this zone."""
         return self.owns(stored)
 
     def stored_as(self, copy: Resource, stored: Resource | None) -> Resource | Refused | None:
-        """See the module."""
+        """Return a zone's resource with the labels and fields that Global sets, a rejection, or None if unchanged."""
         if copy.kind not in FIELDS:
             return Refused(copy.key, f"zones are not authoritative for the kind {copy.kind}")
         if error := _scope_error(copy) or label_error(copy):
@@ -192,7 +206,10 @@ class FromZone:
         return new
 
     def charge(self, new: Resource, size: int, reader: Reader) -> Refused | None:
-        """See the module."""
+        """Charge a resource to the zone's quota.
+
+        Return a rejection if it does not fit, or its mesh is not permitted.
+        """
         if new.mesh and not permissions_of(reader, self.zone).allows_mesh(new.mesh):
             return Refused(
                 new.key, f"the zone is not allowed in this mesh; see `raftmesh zone status {self.zone}`"
@@ -201,7 +218,7 @@ class FromZone:
         return Refused(new.key, error) if error else None
 
     def release(self, key: ResourceKey, reader: Reader) -> None:
-        """See the module."""
+        """Free the quota that a deleted resource has used."""
         self._budget.release(key, reader)
 
 
@@ -216,10 +233,10 @@ def _scope_error(copy: Resource) -> str:
 
 
 def _has_priority(new: Resource, stored: Resource) -> bool:
-    """Whether a copy displaces that of another zone with the same name.
+    """Return whether a received resource replaces another zone's resource whose name collides with it.
 
-    Names are hashes, which a zone can steer with a namespace or with the end of a long name. The copy that had less
-    freedom wins, so that no zone can take a name first. Between equals, the stored one stays.
+    Names are hashes, which a zone can influence through a namespace or the end of a long name. The resource whose name
+    was harder to influence wins, so that no zone can squat on a name. In a tie, the stored one stays.
     """
     if stored.origin != "zone" or not stored.zone or name_error(new):
         return False

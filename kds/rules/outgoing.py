@@ -1,7 +1,7 @@
-"""What is sent to a zone or to Global, under which name and with which labels.
+"""Decides which resources are sent to a zone or to Global, and with which names and labels.
 
 A rule converts one resource: `convert(resource, reader)` returns the copy that the receiver gets, why it is withheld,
-or None if it does not travel. `affected(before, after, changes)` returns the keys of the resources whose copies may
+or None if it is not synced. `affected(before, after, changes)` returns the keys of the resources whose copies may
 differ after a change. `kds.rules.sent` turns both into what must be sent; so nothing is kept per receiver.
 
 All zones with the same abilities get the same object, whose encoded form they then share, too.
@@ -49,7 +49,7 @@ _LOCAL_PREFIXES = (
     "zone-link-",
     "zone-token-signing-key-local-",
 )
-# No zone gets these kinds, and no copy for a zone of raftmesh depends on them.
+# No zone gets these kinds, and no copy for a raftmesh zone depends on them.
 UNSHARED_KINDS = frozenset(
     kind.name for kind in KINDS.values() if not {Kds.GLOBAL_TO_ZONES, Kds.TO_OTHER_ZONES} & set(kind.kds)
 ) - {"Zone"}
@@ -59,7 +59,7 @@ GLOBAL = Receiver(name="", is_kuma=False)
 
 
 class OutgoingRules(Protocol):
-    """See the module."""
+    """The rules that select and convert local resources for one receiver, and find those that a change affects."""
 
     sources: Sources
 
@@ -68,9 +68,10 @@ class OutgoingRules(Protocol):
 
 
 class ToZone:
-    """The copies that Global sends to one zone.
+    """Selects and converts the resources that Global sends to one zone.
 
-    signing_keys: whether it gets the private keys for dataplane tokens if it runs Kuma. One of raftmesh never does.
+    Args:
+        signing_keys: Whether a Kuma zone gets the private keys for dataplane tokens. A raftmesh zone never does.
     """
 
     def __init__(self, receiver: Receiver, signing_keys: bool = True) -> None:
@@ -82,8 +83,8 @@ class ToZone:
         self._hashes_names = not receiver.is_kuma or HASH_SUFFIX in receiver.features
 
     def convert(self, resource: Resource, reader: Reader) -> Outgoing:
-        """See the module."""
-        if not self._travels(resource, reader):
+        """Return a resource as this zone receives it, the reason why it is withheld, or None if it is not synced."""
+        if not self._is_synced(resource, reader):
             return None
         permitted = permissions_of(reader, self.receiver.name).part_of(resource)
         if permitted is None:
@@ -115,7 +116,10 @@ class ToZone:
         return _copy_for_zone(resource, self._abilities, self._hashes_names)
 
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-        """See the module. Enabling or disabling a zone affects all that it shares."""
+        """Yield the keys of the resources that may have to be resent to this zone after a change.
+
+        For example, enabling or disabling another zone affects all resources that it shares.
+        """
         yield from self.sources.affected(before, after, changes)
         yield from sharing.affected(before, after, changes, self.receiver.name)
         name = self.receiver.name
@@ -129,7 +133,7 @@ class ToZone:
             if key.kind in ("MeshIdentity", "MeshTrust"):
                 yield from (trust.key for trust in MESH_TRUST.list(after, key.mesh))
 
-    def _travels(self, resource: Resource, reader: Reader) -> bool:
+    def _is_synced(self, resource: Resource, reader: Reader) -> bool:
         kind = KINDS[resource.kind]
         if resource.labels.get(SYNC) == "disabled" or not may_travel(resource):
             return False
@@ -144,8 +148,8 @@ class ToZone:
         ):
             return False
         if self.receiver.is_kuma and resource.kind in LABELLED_KINDS and not is_serving(resource):
-            return False  # Kuma does not know the label
-        return _is_enabled(reader, resource.zone) and not _is_spared(resource, self.receiver)
+            return False  # Kuma ignores the label that marks it as not serving.
+        return _is_enabled(reader, resource.zone) and not _is_hidden_from_kuma(resource, self.receiver)
 
     def _takes_split(self, record: Resource, reader: Reader) -> bool:
         """Whether the zone can apply a version split, and may know the mesh that it belongs to."""
@@ -155,8 +159,10 @@ class ToZone:
         return permissions_of(reader, self.receiver.name).allows_mesh(split.mesh)
 
     def _makes_trust(self, trust: Resource, reader: Reader) -> bool:
-        """Whether the zone makes, or has made, a MeshTrust with the name of this one's copy. Kuma cannot store the copy
-        then, and ends the connection each time."""
+        """Return whether the zone generates, or has generated, a MeshTrust whose name collides with this one's copy.
+
+        Kuma could not store the copy, and would close the connection on every attempt.
+        """
         if trust.origin == "zone":
             return False
         identity = MESH_IDENTITY.get(reader, trust.mesh, trust.name)
@@ -168,7 +174,12 @@ class ToZone:
 
 
 class ToGlobal:
-    """The copies that a zone sends to Global. zone: its name. receiver: Global, as far as it is known."""
+    """Selects and converts the resources that a zone sends to Global.
+
+    Args:
+        zone: This zone's name.
+        receiver: Global's version and features, as far as they are known.
+    """
 
     def __init__(self, zone: str, receiver: Receiver = GLOBAL) -> None:
         self.zone = zone
@@ -177,13 +188,13 @@ class ToGlobal:
         self.sources = Sources(self._abilities, own=zone)
 
     def convert(self, resource: Resource, reader: Reader) -> Outgoing:
-        """See the module."""
+        """Return a resource as Global receives it, the reason why it is withheld, or None if it is not synced."""
         kind = KINDS[resource.kind]
         if (
             Kds.ZONE_TO_GLOBAL not in kind.kds
             or resource.labels.get(SYNC) == "disabled"
             or resource.origin == "global"
-            or _is_spared(resource, self.receiver)
+            or _is_hidden_from_kuma(resource, self.receiver)
         ):
             return None
         if self.receiver.kinds is not None and resource.kind not in self.receiver.kinds:
@@ -192,7 +203,10 @@ class ToGlobal:
         return _copy_for_global(resource, self.zone, self._abilities, _name_parts(proxy or resource))
 
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-        """See the module. An insight has the name of its proxy's copy."""
+        """Yield the keys of the resources that may have to be resent to Global after a change.
+
+        If a proxy's synced name changes, this includes its insight, which is sent under the same name.
+        """
         yield from self.sources.affected(before, after, changes)
         for key in changes.keys:
             insight = KINDS[key.kind].has_insight
@@ -200,8 +214,8 @@ class ToGlobal:
                 yield ResourceKey(insight, key.mesh, key.name)
 
 
-def _is_spared(resource: Resource, receiver: Receiver) -> bool:
-    """Whether Kuma, which ignores the label, would use this unreachable ingress although its zone has others."""
+def _is_hidden_from_kuma(resource: Resource, receiver: Receiver) -> bool:
+    """Return whether to hide an unreachable ingress, whose zone has others, from Kuma, which would still use it."""
     return (
         receiver.is_kuma
         and resource.kind == "ZoneIngress"
@@ -235,9 +249,9 @@ def _copy_for_global(
     display_name, namespace = name_parts
     resource = redact_resource(
         resource, stays_valid=True
-    )  # Global only shows what may hold keys, so it needs none
+    )  # Global only displays resources that may contain keys, so it does not need the keys.
     labels = {**resource.labels, DISPLAY_NAME: display_name, ORIGIN: "zone", ZONE: zone}
-    if namespace:  # an insight has that of its proxy, and Global computes the name from the labels
+    if namespace:  # An insight gets its proxy's namespace, since Global computes the name from labels.
         labels[K8S_NAMESPACE] = namespace
     labels.pop(_GRACE_PERIOD, None)
     name = hashed_name(resource.mesh, display_name, zone=zone, namespace=namespace)
@@ -247,7 +261,10 @@ def _copy_for_global(
 
 
 def _copied(of: Resource, name: str, labels: dict[str, str], spec: Any, status: Any) -> Resource:
-    """Half the time of `replace`; each event is converted here."""
+    """Return a resource with a new name, labels, spec and status.
+
+    This runs per event, and is twice as fast as `replace`.
+    """
     times = of.version, of.created_ms, of.modified_ms
     return Resource(of.kind, of.mesh, name, labels, spec, status, *times)
 
@@ -257,7 +274,7 @@ def _labelled(resource: Resource, origin: str) -> dict[str, str]:
 
 
 def _name_parts(resource: Resource) -> tuple[str, str]:
-    """Display name and namespace: with mesh and zone they determine the name of copies."""
+    """Return the display name and namespace, from which a synced name is hashed, along with the mesh and zone."""
     return resource.display_name, resource.namespace
 
 
@@ -270,9 +287,9 @@ def _no_status(kind_name: str) -> Any:
 def _without_generations(spec: Any) -> Any:
     """An insight without the counters that change every few minutes while a proxy is connected."""
     subscriptions = getattr(spec, "subscriptions", ())
-    if not any(getattr(each, "generation", 0) for each in subscriptions):
+    if not any(getattr(subscription, "generation", 0) for subscription in subscriptions):
         return spec
-    reset = tuple(msgspec.structs.replace(each, generation=0) for each in subscriptions)
+    reset = tuple(msgspec.structs.replace(subscription, generation=0) for subscription in subscriptions)
     return msgspec.structs.replace(spec, subscriptions=reset)
 
 
@@ -280,7 +297,7 @@ def _without_generations(spec: Any) -> Any:
 
 
 def may_travel(resource: Resource) -> bool:
-    """Return whether it is no internal record or key of one cluster. Those are neither sent nor accepted."""
+    """Return False for cluster-local internal records and keys, which are neither sent to peers nor accepted."""
     if resource.kind == RECORD_KIND:
         return any(record.matches(resource.key) for record in _SYNCED_RECORDS)
     if resource.kind == "GlobalSecret":
@@ -291,7 +308,7 @@ def may_travel(resource: Resource) -> bool:
 
 
 def _is_enabled(reader: Reader, zone: str) -> bool:
-    """Whether the other zones get what a zone shares; an unknown zone counts as enabled."""
+    """Return whether a zone is enabled, so that its resources are forwarded. An unknown zone counts as enabled."""
     known = ZONE_KIND.get(reader, "", zone)
     return known is None or not isinstance(known.spec, Zone) or known.spec.is_enabled
 

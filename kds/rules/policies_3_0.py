@@ -1,7 +1,7 @@
-"""Policies in the form of Kuma 3.0, which lacks much that 2.14 and this control plane have.
+"""Converts policies for Kuma 3.0, which has removed many fields that Kuma 2.14 and raftmesh support.
 
-It ignores fields that it does not know. So a policy that selects proxies or clients by one of them would apply to all.
-What has no equal form is withheld instead, with the field and the reason.
+Kuma 3.0 ignores unknown fields, so a policy that selects proxies or clients by one of them would apply to all. A policy
+without an equivalent form is therefore withheld, with the field and the reason.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ _FOR_SIDECARS = frozenset({"MeshRateLimit"})
 
 
 class _NoEqualForm(Exception):
-    """The message names the field and the reason."""
+    """A policy cannot be expressed in Kuma 3.0. The message names the field and the reason."""
 
 
 def rewritten_policy(policy: Resource) -> Resource | Withheld:
-    """Return the policy as Kuma 3.0 understands it."""
+    """Return a policy in its Kuma 3.0 form, or the reason for withholding it if there is no equivalent."""
     spec = plain(policy.spec)
     try:
         if "targetRef" in spec:
@@ -48,7 +48,7 @@ def rewritten_policy(policy: Resource) -> Resource | Withheld:
         for target in _references(spec.get("to", [])):
             _select_by_labels(target, policy)
         if MESH_LOAD_BALANCING_STRATEGY.owns(policy):
-            _balance(spec)
+            _convert_load_balancing(spec)
         if KINDS[policy.kind].has_rules and not spec.get("to") and not spec.get("rules"):
             raise _NoEqualForm("spec: has neither 'to' nor 'rules', and Kuma 3.0 requires one")
     except _NoEqualForm as error:
@@ -80,7 +80,7 @@ def inbound_part(policy: Resource) -> Resource | None:
 
 
 def outbound_part(policy: Resource) -> Resource:
-    """Return the policy without what `inbound_part` has."""
+    """Return a policy without its `from` list if `inbound_part` splits that off, and unchanged otherwise."""
     if inbound_part(policy) is None:
         return policy
     return replace(policy, spec=msgspec.structs.replace(policy.spec, from_=()))
@@ -91,7 +91,7 @@ def _is_mesh(ref: Json | None) -> bool:
 
 
 def _selection(ref: Json, policy: Resource) -> Json:
-    """The top-level targetRef, which selects proxies."""
+    """Convert a top-level targetRef to a Mesh or Dataplane selector for Kuma 3.0. Raises _NoEqualForm."""
     types = ref.get("proxyTypes")
     if types and "Sidecar" not in types:
         raise _NoEqualForm("spec.targetRef.proxyTypes: selects only gateways, which Kuma 3.0 does not have")
@@ -115,14 +115,19 @@ def _selection(ref: Json, policy: Resource) -> Json:
 
 
 def _labels(name: str, namespace: str, policy: Resource) -> dict[str, str]:
-    """The labels of the resource that a policy refers to by name: one of its own zone, if it has one."""
+    """Return the label selector that replaces a reference by name. It is limited to the policy's zone, if any."""
     namespace = namespace or policy.namespace
     labels = {DISPLAY_NAME: name, K8S_NAMESPACE: namespace, ZONE: policy.zone}
     return {label: value for label, value in labels.items() if value}
 
 
 def _rules(entries: list[Json], kind: str) -> Iterator[Json]:
-    """`from` as `rules`. Clients had tags; now they only have SPIFFE IDs."""
+    """Convert a policy's `from` entries to Kuma 3.0 `rules`.
+
+    Raises:
+        _NoEqualForm: This is a MeshTrafficPermission, or an entry selects particular clients. Kuma 3.0 selects clients
+            by SPIFFE ID, not by tags.
+    """
     for number, entry in enumerate(entries):
         path = f"spec.from[{number}].targetRef"
         if kind == "MeshTrafficPermission" or entry["targetRef"]["kind"] != "Mesh":
@@ -158,8 +163,14 @@ def _select_by_labels(ref: Json, policy: Resource) -> None:
         ref.setdefault("sectionName", str(port))
 
 
-def _balance(spec: Json) -> None:
-    """Hash policies stood inside the load balancer, and the type SourceIP is called Connection."""
+def _convert_load_balancing(spec: Json) -> None:
+    """Convert a MeshLoadBalancingStrategy spec for Kuma 3.0, in place.
+
+    Hash policies move out of `loadBalancer`, and their type SourceIP becomes Connection.
+
+    Raises:
+        _NoEqualForm: `crossZone` is set for a target other than a MeshMultiZoneService.
+    """
     for entry in spec.get("to", []):
         config = entry.get("default") or {}
         balancer = config.get("loadBalancer") or {}

@@ -29,12 +29,15 @@ _CACHED_POLICIES = 2_000
 
 
 def is_of_producer(policy: Resource) -> bool:
-    """Return whether a zone asks for a policy to be passed on. On Universal, all policies have the role `system`."""
+    """Return whether this is a zone's producer policy, which is meant for other zones too.
+
+    On Universal, all policies have the role `system`.
+    """
     return policy.origin == "zone" and policy.labels.get(POLICY_ROLE) == PRODUCER
 
 
 def only_zone(policy: Resource) -> str:
-    """Return the zone whose proxies the policy selects, "" if it may select others."""
+    """Return the zone to which a policy's top-level targetRef restricts it, or "" if there is no such restriction."""
     ref = getattr(policy.spec, "target_ref", None)
     if ref is None or ref.kind != "MeshSubset":
         return ""
@@ -42,7 +45,7 @@ def only_zone(policy: Resource) -> str:
 
 
 def forward_policy(policy: Resource, reader: Reader) -> Resource | Withheld:
-    """Return a producer policy as other zones get it, or why they do not."""
+    """Return a producer policy restricted to its own zone's targets, or the reason for not forwarding it."""
     zone = policy.zone
     if not permissions_of(reader, zone).producer_policies:
         remedy = f"allow it with `raftmesh zone allow {zone} --producer-policies`"
@@ -75,13 +78,13 @@ def affected_keys(before: View, after: View, changes: Changes) -> Iterator[Resou
         if key.kind in producers.TARGET_KINDS:
             was, now = before.get(*key), after.get(*key)
             if _as_target(was) != _as_target(now):
-                shared = (each.zone for each in (was, now) if each is not None)
+                shared = (target.zone for target in (was, now) if target is not None)
                 zones.update(zone for zone in shared if permissions_of(after, zone).producer_policies)
     return (policy.key for zone in zones for policy in _of_zone(after, zone))
 
 
 def _as_target(resource: Resource | None) -> object:
-    """What references to a resource depend on."""
+    """Return a resource's labels and ports. References to it must be resolved again when these change."""
     return None if resource is None else (resource.labels, getattr(resource.spec, "ports", ()))
 
 

@@ -1,4 +1,4 @@
-"""The cluster that receives copies, as it has announced itself, and the results of the rules."""
+"""Describes the cluster that receives synced resources, and the results of withholding or rejecting a resource."""
 
 from __future__ import annotations
 
@@ -23,11 +23,14 @@ def parse_version(text: str) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Receiver:
-    """A cluster that receives copies.
+    """A cluster that receives synced resources, with the version and features that it has announced.
 
-    name: of the zone, "" for Global. is_kuma: it runs Kuma, not raftmesh. version: of its control plane, e.g.
-    (2, 14, 3); () if unknown. features: what it announced in its first request. kinds: those that it subscribed to;
-    None means all.
+    Attributes:
+        name: The zone's name, or "" for Global.
+        is_kuma: Whether it runs Kuma rather than raftmesh.
+        version: Its control plane's version, such as (2, 14, 3); () if unknown.
+        features: The features in its first request.
+        kinds: The kinds to which it has subscribed, or None for all.
     """
 
     name: str
@@ -38,7 +41,7 @@ class Receiver:
 
     @property
     def abilities(self) -> Abilities:
-        """What the form of copies depends on."""
+        """The capabilities that follow from the version and features, and decide how resources are converted."""
         is_3_0 = self.is_kuma and self.version >= (3,)
         return Abilities(
             is_kuma=self.is_kuma,
@@ -55,7 +58,7 @@ _SECURE_SOURCES_SINCE = (2, 14, 6)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Abilities:
-    """What a receiver understands. Receivers with equal abilities get the same copies."""
+    """The resource formats that a receiver supports. Receivers with equal abilities get identical copies."""
 
     is_kuma: bool
     is_3_0: bool
@@ -66,7 +69,11 @@ class Abilities:
 
 @dataclass(frozen=True, slots=True)
 class Withheld:
-    """A resource that the receiver should have but could not use. reason: a clause for `raftmesh zone status`."""
+    """A resource that is not sent, because the receiver cannot or may not use it.
+
+    Attributes:
+        reason: A clause for `raftmesh zone status`.
+    """
 
     key: ResourceKey
     reason: str
@@ -74,18 +81,22 @@ class Withheld:
 
 @dataclass(frozen=True, slots=True)
 class MissingFields:
-    """The spec of a part that a receiver cannot have: it is withheld."""
+    """A placeholder spec for fields that a receiver does not support, so that they are reported as withheld."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A received copy that is not stored. reason: a clause for `raftmesh zone status` and for the sender."""
+    """The rejection of a received resource.
+
+    Attributes:
+        reason: A clause for `raftmesh zone status` and for the sender.
+    """
 
     key: ResourceKey
     reason: str
 
 
-# The copy as it is sent, why it is withheld, or None if the resource does not travel.
+# The copy as it is sent, why it is withheld, or None if the resource is not synced.
 Outgoing = Resource | Withheld | None

@@ -1,4 +1,4 @@
-"""Forms that a receiver does not understand, rewritten to ones with the same meaning, or withheld with the reason."""
+"""Rewrites resources into equivalent forms that the receiver's Kuma version supports, or withholds them."""
 
 from __future__ import annotations
 
@@ -56,10 +56,11 @@ def rewritten(resource: Resource, abilities: Abilities) -> Resource | Withheld:
 
 
 def accepted_by_zones(policy: Resource) -> Resource | Withheld:
-    """A policy without what Kuma refuses or passes on to Envoy unchecked; the same object if it has none of that.
+    """Rewrite or withhold a policy with values that Kuma would reject or pass to Envoy unchecked.
 
-    An invalid regular expression matches nothing, as it does here. A prefix of SPIFFE IDs that ends with a slash has no
-    equal form, but a denial must arrive: it then denies more, and its policy allows less.
+    An invalid regular expression is replaced by one that matches nothing, as in raftmesh. A SPIFFE ID prefix with a
+    trailing slash has no equivalent, so its policy is withheld, unless it has deny rules. These must arrive, so that
+    policy is changed to deny more and allow less. Other policies are returned as the same object.
     """
     if policy.kind in ("MeshHTTPRoute", "MeshRetry") and any(KINDS[policy.kind].pattern_warnings(policy)):
         return _with_spec(policy, _with_valid_patterns(plain(policy.spec)))
@@ -67,11 +68,11 @@ def accepted_by_zones(policy: Resource) -> Resource | Withheld:
         return policy
     spec = plain(policy.spec)
     if not MESH_TRAFFIC_PERMISSION.owns(policy):
-        matches = (each for rule in spec["rules"] for each in rule.get("matches") or ())
+        matches = (match for rule in spec["rules"] for match in rule.get("matches") or ())
         return Withheld(policy.key, SLASH) if any(map(_ends_with_slash, matches)) else policy
     configs = [rule["default"] for rule in spec["rules"]]
     if not any(
-        _ends_with_slash(each) for config in configs for clients in config.values() for each in clients
+        _ends_with_slash(client) for config in configs for clients in config.values() for client in clients
     ):
         return policy
     if not any(config.get("deny") for config in configs):
@@ -80,7 +81,9 @@ def accepted_by_zones(policy: Resource) -> Resource | Withheld:
         for entry in filter(_ends_with_slash, config.get("deny") or ()):
             entry["spiffeID"]["value"] = entry["spiffeID"]["value"].removesuffix("/")
         config |= {name: list(filterfalse(_ends_with_slash, clients)) for name, clients in config.items()}
-    return _with_spec(policy, spec | {"rules": [{"default": each} for each in configs if any(each.values())]})
+    return _with_spec(
+        policy, spec | {"rules": [{"default": default} for default in configs if any(default.values())]}
+    )
 
 
 def _ends_with_slash(match: Mapping[str, Any]) -> bool:
@@ -89,14 +92,14 @@ def _ends_with_slash(match: Mapping[str, Any]) -> bool:
 
 def _with_valid_patterns(value: Any) -> Any:
     if isinstance(value, list):
-        return [_with_valid_patterns(each) for each in value]
+        return [_with_valid_patterns(item) for item in value]
     if not isinstance(value, dict):
         return value
     if value.get("type") == "RegularExpression":
         return value | {"value": regexes.for_envoy(value.get("value") or "")}
     if value.get("type") in ("ReplaceFullPath", "ReplacePrefixMatch"):
         return None if msgspec.convert(value, PathRewrite).replacement is None else value
-    return {name: _with_valid_patterns(each) for name, each in value.items()}
+    return {name: _with_valid_patterns(item) for name, item in value.items()}
 
 
 def _with_spec(policy: Resource, spec: Any) -> Resource:
@@ -104,7 +107,7 @@ def _with_spec(policy: Resource, spec: Any) -> Resource:
 
 
 def _spec(spec: Any, abilities: Abilities) -> Any:
-    """The spec for the receiver, or why there is none."""
+    """Return a spec converted for a Kuma receiver, or a string with the reason why it cannot be converted."""
     if isinstance(spec, Mesh):
         return _mesh(spec, abilities)
     if isinstance(spec, Dataplane) and abilities.is_3_0:
@@ -121,7 +124,7 @@ def _spec(spec: Any, abilities: Abilities) -> Any:
 
 
 def _with_target_ref(policy: Resource) -> Resource:
-    """A policy without targetRef applies to the whole mesh. Older versions require it."""
+    """Give a policy without a targetRef the equivalent one of kind Mesh, which older Kuma versions require."""
     if policy.spec.target_ref is not None:
         return policy
     spec = msgspec.structs.replace(policy.spec, target_ref=TargetRef(kind="Mesh"))
@@ -129,7 +132,10 @@ def _with_target_ref(policy: Resource) -> Resource:
 
 
 def _mesh(mesh: Mesh, abilities: Abilities) -> Mesh:
-    """Kuma 3.0 only has the mode Exclusive. A zone of 2.14 must read it, as there no mode means Disabled."""
+    """Convert a Mesh spec for Kuma: remove `compatibility`, and make the MeshServices mode Exclusive explicit.
+
+    Kuma 3.0 supports no other mode, and to Kuma 2.14 a missing mode means Disabled.
+    """
     services = mesh.mesh_services
     if mesh.mesh_services_mode == "Exclusive" or (services is not None and abilities.is_3_0):
         services = MeshServices(mode="Exclusive")
@@ -137,18 +143,18 @@ def _mesh(mesh: Mesh, abilities: Abilities) -> Mesh:
 
 
 def _dataplane_3_0(dataplane: Dataplane) -> Dataplane:
-    """The proxy without outbounds by tags, for which Kuma 3.0 would refuse it. Global only shows them."""
+    """Return a Dataplane without its tag-based outbounds, which Kuma 3.0 rejects. Global only displays outbounds."""
     networking = dataplane.networking
-    if networking is None or all(each.backend_ref is not None for each in networking.outbound):
+    if networking is None or all(entry.backend_ref is not None for entry in networking.outbound):
         return dataplane
-    outbound = tuple(each for each in networking.outbound if each.backend_ref is not None)
+    outbound = tuple(entry for entry in networking.outbound if entry.backend_ref is not None)
     return msgspec.structs.replace(
         dataplane, networking=msgspec.structs.replace(networking, outbound=outbound)
     )
 
 
 def _service_3_0(service: MeshService | MeshMultiZoneService) -> MeshService | MeshMultiZoneService:
-    """The service with what Kuma 3.0 knows: four protocols, and SPIFFE IDs as identities."""
+    """Convert a service for Kuma 3.0: unsupported port protocols become tcp, and ServiceTag identities are dropped."""
     changed: dict[str, Any] = {}
     if any(port.app_protocol not in _PROTOCOLS_3_0 for port in service.ports):
         changed["ports"] = tuple(
@@ -156,8 +162,10 @@ def _service_3_0(service: MeshService | MeshMultiZoneService) -> MeshService | M
             for port in service.ports
         )
     identities = getattr(service, "identities", None) or ()
-    if any(each.type == "ServiceTag" for each in identities):
-        changed["identities"] = tuple(each for each in identities if each.type != "ServiceTag") or None
+    if any(identity.type == "ServiceTag" for identity in identities):
+        changed["identities"] = (
+            tuple(identity for identity in identities if identity.type != "ServiceTag") or None
+        )
     return msgspec.structs.replace(service, **changed) if changed else service
 
 
@@ -187,7 +195,9 @@ def _external_service(service: MeshExternalService, abilities: Abilities) -> Mes
 
 
 def _shown(field: str) -> str:
-    return next(each.encode_name for each in msgspec.structs.fields(Verification) if each.name == field)
+    return next(
+        declared.encode_name for declared in msgspec.structs.fields(Verification) if declared.name == field
+    )
 
 
 def _source_3_0(source: DataSource) -> DataSource | None:

@@ -1,4 +1,4 @@
-"""What must be sent to one receiver: everything at first, later the differences.
+"""Computes the resources to send to one receiver: complete lists for the initial sync, and differences afterwards.
 
 Both protocols use these functions, and keep nothing per receiver but the index of the last view that was sent.
 """
@@ -14,8 +14,13 @@ from mesh.view import Changes, View
 
 
 class Copies(NamedTuple):
-    """copies: to create or replace. removed: keys of copies that the receiver must delete, under the names that it
-    knows. withheld: resources that should travel, but that the receiver could not use."""
+    """The changes to send to one receiver.
+
+    Attributes:
+        copies: The resources to create or replace.
+        removed: The resources to delete, by their keys at the receiver.
+        withheld: The resources that are not sent, because the receiver cannot use them.
+    """
 
     copies: tuple[Resource, ...] = ()
     removed: tuple[ResourceKey, ...] = ()
@@ -23,16 +28,16 @@ class Copies(NamedTuple):
 
 
 def all_copies(rules: OutgoingRules, kind: str, view: View) -> Copies:
-    """Everything of one kind that the receiver must have."""
+    """Convert all resources of one kind for a receiver, and return those to send and those that are withheld."""
     copies = [rules.convert(resource, view) for resource in rules.sources.all(kind, view)]
     return Copies(
-        copies=tuple(each for each in copies if isinstance(each, Resource)),
-        withheld=tuple(each for each in copies if isinstance(each, Withheld)),
+        copies=tuple(copy for copy in copies if isinstance(copy, Resource)),
+        withheld=tuple(copy for copy in copies if isinstance(copy, Withheld)),
     )
 
 
 def changed_copies(rules: OutgoingRules, before: View, after: View, changes: Changes) -> Copies:
-    """Return what a change means for the receiver. changes: the differences between the views."""
+    """Return the updates and deletions that bring a receiver from one local view to a later one."""
     copies, removed, withheld = [], [], []
     for key in sorted(set(rules.affected(before, after, changes))):
         was, now = convert_source(rules, key, before), convert_source(rules, key, after)
@@ -46,6 +51,6 @@ def changed_copies(rules: OutgoingRules, before: View, after: View, changes: Cha
 
 
 def convert_source(rules: OutgoingRules, key: ResourceKey, view: View) -> Outgoing:
-    """Return the copy of the source with that key."""
+    """Look up a stored or computed resource, and convert it for the receiver. None if it is absent or not synced."""
     resource = rules.sources.get(key, view)
     return rules.convert(resource, view) if resource is not None else None

@@ -1,4 +1,4 @@
-"""ServiceInsights, which a zone of Kuma 2.14 reads to know which services of other zones accept TLS.
+"""Computes the ServiceInsights from which a Kuma 2.14 zone learns which services in other zones accept TLS.
 
 Kuma stores them on Global. Here they are computed when they are sent, and not for meshes with mode Exclusive, which
 have MeshServices instead. The insight of a view is derived from that of the view before: a change costs as much as the
@@ -22,7 +22,7 @@ from mesh.view import Changes, View
 
 KIND = "ServiceInsight"
 _PROXIES = ("Dataplane", "DataplaneInsight")
-# The insights of each mesh, for as long as somebody needs the view.
+# Caches each mesh's insight for as long as its view exists.
 _known: WeakKeyDictionary[View, dict[str, Resource | None]] = WeakKeyDictionary()
 
 
@@ -68,7 +68,7 @@ def _computed(view: View, mesh: str) -> Resource | None:
 
 
 def _updated(insight: Resource | None, view: View, mesh: str, touched: set[str]) -> Resource | None:
-    """The insight of a later view, in which only these services may differ."""
+    """Return a ServiceInsight in which only the touched services are recomputed from a newer view."""
     if not touched:
         return insight
     if insight is None:
@@ -89,21 +89,24 @@ def _is_needed(view: View, mesh: str) -> bool:
 
 
 def _with(insight: Resource, services: dict[str, Service]) -> Resource | None:
-    """None without services: Kuma has no insight then."""
+    """Return the ServiceInsight with these services. If there are none, return None, as Kuma has no insight then."""
     return (
         replace(insight, spec=msgspec.structs.replace(insight.spec, services=services)) if services else None
     )
 
 
 def _sent(service: Service) -> Service:
-    """Kuma leaves out what others can add up."""
+    """Return a service's entry without its total proxy count, which Kuma omits because receivers can compute it."""
     if service.dataplanes is None:
         return service
     return msgspec.structs.replace(service, dataplanes=msgspec.structs.replace(service.dataplanes, total=0))
 
 
 def _counted(resource: Resource | None) -> object:
-    """What a ServiceInsight depends on: most changes of an insight are counters of responses."""
+    """Return the parts of a Dataplane or DataplaneInsight that affect the ServiceInsight.
+
+    This filters out most DataplaneInsight changes, which only update response counters.
+    """
     if resource is None or DATAPLANE.owns(resource):
         return resource
     mtls = resource.spec.mtls

@@ -1,9 +1,9 @@
-"""What of a zone's resources Global passes on to other zones, beside policies (kds/rules/producers.py).
+"""Decides which zone resources Global forwards to other zones. For policies, see kds/rules/producers.py.
 
-- One source for each name. The name of a copy is a short hash of values that zones choose, so two resources may have
-  the same. Global's own resource then has priority.
-- A loopback or link-local address would make the proxies of other zones connect to their own hosts. It is only passed
-  on between zones that both connect to Global from its own machine, or if the operator allows it.
+- A synced name contains a short hash of values that zones choose, so names can collide. Only one such resource is
+  forwarded, and Global's own has priority.
+- A loopback or link-local address would make proxies in other zones connect to their own hosts. It is only forwarded
+  between zones that both connect from Global's own host, or if the operator allows it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _WITH_ADDRESS = tuple(kind for kind, rows in zone_fields.FIELDS.items() if Rule.
 
 
 def forward_resource(resource: Resource, reader: Reader, receiver: str) -> Resource | Withheld:
-    """Return a resource of a zone as the zone `receiver` may get it, or why it does not."""
+    """Return one zone's resource in the form that Global forwards to another zone, or the reason for withholding it."""
     zone = resource.zone
     permissions = permissions_of(reader, zone)
     if (permitted := permissions.part_of(resource)) is None:
@@ -47,7 +47,7 @@ def forward_resource(resource: Resource, reader: Reader, receiver: str) -> Resou
 
 
 def list_withheld(reader: Reader, zone: str) -> Iterator[Withheld]:
-    """Yield what a zone offers to others and no other zone gets, with the reasons."""
+    """Yield a zone's shared resources that Global withholds from all other zones, wholly or in part, with reasons."""
     for kind in sorted(SHARED_KINDS - {"MeshService"}):  # those are many, and have no rule of their own
         for resource in filter(None, (reader.get(*key) for key in reader.lookup("by_zone", kind, zone))):
             if resource.origin != "zone" or (
@@ -64,31 +64,41 @@ def list_withheld(reader: Reader, zone: str) -> Iterator[Withheld]:
 
 
 def affected(before: View, after: View, changes: Changes, receiver: str) -> Iterator[ResourceKey]:
-    """Yield the keys of the resources for which `forward_policy` may have another result after a change."""
+    """Yield the keys of the resources for which `forward_resource` may have another result after a change."""
     yield from producers.affected_keys(before, after, changes)
     for key in changes.keys:
         if key.kind in SHARED_KINDS:
-            for name in {copy_name(each) for each in (before.get(*key), after.get(*key)) if each is not None}:
-                yield from (each for each in after.lookup("by_copy_name", *key[:2], name) if each != key)
+            for name in {
+                copy_name(resource)
+                for resource in (before.get(*key), after.get(*key))
+                if resource is not None
+            }:
+                yield from (
+                    colliding
+                    for colliding in after.lookup("by_copy_name", *key[:2], name)
+                    if colliding != key
+                )
         elif ZONE_PERMISSIONS.matches(key):
             zone = ZONE_PERMISSIONS.suffix_of(key)
-            yield from (each for kind in SHARED_KINDS for each in after.lookup("by_zone", kind, zone))
+            yield from (shared for kind in SHARED_KINDS for shared in after.lookup("by_zone", kind, zone))
         elif ZONE_HOLDER.matches(key):
             zone = ZONE_HOLDER.suffix_of(key)
             if _is_remote(before, zone) != _is_remote(after, zone):
-                with_address = (each for kind in _WITH_ADDRESS for each in after.list(kind))
-                yield from (each.key for each in with_address if zone in (receiver, each.zone))
+                with_address = (resource for kind in _WITH_ADDRESS for resource in after.list(kind))
+                yield from (resource.key for resource in with_address if zone in (receiver, resource.zone))
 
 
 def _other_source(resource: Resource, reader: Reader) -> str:
-    """The owner of another resource that has the right to the name of this one's copy; "" if there is none."""
+    """Describe the resource that wins a collision with this one's synced name, for a message; "" if there is none."""
     if KINDS[resource.kind].is_policy and resource.display_name.endswith(INBOUND_PART):
         return "the inbound part of a policy"  # which is not stored (kds/rules/sources.py)
     name = copy_name(resource)
     keys = reader.lookup("by_copy_name", resource.kind, resource.mesh, name)
     sources = filter(None, (reader.get(*key) for key in keys))
     first = min(
-        sources, key=lambda each: (each.origin == "zone", each.name != name, each.name), default=resource
+        sources,
+        key=lambda source: (source.origin == "zone", source.name != name, source.name),
+        default=resource,
     )
     if first.key == resource.key:
         return ""

@@ -1,10 +1,10 @@
-"""The resources of which copies are made: the stored ones, and for Kuma a few that are computed.
+"""Provides the *sources* of synced resources: the stored resources, and some that are computed for Kuma.
 
-Zones of Kuma 2.14 get ServiceInsights (`service_insights`). For Kuma 3.0, some resources have a second part:
+Kuma 2.14 zones get ServiceInsights (`service_insights`). For Kuma 3.0, some resources have a second part:
 
 | of | name | what it is |
 |---|---|---|
-| a policy for both directions | `<name>.rules` | the inbound one: there, a policy has one (`policies_3_0`) |
+| a policy for both directions | `<name>.rules` | its inbound rules, which must be separate (`policies_3_0`) |
 | a Mesh | `<name> (in part)` | the fields that do not exist there; always withheld, so that they are reported |
 
 Kuma does not have the kind ZoneServices, so each ZoneIngress gets these services of its zone, as many as fit. It
@@ -29,15 +29,21 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 
-# Added to one ZoneIngress, which Kuma on Kubernetes stores in 1.5 MiB, and to all, which are one message of 10 MiB.
+# Size limits for the services that are added to one ZoneIngress, and to all together. Kuma on Kubernetes can store 1.5
+# MiB per ingress, and all ingresses must fit into one message of 10 MiB.
 _JOINED_BYTES_MAX, _ALL_JOINED_BYTES_MAX = 700 << 10, 6 << 20
 IN_PART = " (in part)"
-# Without an effect in a mesh that only has MeshServices, or after its creation.
+# These Mesh fields are not reported as missing. They have no effect with only MeshServices, or after a mesh's creation.
 _NOT_MISSED = frozenset({"meshServices", "skipCreatingInitialPolicies"})
 
 
 class Sources:
-    """The sources for a receiver of these abilities. receiver, own: the zones of receiver and sender; "" for Global."""
+    """Provides the resources to convert for one receiver: the stored ones, plus those that its Kuma version needs.
+
+    Args:
+        receiver: The receiving zone's name, or "" for Global.
+        own: The sending zone's name, or "" for Global.
+    """
 
     def __init__(self, abilities: Abilities, receiver: str = "", own: str = "") -> None:
         self._last_resorts = LastResorts(receiver, own) if abilities.is_kuma else None
@@ -46,8 +52,8 @@ class Sources:
         self._joins = abilities.is_kuma
 
     def all(self, kind: str, view: View) -> Iterator[Resource]:
-        """All sources of a kind."""
-        yield from (self._source(each, view) for each in view.list(kind))
+        """Yield the stored and computed resources of one kind, before their conversion for the receiver."""
+        yield from (self._source(stored, view) for stored in view.list(kind))
         if self._insights and kind == service_insights.KIND:
             yield from service_insights.service_insights(view)
         if self._parts and _suffix(kind):
@@ -55,7 +61,7 @@ class Sources:
             yield from (part for part in parts if view.get(*part.key) is None)
 
     def get(self, key: ResourceKey, view: View) -> Resource | None:
-        """Return the source with that key."""
+        """Return the stored or computed resource with this key, or None if there is none."""
         stored = view.get(*key)
         if stored is not None:
             return self._source(stored, view)
@@ -75,7 +81,7 @@ class Sources:
         if self._joins and (before.count("ZoneServices") or after.count("ZoneServices")):
             is_scaled = before.count("ZoneIngress") != after.count("ZoneIngress")
             if is_scaled or any(key.kind == "ZoneServices" for key in changes.keys):
-                yield from (each.key for each in ZONE_INGRESS.list(after))
+                yield from (ingress.key for ingress in ZONE_INGRESS.list(after))
         if self._insights:
             yield from service_insights.affected_insights(before, after, changes)
         if self._parts:
@@ -91,7 +97,7 @@ class Sources:
     def _joined(self, stored: Resource, view: View) -> Resource:
         if not ZONE_INGRESS.owns(stored):
             return stored
-        offers = _apart(view) if view.count("ZoneServices") else {}
+        offers = _overflow_services(view) if view.count("ZoneServices") else {}
         apart = offers.get(stored.zone)
         if not apart:
             return stored
@@ -100,12 +106,12 @@ class Sources:
 
 
 @lru_cache(maxsize=2)
-def _apart(view: View) -> dict[str, tuple[AvailableService, ...]]:
-    """By zone, the services of its ZoneServices that each of its ingresses has room for."""
+def _overflow_services(view: View) -> dict[str, tuple[AvailableService, ...]]:
+    """Return, for each zone, as many of its ZoneServices entries as can be appended to each of its ZoneIngresses."""
     by_zone: dict[str, dict[str, list[AvailableService]]] = {}
     for part in ZONE_SERVICES.list(view):
         by_zone.setdefault(part.zone, {}).setdefault(part.mesh, []).extend(part.spec.available_services)
-    ingresses = sum(each.zone in by_zone for each in ZONE_INGRESS.list(view))
+    ingresses = sum(ingress.zone in by_zone for ingress in ZONE_INGRESS.list(view))
     bytes_max = min(_JOINED_BYTES_MAX, _ALL_JOINED_BYTES_MAX // max(ingresses, 1))
     fitted = {zone: fitting_offers(meshes.values(), bytes_max) for zone, meshes in by_zone.items()}
     # In its own zone, an ingress may have no label.
@@ -114,7 +120,7 @@ def _apart(view: View) -> dict[str, tuple[AvailableService, ...]]:
 
 
 def _suffix(kind: str) -> str:
-    """What the name of a second part has; "" for kinds without one."""
+    """Return the name suffix of the extra resource that is split off for Kuma 3.0; "" if the kind is never split."""
     return IN_PART if kind == "Mesh" else INBOUND_PART if KINDS[kind].is_policy else ""
 
 

@@ -1,6 +1,6 @@
-"""Keys that sign tokens: other clusters only get the public part, with which they verify.
+"""Replaces token-signing keys with their public keys, so that other clusters can verify tokens but not sign them.
 
-The exception is a zone of Kuma, which verifies dataplane tokens only with the private key (`Permissions`).
+The exception is a Kuma zone, which needs the private key to verify dataplane tokens (`Permissions`).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def is_private(resource: Resource) -> bool:
 
 
 def replaced_by(public: Resource, get: Callable[[ResourceKey], Resource | None]) -> ResourceKey | None:
-    """The stored private key for dataplane tokens of which a received copy is the public part, if there is one."""
+    """Return the key of the stored Secret with the private signing key that matches a received public key, or None."""
     if not SECRET.owns(public) or _PUBLIC_PART not in public.name:
         return None
     private = get(public.key._replace(name=public.name.replace(_PUBLIC_PART, _PRIVATE_PART, 1)))
@@ -56,7 +56,10 @@ def public_key(secret: Resource[SecretSpec]) -> Resource | Withheld:
 
 @lru_cache(maxsize=1024)
 def _public_pem(pem: bytes) -> bytes | None:
-    """Validating a private key takes 50 ms, and is needless: it is never used here."""
+    """Return the public key of an RSA key in PKCS #1 PEM, or None if the input is not an RSA key in PEM.
+
+    A private key is not validated: that takes 50 ms, and it is never used for signing here.
+    """
     try:
         if b"PRIVATE KEY" in pem:
             key = serialization.load_pem_private_key(pem, password=None, unsafe_skip_rsa_key_validation=True)

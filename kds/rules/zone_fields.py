@@ -1,6 +1,6 @@
 """Who may set each label and field of a resource that a zone sends, and the checks that follow from it.
 
-    stamped(copy, zone)          the copy as Global stores it: everything that names a zone names the sender
+    stamp_copy(copy, zone)       the copy as Global stores it: everything that names a zone names the sender
     label_error(copy)            why its labels are refused, or ""
     name_error(copy)             why its name is refused, or ""
     values(resource, rule)       the values of the fields with a rule
@@ -35,7 +35,7 @@ from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, MESH, ORIGIN, POLICY_ROLE
 LABELS_MAX = 256
 # Longer than other label values: Kuma keeps names in labels, such as those of pods and service accounts.
 _LABEL_VALUE = re.compile(rf"[A-Za-z0-9._-]{{0,{NAME_CHARS_MAX}}}")
-# A service known by tags gives its name to a cluster of its callers. These are the names of other clusters.
+# A tag-based service's name becomes an Envoy cluster name in its callers, so it must not match these reserved ones.
 _CLUSTER_NAME = re.compile(
     r"^(kri|self|system|_kuma)[_:]|^(kuma|inbound|outbound|localhost|tracing):|^localhost_[0-9]+$"
     r"|^(ads_cluster|access_log_sink|direct_access)$|_(msvc|extsvc|mzsvc)_[0-9]+$|-[0-9a-f]{16}$"
@@ -67,7 +67,7 @@ LABELS: Mapping[str, Rule] = MappingProxyType(
         "*": Rule.SHARED,
     }
 )
-"""By key; `*` stands for all others."""
+"""The rule for each label key. `*` stands for all other keys."""
 
 PRODUCER_KINDS = kinds_allowed_for(Owner.ZONE, as_producer=True)
 _SHOWN = {"*": Rule.SHOWN}
@@ -96,12 +96,19 @@ FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
         **dict.fromkeys(_ONLY_SHOWN.split(), _SHOWN),
     }
 )
-"""By kind and path in the spec; `[]` stands for each item of a list, `*` for all other fields. A row covers everything
-below its path. Zones can send no other kinds. A status is only shown: each zone computes its own."""
+"""The rule for each spec field, by kind and path. Zones cannot send other kinds.
+
+`[]` stands for each item of a list, and `*` for all other fields. A row covers everything below its path. Global only
+displays a status, since each zone computes its own.
+"""
 
 
 def stamp_copy(copy: Resource, zone: str) -> Resource:
-    """Return the copy with the values that Global sets. zone: the authenticated name of the sender."""
+    """Return a zone's resource with its origin, zone and mesh labels, zone fields and zone tags set by Global.
+
+    Args:
+        zone: The sender's authenticated name.
+    """
     known = {ORIGIN: "zone", ZONE: zone, MESH: copy.mesh}
     labels = {**copy.labels, ORIGIN: "zone", ZONE: zone}
     labels |= {key: known[key] for key, rule in LABELS.items() if rule is Rule.GLOBAL and key in labels}
@@ -157,7 +164,7 @@ def for_other_zones(resource: Resource) -> Resource:
     """Return the resource without offers of services whose names are reserved; the same object if it has none."""
 
     def usable(offers: tuple[Any, ...]) -> tuple[Any, ...]:
-        kept = tuple(each for each in offers if not _is_reserved(_service_of(each)))
+        kept = tuple(offer for offer in offers if not _is_reserved(_service_of(offer)))
         return offers if len(kept) == len(offers) else kept
 
     spec = _edited(resource.kind, resource.spec, Rule.OFFERS, usable)
@@ -174,7 +181,11 @@ def _service_of(offer: Any) -> str:
 
 
 def _is_reserved(service: str) -> bool:
-    """A Kubernetes Service may be named `system`; its tag has three or four parts, which no such cluster has."""
+    """Return whether a service name could collide with an Envoy cluster name that the control plane generates.
+
+    Kubernetes service tags are exempt, even for a Service named `system`: they have three or four parts, which no
+    generated name has.
+    """
     is_of_kubernetes = service.count("_") <= 3 and parse_service_tag(service) is not None
     return _CLUSTER_NAME.search(service) is not None and not is_of_kubernetes
 
@@ -192,7 +203,9 @@ def _edited(kind: str, spec: Any, rule: Rule, edit: Callable[[Any], Any]) -> Any
 @cache
 def _paths(kind: str, rule: Rule) -> tuple[tuple[str, ...], ...]:
     rows = FIELDS.get(kind, {})
-    return tuple(tuple(path.replace("[]", ".[]").split(".")) for path, each in rows.items() if each is rule)
+    return tuple(
+        tuple(path.replace("[]", ".[]").split(".")) for path, row_rule in rows.items() if row_rule is rule
+    )
 
 
 def _at(value: Any, steps: tuple[str, ...], edit: Callable[[Any], Any]) -> Any:
@@ -201,7 +214,7 @@ def _at(value: Any, steps: tuple[str, ...], edit: Callable[[Any], Any]) -> Any:
     if not steps:
         return edit(value)
     if steps[0] == "[]":
-        items = tuple(_at(each, steps[1:], edit) for each in value)
+        items = tuple(_at(item, steps[1:], edit) for item in value)
         return value if all(new is old for new, old in zip(items, value, strict=True)) else items
     struct: Any = type(value)
     name = _attributes(struct)[steps[0]]

@@ -1,10 +1,10 @@
-"""A zone's calls to Global, over one channel. They belong together: if one fails, all end, and the zone reconnects.
+"""A zone's gRPC calls to Global, which share one channel. If one fails, all are closed, and the zone reconnects.
 
-GlobalToZoneSync    Global sends its resources             of KumaExchange, if Global runs Kuma
+GlobalToZoneSync    Global sends its resources             run by KumaExchange, if Global runs Kuma
 ZoneToGlobalSync    this zone sends its own
-StreamXDSConfigs, StreamStats, StreamClusters              in any case, unless Global does not support them
+StreamXDSConfigs, StreamStats, StreamClusters              always opened, unless Global does not support them
                     Global asks about proxies
-HealthCheck         repeated, at the interval that Global wishes
+HealthCheck         repeated, at the interval that Global requests
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from kds.kuma.zone.proxy_responses import Inspect, serve_requests
 from kds.port import CallRefused, LiveViews
 from mesh.tasks.concurrency import run_all
 
-# Kuma's interval, unless Global wishes another one.
+# Kuma's default, which applies unless Global requests another interval.
 HEALTH_INTERVAL_S = 300.0
 HEALTH_INTERVAL_S_MIN = 1.0
 HEALTH_TIMEOUT_S = 30.0
@@ -41,7 +41,11 @@ Write = Callable[[bytes], Awaitable[None]]
 
 
 class CallEnded(Exception):
-    """A call has ended; the message says which one, and why. code: the name of the gRPC status."""
+    """A gRPC call to Global has terminated. The message names the method and the reason.
+
+    Attributes:
+        code: The name of the gRPC status.
+    """
 
     def __init__(self, method: str, code: str, reason: str) -> None:
         super().__init__(f"{method.rpartition('/')[2]}: {reason}")
@@ -50,7 +54,7 @@ class CallEnded(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ZoneCalls:
-    """Makes calls over a channel, in the name of a zone."""
+    """Makes gRPC calls to Global, with the zone's identity and token as metadata."""
 
     channel: grpc.aio.Channel
     zone: ZoneIdentity
@@ -61,7 +65,7 @@ class ZoneCalls:
         call: Any = start(metadata=self.zone.metadata)
 
         async def read() -> bytes | None:
-            return await call.read() or None  # gRPC's end of the stream is false, too
+            return await call.read() or None  # gRPC's EOF marker is falsy too.
 
         try:
             await serve(read, call.write)
@@ -70,7 +74,7 @@ class ZoneCalls:
             raise CallEnded(method, refused.code, refused.detail) from refused
         except grpc.aio.AioRpcError as error:
             raise CallEnded(method, error.code().name, reason_of(error)) from error
-        except asyncio.InvalidStateError as error:  # written after the end
+        except asyncio.InvalidStateError as error:  # A write after the call has terminated.
             code = await call.code()
             raise CallEnded(method, code.name, f"{await call.details()} ({code.name})") from error
         finally:
@@ -91,7 +95,7 @@ class ZoneCalls:
 
 
 async def run_connection(calls: ZoneCalls, inspect: Inspect, exchange: Callable[[], Awaitable[None]]) -> None:
-    """Run the calls that every Global has beside `exchange`, which copies resources. Raises the first failure.
+    """Run the resource sync, the proxy inspection streams and the health checks concurrently. Raise the first failure.
 
     The first call is a health check, since gRPC loses the reason why a stream is refused if something is written to it
     at that moment.
@@ -115,11 +119,12 @@ async def run_connection(calls: ZoneCalls, inspect: Inspect, exchange: Callable[
 
 @dataclass(slots=True, kw_only=True)
 class KumaExchange:
-    """The exchange of resources with a Global that runs Kuma.
+    """Syncs a zone's resources in both directions with a Kuma global control plane.
 
-    introduced: called with Global's first request. identified: called with the id of Global (see OrderedReading), and
-    returns when copies may be written.
-    on_progress: called after each message.
+    Attributes:
+        introduced: Is called with Global's first request.
+        identified: Is called with Global's cluster ID (see OrderedReading). Nothing is stored until it returns.
+        on_progress: Is called after each message.
     """
 
     live: LiveViews
@@ -154,7 +159,7 @@ class KumaExchange:
 
 
 async def _optional(call: Awaitable[None]) -> None:
-    """A call that Global need not support."""
+    """Await a call, and ignore its failure if Global does not implement the method."""
     try:
         await call
     except CallEnded as ended:

@@ -1,4 +1,4 @@
-"""What a zone tells Global about itself: in the metadata of each call, and in each request for resources."""
+"""The identity that a zone presents to Global in gRPC metadata and in its resource subscriptions."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from urllib.parse import quote
 
 ZONE_FEATURES = ("zone-ping-health", "hash-suffix")
-# Only zones of raftmesh send these.
+# Only raftmesh zones send these headers.
 KEY_HEADER = "cluster-key"
 LOG_HEADER = "cluster-log"
 MESHES_HEADER = "zone-meshes"
@@ -18,12 +18,20 @@ JOINING_HEADER = "zone-joining"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ZoneIdentity:
-    """name: of the zone. instance: the unique name of this process. version: of Kuma, whose protocol this is. config:
-    the settings as JSON, without secrets. token: a zone token, "" if Global needs none. cluster: the id of the zone's
-    cluster. key: a secret of that cluster, by which a Global of raftmesh knows that a new leader is of the same zone.
-    log: the identity of the cluster's log, which a restore changes (cp/zones/claims.py).
-    meshes, global_id: how many meshes the zone has, and the id of the Global that they are from (kds/takeover.py).
-    permitted: see mesh.records.links.Position."""
+    """The name, credentials and state with which a zone identifies itself to Global.
+
+    Attributes:
+        instance: The unique name of this process.
+        version: The Kuma version whose protocol the zone speaks.
+        config: The zone's settings as JSON, without secrets.
+        token: The zone token, or "" if Global requires none.
+        cluster: The ID of the zone's cluster.
+        key: A cluster secret, by which a raftmesh Global recognizes a new leader as part of the same zone.
+        log: The ID of the cluster's log, which changes with a restore (cp/zones/claims.py).
+        meshes: The number of meshes in the zone (kds/takeover.py).
+        global_id: The ID of the Global from which these meshes came.
+        permitted: The index in Global's log of the last known permission change (mesh.records.links.Position).
+    """
 
     name: str
     instance: str = ""

@@ -1,8 +1,7 @@
-"""Reads the responses of Global so that those that others depend on come first: its identity, then the meshes.
+"""Reorders Global's first KDS responses, so that its cluster ID comes first, and the Meshes second.
 
-Global answers the subscriptions in any order. A zone must know whether this is the Global that it was connected to
-before it writes anything that another one says, and the resources of a mesh cannot be stored before it. So the other
-responses wait here.
+Global answers subscriptions in any order. But before a zone stores anything, it must know whether this is the same
+Global as before. And a resource cannot be stored before its Mesh. So the other responses are buffered.
 """
 
 from __future__ import annotations
@@ -15,15 +14,16 @@ from kds.kuma.messages import DeltaResponse, parse
 from mesh.records import CLUSTER_ID
 
 FIRST = ("Config", "Mesh")
-# Kuma answers all subscriptions within a few seconds; what is missing then does not exist.
+# Kuma answers all subscriptions within seconds. A kind that has not arrived after this time is treated as absent.
 WAIT_S = 15.0
 
 
 class OrderedReading:
-    """Wraps the `read` of a call.
+    """Wraps a KDS stream's `read` function, so that the Config and Mesh responses are returned first.
 
-    identified: called once, with the id of Global, or "" if it does not send one. The first response is returned after
-    that.
+    Args:
+        identified: Is called once, before the first response is returned, with Global's cluster ID or "" if it sent
+            none.
     """
 
     def __init__(
@@ -41,13 +41,16 @@ class OrderedReading:
             await self._order()
         if self._early:
             return self._early.pop(0)
-        if self._reading is not None:  # begun before the time was over
+        if self._reading is not None:  # This read was started while responses were still being buffered.
             reading, self._reading = self._reading, None
             return await reading
         return await self._read()
 
     async def _order(self) -> None:
-        """Read until the first kinds are there, or the time since the first response is over."""
+        """Buffer responses until the Config and Mesh lists have arrived, and then report Global's cluster ID.
+
+        Buffering also stops WAIT_S seconds after the first response, or when the stream closes.
+        """
         encoded: dict[str, bytes] = {}
         others: list[bytes] = []
         until: float | None = None
@@ -76,7 +79,7 @@ class OrderedReading:
 
 
 def _kind_of(message: bytes) -> str:
-    """The kind of a response; "" for another message, which the session reports."""
+    """Return a response's resource kind, or "" if it is malformed. The session reports that error later."""
     try:
         return str(parse(DeltaResponse, message).type_url)
     except ValueError:
@@ -84,7 +87,7 @@ def _kind_of(message: bytes) -> str:
 
 
 def cluster_id_in(message: bytes) -> str:
-    """Return the id of Global in its response about Configs; "" if that has none."""
+    """Return Global's cluster ID from its KDS response for the kind Config, or "" if it is not included."""
     for entry in parse(DeltaResponse, message).resources:
         try:
             config = decode("Config", entry)

@@ -1,4 +1,4 @@
-"""Answers requests of Global about proxies of this zone: configuration dump, statistics and clusters of an Envoy.
+"""Answers Global's requests for the Envoy configuration dump, statistics or clusters of a proxy in this zone.
 
 The zone opens a stream for each, on which Global sends requests (kds/kuma/proxy_requests.py). They are answered in
 parallel and in any order, each once: a Global that runs Kuma ends the stream when it gets a response for which it no
@@ -37,7 +37,13 @@ async def serve_requests(
     read: Callable[[], Awaitable[bytes | None]],
     write: Callable[[bytes], Awaitable[None]],
 ) -> None:
-    """Answer until `read` returns None. Raises CallRefused, and what `read` and `write` raise."""
+    """Answer Global's proxy inspection requests concurrently, until the stream closes.
+
+    Errors of `read` are passed on. A failure to send a response is only logged.
+
+    Raises:
+        CallRefused: A request is malformed.
+    """
     free = asyncio.Semaphore(REQUESTS_MAX)
     writing = asyncio.Lock()
 
@@ -99,7 +105,7 @@ _PATHS = {aspect.method: path for path, aspect in ASPECTS.items()}
 
 
 def _query(request: Any) -> dict[str, str]:
-    """The query with which our API would get the same."""
+    """Convert the options in a proxy inspection request to the equivalent HTTP API query parameters."""
     parameters = {}
     if getattr(request, "include_eds", False):
         parameters["include_eds"] = "true"
