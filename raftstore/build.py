@@ -1,4 +1,4 @@
-"""What this build calls itself, and which cluster versions it supports (raftstore/state/cluster_version.py)."""
+"""This build's release number, and the cluster versions that it supports (raftstore/state/cluster_version.py)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ class TooOld(WrongDataDir):
 
 
 def check_supported(version: int, what: str) -> None:
-    """Raise TooOld if `what` has a cluster version that this build does not support."""
+    """Raise TooOld if a cluster version is newer than this build supports.
+
+    Args:
+        what: Names the cluster, directory or backup in the error message.
+    """
     if version > VERSION:
         raise TooOld(
             f"{what} is at cluster version {version}, and raftmesh {RELEASE} supports versions up to {VERSION}: "
@@ -25,7 +29,11 @@ def check_supported(version: int, what: str) -> None:
 
 
 def check_not_obsolete(version: int, what: str) -> None:
-    """Raise WrongDataDir if `what` has a cluster version that this build no longer supports."""
+    """Raise WrongDataDir if a cluster version is older than this build supports.
+
+    Args:
+        what: Names the cluster, directory or backup in the error message.
+    """
     if version < OLDEST_VERSION:
         raise WrongDataDir(
             f"{what} is at cluster version {version}, and this build needs at least version "

@@ -60,7 +60,7 @@ class CodecError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """One Raft entry. An invalid transaction is None."""
+    """The decoded transactions of one Raft entry, with None for each invalid one, and the leader's timestamp."""
 
     time_ms: int
     txns: tuple[Txn | None, ...]
@@ -125,8 +125,8 @@ def unpack(data: bytes, what: str) -> Any:
 
 # --- transactions ------------------------------------------------------------------------
 
-# The most frequent transactions, for msgspec's decoder in C. All others, and the messages of errors, are left to
-# txn_from_wire.
+# The shapes of the most frequent transactions, for msgspec's fast decoder. txn_from_wire handles all others, and
+# produces the error messages.
 _Number = Annotated[int, msgspec.Meta(ge=0, le=INDEX_MAX)]
 
 
@@ -248,7 +248,7 @@ def encode_txn(txn: Txn) -> bytes:
 
 
 def decode_txn(data: bytes) -> Txn:
-    """Raises CodecError naming the invalid field."""
+    """Decode a transaction from msgpack. Raises CodecError, which names the invalid field."""
     try:
         decoded = _fast_decoder.decode(data)
     except ValueError:  # the base of msgspec's errors
@@ -266,12 +266,19 @@ def join_batch(time_ms: int, encoded: Iterable[bytes]) -> bytes:
 
 
 def encode_batch(time_ms: int, txns: Iterable[Txn]) -> bytes:
-    """Return one entry. time_ms: Unix milliseconds by the leader's clock; it becomes the events' time."""
+    """Encode transactions as the command of one Raft entry.
+
+    Args:
+        time_ms: The leader's time in Unix milliseconds, which becomes the events' timestamp.
+    """
     return join_batch(time_ms, (encode_txn(txn) for txn in txns))
 
 
 def decode_batch(data: bytes) -> Batch:
-    """Raises CodecError if the batch itself is invalid; invalid transactions become None."""
+    """Decode a Raft entry's transactions; invalid ones become None.
+
+    Raises CodecError if the batch itself is invalid.
+    """
     version, time_ms, encoded = _fields(unpack(data, "batch"), "batch", 3)
     if version != BATCH_VERSION:
         raise CodecError(f"batch: version {version!r:.20}; this release knows {BATCH_VERSION}")

@@ -9,8 +9,9 @@ OVERLOADED = "is overloaded, and cannot keep up with Raft; retry at another repl
 class StoreError(Exception):
     """The base class of all errors that the store raises.
 
-    status: the HTTP status with which an API should answer. retry: whether the same transaction (with the same
-    request id) may be sent again.
+    Attributes:
+        status: The HTTP status with which an API should respond.
+        retry: Whether the transaction may be sent again with the same request ID.
     """
 
     status = 500
@@ -18,7 +19,11 @@ class StoreError(Exception):
 
 
 class Unavailable(StoreError):
-    """No quorum or no known leader; nothing was written. leader: the replica to ask instead, if known."""
+    """There is no quorum or no known leader. Nothing was written.
+
+    Attributes:
+        leader: The replica to try instead, if known.
+    """
 
     status = 503
     retry = True
@@ -54,7 +59,12 @@ class TooLarge(StoreError):
 
 
 class Compacted(StoreError):
-    """The feed does not contain index `asked` any more; `first_index` is the oldest after which it can resume."""
+    """A watch cannot resume, because the events after its index have been compacted.
+
+    Attributes:
+        asked: The requested index.
+        first_index: The oldest index after which a watch can resume.
+    """
 
     status = 410
 

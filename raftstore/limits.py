@@ -47,7 +47,7 @@ REQUESTS_REMEMBERED_MS = 10 * 60 * 1000
 FEED_COMMITS_MAX = 50_000
 FEED_BYTES_MAX = 256 * MIB
 FEED_AGE_MS_MAX = 60 * 60 * 1000
-# Commits that a reader gets which also needs earlier ones: a worker applies some 5,000 a second at its start.
+# The most past commits that a reader gets if it starts at OLDEST. A starting worker applies about 5,000 a second.
 FEED_REPLAY_MAX = 5_000
 FEED_BOOKMARK_S = 10.0
 # Records and bytes of values per chunk of a snapshot: about 1 ms of work on the event loop.
@@ -74,10 +74,10 @@ PEER_BACKLOG_BYTES_MAX = 128 * MIB
 # A network partition is detected after SILENCE_S at the latest.
 PING_S = 0.5
 SILENCE_S = 3.0
-# The first attempt after a connection that lasted.
+# The delay before redialing after a stable connection has closed.
 REDIAL_SOON_S = 0.05
-# All others. A restart takes about a second, and until all replicas are connected again, the next failure may
-# cause the loss of the quorum. So connect three times a second; each attempt costs a refused connection.
+# The delay before further attempts. A restart takes about a second, and until all replicas have reconnected, another
+# failure may cost the quorum. So dial three times a second; each attempt only costs a refused connection.
 REDIAL_S = 0.3
 # The replica with the lower ID dials less often, so that two connections seldom cross. Seeds are dialed as often.
 SEARCH_S = 1.5
@@ -93,7 +93,7 @@ DUPLICATE_PROBE_S = 2.0
 DUPLICATE_REPORTED_S = 3600.0
 
 # --- writes in progress -----------------------------------------------------------------
-# Per replica, without an outcome. This is a second of full load; a longer queue would only increase latency.
+# Limits on a replica's pending writes. They equal a second of full load; a longer queue would only add latency.
 SUBMITS_WAITING_MAX = 20_000
 SUBMITS_WAITING_BYTES_MAX = 64 * MIB
 # The size of a frame from a replica to the leader, and of an entry: small, so that none delays a heartbeat.
@@ -101,9 +101,9 @@ FORWARD_BYTES = 1 * MIB
 ENTRY_TARGET_BYTES = 1 * MIB
 # Applying one entry must not block the event loop for long: 4 ms, at some 30 microseconds per transaction.
 ENTRY_TXNS_MAX = 128
-# Entries without an outcome. Transactions that arrive while they are replicated share the next entry.
+# The most proposed entries without an outcome. Transactions that arrive meanwhile share the next entry.
 ENTRIES_IN_FLIGHT_MAX = 4
-# Waiting at the leader, from all replicas together.
+# The size limit of the writes that are queued at the leader, from all replicas together.
 INTAKE_BYTES_MAX = 256 * MIB
 # The pause after a refusal, which means that the leader is changing: long enough to learn of the new leader, but much
 # shorter than an election.
@@ -114,7 +114,7 @@ RESEND_S = 0.05
 SOCKET_FRAME_BYTES_MAX = 64 * MIB
 # Per worker connection: requests without a response.
 REQUESTS_WAITING_MAX = 20_000
-# Per peer, passed to TLS and not sent yet; further messages wait as references to the log.
+# The most unsent bytes in a peer's TLS buffer. Further messages wait unencoded, as references to the log.
 PEER_WINDOW_BYTES = 4 * MIB
 # A replica whose disk is full accepts entries into memory up to this size.
 UNWRITTEN_BYTES_MAX = 64 * MIB
@@ -146,9 +146,9 @@ SNAPSHOTS_HELD = 4
 FEED_INBOX_ITEMS = 1_000
 
 # --- queries to all workers (raftstore/replica/queries.py) ---------------------------------
-# A query, or the responses of one replica: 32 ms of a 1 Gbit/s link, which heartbeats share.
+# The size limit of a query, or of one replica's responses: 32 ms on a 1 Gbit/s link, which heartbeats share.
 QUERY_BYTES_MAX = 4 * MIB
-# A link with more unsent bytes is left to Raft.
+# No query is sent on a link with more unsent bytes than this, so that Raft has priority.
 QUERY_BACKLOG_BYTES_MAX = MIB
 # Queries of peers that a replica answers at once.
 QUERIES_MAX = 64

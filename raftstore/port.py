@@ -16,12 +16,16 @@ from raftstore.types import FeedItem, Outcome, Txn
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """The status of one replica from the point of view of this one. Only the leader knows match_index.
+    """One replica's status, as the reporting replica sees it.
 
-    wanted: the role of a pending membership change (voter or removed), or "".
-    release, version: of its build, and the newest cluster version that this supports; "" and 0 if it is not connected.
-    duplicate: the hosts of a second process with its ID that was refused within the last hour, and of the first one.
-    failure: why the last connection to it failed or was refused; "" while it is connected.
+    Attributes:
+        match_index: Its Raft match index, which only the leader knows.
+        wanted: The target role of a pending membership change ("voter" or "removed"), or "".
+        release: Its software version, or "" if it is not connected.
+        version: The newest cluster version that it supports, or 0 if it is not connected.
+        duplicate: If a second process with its ID was rejected within the last hour, that process's host and the
+            original's.
+        failure: Why the last connection to it failed or was rejected; "" while it is connected.
     """
 
     id: str
@@ -58,14 +62,18 @@ class Status:
 
 @dataclass(frozen=True, slots=True)
 class Checksum:
-    """The checksum of all records at `index`; equal for equal content. sum: see raftstore/state/checksum.py."""
+    """The checksum of all records at one log index, which is equal for equal content.
+
+    Attributes:
+        sum: The sum of the records' hashes (raftstore/state/checksum.py).
+    """
 
     index: int
     sum: int
 
 
 class Store(Protocol):
-    """The log, used through one replica. Errors: see raftstore/errors.py."""
+    """The interface for writing to and watching the replicated store through one replica. See raftstore/errors.py."""
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
         """Commit `txn` through the leader; return its outcome once it is applied on this replica.
@@ -75,14 +83,15 @@ class Store(Protocol):
         ...
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
-        """A read of the applied state is linearizable if that has reached this index (ReadIndex)."""
+        """Return the log index that the applied state must reach for a read to be linearizable (Raft's ReadIndex)."""
         ...
 
     def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
-        """The applied events after index `after`. None: a snapshot, then new events. OLDEST: a snapshot of the oldest
-        state that is kept, then all events since.
+        """Watch the applied events. Raises Compacted if the requested ones are no longer retained.
 
-        Raises Compacted if `after` is compacted.
+        Args:
+            after: The log index after which to begin. With None, the feed begins with a snapshot of the current state,
+                and with OLDEST, with one of the oldest retained state.
         """
         ...
 
@@ -97,7 +106,10 @@ class Store(Protocol):
 
 @runtime_checkable
 class Operable(Protocol):
-    """A store that can be operated (raftstore.replica.administration.Admin)."""
+    """A store that supports leadership transfer, membership changes and snapshots.
+
+    See `raftstore.replica.administration.Admin`.
+    """
 
     async def transfer(self, to: str) -> None: ...
 
@@ -112,10 +124,16 @@ class Operable(Protocol):
 
 @runtime_checkable
 class Workers(Protocol):
-    """All workers of all replicas, for state that is not in the log. An embedded store has only one, and lacks this."""
+    """Queries the worker processes of all replicas about state that is not in the log.
+
+    An embedded store has only one worker, and does not implement this.
+    """
 
     async def query_workers(self, query: bytes) -> Mapping[str, Sequence[bytes]]:
-        """For each member, the responses that its workers gave in time, with the caller's own. Raises Unavailable."""
+        """Send a query to all workers, including the caller.
+
+        Return the timely responses by replica, or raise Unavailable.
+        """
         ...
 
     async def answer_queries(self, answer: Callable[[bytes], bytes]) -> None:

@@ -1,4 +1,4 @@
-"""The one way to write a file that may hold a key or a token. It imports nothing of the log, so the runner uses it too.
+"""Writes files with keys or tokens safely. It imports nothing from the store, so the proxy runner can use it too.
 
 The content goes to a new file with a random name, which is created exclusively and then renamed. So it is never written
 through a link, or into a file that another user has prepared, and it never inherits the owner or mode of an older file.
@@ -61,7 +61,10 @@ def write_private(path: Path, content: bytes, *, mode: int = 0o600, durable: boo
 
 
 def remove_unfinished(path: Path) -> None:
-    """Remove what killed writers of `path` have left. The caller must be its only writer. Raises OSError."""
+    """Delete the temporary files of interrupted writes to a path.
+
+    The caller must be its only writer. Raises OSError.
+    """
     for entry in path.parent.iterdir():
         if entry.name.startswith(_prefix(path)) and entry.suffix == ".tmp":
             entry.unlink(missing_ok=True)

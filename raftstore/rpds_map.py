@@ -65,5 +65,5 @@ class MapMutation(Map[K, V], MutableMapping[K, V]):
         pass
 
     def finish(self) -> Map[K, V]:
-        """Return the result."""
+        """Return an immutable map with the current contents."""
         return Map(self._trie)

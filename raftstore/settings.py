@@ -29,17 +29,20 @@ class BadConfig(StoreError):
 class StoreConfig:
     """The settings of one replica.
 
-    peers: node id -> "host:port" of all initial voters; this replica may be omitted. Empty: a cluster with one
-        replica. Later changes are in the log and take precedence.
-    seeds: further "host:port" at which any peer may be found, such as a DNS name of all replicas.
-    tls_dir: the directory with ca.pem, <node_id>.pem and <node_id>.key; optional only without peers.
-    cluster_id: by default that of the CA (raftstore/net/certificates.py), or without TLS the node id.
-    join: this replica is not an initial voter; it waits until it is added.
-    recover_from_peers: move the data aside (it is not deleted), and get everything from the other replicas.
-    socket_path: the Unix socket for workers; "" for none.
-    election_*_s: seconds; see raftstore/consensus/raft_config.py.
-    snapshot_entries, snapshot_bytes: how much is written to the log before the next snapshot.
-    keep_entries: log entries kept before a snapshot, for followers that are behind.
+    Attributes:
+        peers: The "host:port" of each initial voter by node ID, with or without this replica; empty for a single
+            replica. Later membership changes are in the log, and take precedence.
+        seeds: Further "host:port" addresses at which any peer may be found, such as a DNS name for all replicas.
+        tls_dir: The directory with ca.pem, <node_id>.pem and <node_id>.key. It is required if there are peers.
+        cluster_id: Defaults to the CA's cluster ID (raftstore/net/certificates.py), or to the node ID without TLS.
+        join: Whether this replica waits to be added, instead of being an initial voter.
+        recover_from_peers: Whether to move the data aside, without deleting it, and fetch it from the other replicas.
+        socket_path: The Unix socket for workers, or "" for none.
+        election_timeout_min_s: The shortest election timeout (raftstore/consensus/raft_config.py).
+        election_timeout_max_s: The longest election timeout.
+        snapshot_entries: The number of applied entries that triggers a snapshot.
+        snapshot_bytes: The total size of applied entries that triggers a snapshot.
+        keep_entries: How many log entries before a snapshot are kept for lagging followers.
     """
 
     node_id: str
@@ -109,7 +112,7 @@ class StoreConfig:
 
     @classmethod
     def from_json(cls, text: str) -> StoreConfig:
-        """Raises BadConfig naming the invalid field."""
+        """Parse and validate a replica's settings from JSON. Raises BadConfig, which names the invalid field."""
         try:
             given: Any = json.loads(text)
         except ValueError as error:
@@ -151,7 +154,11 @@ def _check_type(name: str, wanted: str, value: object) -> None:
 
 
 def parse_address(name: str, text: str) -> Address:
-    """("host", port) of "host:port" or "[v6]:port". Raises BadConfig naming `name`."""
+    """Split "host:port" or "[v6]:port" into host and port. Raises BadConfig if it is invalid.
+
+    Args:
+        name: The setting's name, for the error message.
+    """
     host, colon, port = text.rpartition(":")
     if len(text) > limits.ADDRESS_CHARS_MAX:
         raise BadConfig(f"{name}: {len(text)} characters; the limit is {limits.ADDRESS_CHARS_MAX}")

@@ -40,9 +40,12 @@ class Scope(NamedTuple):
 class Record(Struct, frozen=True, gc=False):
     """The current value of a key.
 
-    version: the index of the log entry that wrote it.
-    created_ms, modified_ms: Unix milliseconds by the clock of the leader that proposed the transaction, so they are
-    equal on every replica.
+    Its times come from the leader that proposed the transaction, so they are equal on every replica.
+
+    Attributes:
+        version: The index of the log entry that wrote it.
+        created_ms: The creation time, in Unix milliseconds.
+        modified_ms: The time of the last write, in Unix milliseconds.
     """
 
     key: Key
@@ -60,8 +63,11 @@ class Op(StrEnum):
 class Event(Struct, frozen=True, gc=False):
     """One committed change of one key.
 
-    previous_version is 0 if the key did not exist. value is None for a delete. cause: why the change was made, in the
-    words of the client (`--reason`). via: the replica that received the write from the client.
+    Attributes:
+        cause: The client's reason for the change (`--reason`).
+        via: The replica that received the write from the client.
+        value: The new value, or None for a deletion.
+        previous_version: The key's version before the change, or 0 if it did not exist.
     """
 
     index: int
@@ -95,7 +101,7 @@ class Absent(Struct, frozen=True, gc=False):
 
 
 class AbsentScope(Struct, frozen=True, gc=False):
-    """No key of the scope exists, e.g. no Dataplane in mesh `default`."""
+    """A precondition that no key in a scope exists, such as no Dataplane in the mesh `default`."""
 
     scope: Scope
 
@@ -112,7 +118,10 @@ class Put(Struct, frozen=True, gc=False):
 
 
 class Delete(Struct, frozen=True, gc=False):
-    """Deleting an absent key has no effect and creates no event; use the precondition Exists to make it fail."""
+    """A write that deletes one key.
+
+    For an absent key it creates no event; add the precondition Exists to make it fail.
+    """
 
     key: Key
 
@@ -127,7 +136,7 @@ Write = Put | Delete | DeleteScope
 
 
 class Txn(Struct, frozen=True, gc=False):
-    """A request to change the log. The same request_id is applied at most once."""
+    """A transaction: writes that are applied atomically if all preconditions hold, and at most once per request ID."""
 
     writes: tuple[Write, ...]
     preconditions: tuple[Precondition, ...] = ()
@@ -140,10 +149,11 @@ class Txn(Struct, frozen=True, gc=False):
 class Outcome(Struct, frozen=True, gc=False):
     """The result of a transaction, which is the same for the first attempt and each retry.
 
-    index: the index of the log entry that contained it.
-    failed_precondition: the position in Txn.preconditions of the first precondition that was false, or None if the
-    writes were applied.
-    current_version: the version of that precondition's key at that index (0: absent).
+    Attributes:
+        index: The index of the log entry that contained it.
+        failed_precondition: The position of the first false precondition in `Txn.preconditions`, or None if the writes
+            were applied.
+        current_version: The version of that precondition's key at that index, or 0 if it was absent.
     """
 
     index: int
@@ -163,7 +173,7 @@ OLDEST = -1
 
 
 class SnapshotStart(Struct, frozen=True, gc=False):
-    """The complete state at `index` follows; the reader must discard its own."""
+    """The feed item that begins a snapshot of all records at one index. The reader must discard its own state."""
 
     index: int
     records: int

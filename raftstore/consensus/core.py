@@ -121,7 +121,7 @@ class Core:
         return self._journal.term(at) if 0 <= at < len(self._journal) else None
 
     def may_commit(self) -> bool:
-        """Leader: whether a majority, including this node, has acknowledged entries that are not committed yet."""
+        """Return whether this node leads, and a majority, counting itself, has entries that are not committed yet."""
         commit = self.commit_index
         if not self.is_leader or self.last_index == commit:
             return False
@@ -159,7 +159,7 @@ class Core:
     # --- events --------------------------------------------------------------------------
 
     def tick(self) -> bool:
-        """advance(), then apply()."""
+        """Run one Raft step, and apply a batch of committed entries. Return whether more remain to be applied."""
         self.advance()
         return self.apply()
 
@@ -170,7 +170,7 @@ class Core:
             self._engine.step(announce)
 
     def apply(self) -> bool:
-        """Apply the next batch of committed entries. True: there is more."""
+        """Apply the next batch of committed entries. Return whether more remain."""
         with self._running:
             for payload, index, term in self._next_to_apply():
                 # Before the hook, so that no error in it can cause a second application.
@@ -203,7 +203,7 @@ class Core:
                 self._wire.disconnected(peer, voter=False)
 
     def adopt_term(self, peer: str, term: int) -> None:
-        """Become a follower in `term`: a vote request that cannot be granted has this effect."""
+        """Step down to follower in a higher term, by passing pysyncobj a vote request that it cannot grant."""
         self.deliver(peer, {"type": "request_vote", "term": term, "last_log_term": -1, "last_log_index": 0})
 
     # --- leader ----------------------------------------------------------------------------
@@ -237,9 +237,11 @@ class Core:
         return {peer for at in changes for peer in Change.decode(self._journal[at][0]).before} - self.voters
 
     def acknowledged(self, peer: str, message: Message, alive_at: float) -> None:
-        """Handle a reply to append_entries, without letting it rewind the pipeline (1080-1082).
+        """Handle a reply to append_entries, without letting it rewind the pipeline (pysyncobj's lines 1080-1082).
 
-        alive_at: when the peer was certainly alive; pysyncobj would use the time of arrival (1083).
+        Args:
+            alive_at: The last time at which the peer was certainly alive. pysyncobj would use the arrival time (line
+                1083).
         """
         key, nexts = PeerId(peer), self._engine.next_indexes
         responded = self._engine.responded_at
@@ -270,7 +272,7 @@ class Core:
         self._hooks.send(peer, {"type": "heartbeat", "term": self.term, "commit_index": self.commit_index})
 
     def send_nothing_new(self, peer: str) -> None:
-        """Send an append without entries to a peer that is busy: it proves that the leader lives, and commits."""
+        """Send an empty append_entries, which serves as a heartbeat and carries the commit index."""
         prev = self.next_index(peer) - 1
         message = {"type": "append_entries", "term": self.term, "commit_index": self.commit_index}
         message |= {"entries": [], "prevLogIdx": prev, "prevLogTerm": self.term_at(prev)}
@@ -291,7 +293,12 @@ class Core:
         return self.last_index, self.commit_index
 
     def entries_from(self, start: int | None, count: int | None, batch: bool) -> Sequence[Entry]:
-        """Return the entries from index `start` on: `count` of them, or as many as one message may contain."""
+        """Return log entries from an index on; none if that index is compacted.
+
+        Args:
+            count: The most entries to return, or None for all.
+            batch: Whether to return as many as fit into one message, regardless of `count`.
+        """
         if start is None or start < self.first_index:
             return []
         at = start - self.first_index

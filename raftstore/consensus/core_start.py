@@ -1,8 +1,7 @@
-"""The initial state of a core: the callbacks of its owner, and a consistent combination of journal,
-snapshot and configuration.
+"""Defines the Raft core's callbacks, and reconciles the log, the snapshot and the configured voters at startup.
 
-The last three are written at different times, so a crash can leave any combination: a snapshot
-newer than the log, a log that starts before it, an old log that a snapshot was to replace.
+These three are written at different times, so a crash can leave any combination: a snapshot newer than the log, a log
+that starts before it, or an old log that a snapshot was to replace.
 """
 
 from __future__ import annotations
@@ -19,15 +18,16 @@ from raftstore.errors import Corrupt
 
 @dataclass(frozen=True, slots=True)
 class Hooks:
-    """The callbacks of a core.
+    """The callbacks through which the Raft core acts on its environment.
 
-    send(peer, message): send a message; called inside tick() and deliver().
-    may_campaign(): the election timer has expired; whether to start an election now.
-    commit_limit(): the last index that this node may count as stored by itself.
-    apply(index, term, payload): an entry (entry_types.py) is committed. Called once per index,
-        in order; must not raise.
-    membership_changed(): core.voters has changed.
-    disk_full(reason): term or vote could not be stored; no message may be sent until they are.
+    Attributes:
+        send: Sends a message to a peer. It is called inside tick() and deliver().
+        may_campaign: Returns whether to start an election, once the election timer has expired.
+        commit_limit: Returns the last index that is durable on this node.
+        apply: Takes a committed entry's index, term and payload (entry_types.py). It is called once per index, in
+            order, and must not raise.
+        membership_changed: Is called when `Core.voters` has changed.
+        disk_full: Takes the reason why the term or vote could not be stored. No message may be sent until they are.
     """
 
     send: Callable[[str, dict[str, Any]], None]
@@ -40,7 +40,7 @@ class Hooks:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotMeta:
-    """The position of a snapshot: the state after `index`, whose entry has `term`; and the voters at that index."""
+    """A snapshot's last included log index and term, and the voters at that index."""
 
     index: int
     term: int

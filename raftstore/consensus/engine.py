@@ -45,8 +45,8 @@ if VERSION != SUPPORTED_VERSION:
 
 Message = dict[str, Any]
 
-# In multiples of append_batch_bytes: what a lagging peer is sent before it must acknowledge. Several, so that
-# it reads the next batch while it writes one; few, because both ends process all of it in one event-loop iteration.
+# How many batches of append_batch_bytes a lagging peer is sent before it must acknowledge. With several, it can read
+# the next while it writes one. But both ends process them all in one event-loop iteration.
 BATCHES_PER_CHUNK = 4
 
 FOLLOWER, CANDIDATE, LEADER = "follower", "candidate", "leader"
@@ -170,21 +170,21 @@ class _NoSockets:
     """Replaces pysyncobj's poller."""
 
     def poll(self, timeout: float) -> None:
-        """Nothing to wait for."""
+        """Do nothing, because the engine has no sockets to poll."""
 
 
 class _NoSnapshots:
     """Replaces pysyncobj's serializer, which is called for each absent peer."""
 
     def cancelTransmisstion(self, node: PeerId) -> None:
-        """Nothing is ever being transmitted."""
+        """Do nothing, because snapshots are not sent through pysyncobj."""
 
     def setTransmissionData(self, data: object) -> bool:
         return False
 
 
 class Owner(Protocol):
-    """What the engine calls of the core around it (core.Core)."""
+    """The methods of `core.Core` that the pysyncobj subclass calls."""
 
     node_id: str
 
@@ -217,7 +217,10 @@ class Owner(Protocol):
 
 
 def _named(attribute: str) -> property:
-    """A readable name for an attribute, implemented in C, because it is read hundreds of times per entry."""
+    """Return a read-write alias for an attribute.
+
+    Its getter runs in C, since it is read hundreds of times per entry.
+    """
     return property(attrgetter(attribute), lambda self, value: setattr(self, attribute, value))
 
 
@@ -283,7 +286,11 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return self._sent != self._owner.sendable()
 
     def step(self, announce: bool) -> None:
-        """Handle everything that is due: elections, commits, messages. announce: also a new commit index alone."""
+        """Run one pysyncobj tick, which starts elections, commits entries and sends messages.
+
+        Args:
+            announce: Whether a new commit index is sent even without new entries.
+        """
         self._announces = announce
         self.doTick(0)
 
@@ -307,8 +314,11 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return self._owner.election_timeout_s()
 
     def _SyncObj__setCurrentTerm(self, term: int, vote: str | None) -> None:
-        """An exception here would leave the engine between two roles, for example leader of a term that
-        it did not win. So the change completes, and the node sends no messages instead."""
+        """Store the term and vote, and report a full disk to the core instead of raising.
+
+        An exception would leave the engine between two roles, for example as leader of a term that it did not win. So
+        the change completes, and the node sends no messages instead.
+        """
         self._chunks.clear()
         try:
             SyncObj._SyncObj__setCurrentTerm(self, term, vote)
@@ -332,7 +342,7 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return (None, None) if term is None else (next_index - 1, term)
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """See raftstore/replica/snapshots/compaction.py."""
+        """Disable pysyncobj's log compaction, which raftstore/replica/snapshots/compaction.py replaces."""
 
     def _SyncObj__getEntries(
         self, start: int | None, count: int | None = None, max_bytes: int | None = None
@@ -340,12 +350,15 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return self._owner.entries_from(start, count, max_bytes is not None)
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        """Send a heartbeat to a peer whose next entry is compacted: for such a peer, pysyncobj would
-        busy-loop until the heartbeat period is over, sending snapshot requests (1263, 1312-1335).
+        """Replicate entries with flow control, and send only heartbeats to peers that must not get entries now.
+
+        A peer whose next entry is compacted gets a heartbeat. pysyncobj would busy-loop until the heartbeat period is
+        over, sending snapshot requests (its lines 1263, 1312-1335).
 
         A peer that has not acknowledged its last chunk gets no more entries, and no peer gets more than one chunk:
         pysyncobj continues until its clock says that it took long (1336), but our clock is constant within a step.
-        A voter whose removal is not committed gets no entries either (Core.being_removed)."""
+        A voter whose removal is not committed gets no entries either (Core.being_removed).
+        """
         self._sent, self.heartbeat_at = self._owner.sendable(), now() + self.conf.appendEntriesPeriod
         connected = self._SyncObj__connectedNodes
         behind = {node for node in connected if self._owner.is_behind(node.id)}
@@ -361,7 +374,10 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         connected |= self._left_out
 
     def _count(self, node: PeerId, message: Message) -> None:
-        """Treat a peer that got its chunk as disconnected until the step ends, so that pysyncobj stops (1307)."""
+        """Count the entry bytes sent to a peer in this step, and stop sending once they fill a chunk.
+
+        The peer is treated as disconnected until the step ends, which stops pysyncobj's loop (its line 1307).
+        """
         sent = message.get("entries")
         if not sent:
             return

@@ -28,7 +28,7 @@ def pack(value: object) -> bytes:
 
 
 def unpack(data: bytes) -> Any:
-    """Raises ValueError for anything but msgpack of at most CHANGE_BYTES_MAX."""
+    """Decode a membership change's msgpack. Raises ValueError if it is malformed or exceeds CHANGE_BYTES_MAX."""
     if len(data) > CHANGE_BYTES_MAX:
         raise ValueError(f"membership change has {len(data)} bytes; the limit is {CHANGE_BYTES_MAX}")
     try:
@@ -39,7 +39,13 @@ def unpack(data: bytes) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """The addition or removal of one voter. op: "add" or "rem"; before, after: all voters, sorted."""
+    """A Raft membership change that adds or removes one voter.
+
+    Attributes:
+        op: "add" or "rem".
+        before: All voters before the change, sorted.
+        after: All voters after it, sorted.
+    """
 
     op: str
     node: str
@@ -62,7 +68,7 @@ class Change:
 
     @classmethod
     def from_wire(cls, value: object) -> Change:
-        """Raises ValueError unless `value` is a well-formed change."""
+        """Build a membership change from a decoded tuple. Raises ValueError if it is malformed or inconsistent."""
         if not (isinstance(value, tuple) and len(value) == 4):
             raise ValueError("a membership change must be (op, node, before, after)")
         op, node, before, after = value

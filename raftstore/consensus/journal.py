@@ -18,7 +18,10 @@ Entry = tuple[bytes, int, int]
 
 
 class Journal(Protocol):
-    """Entries with consecutive indexes; never empty once a Core has opened it."""
+    """Storage for the Raft log, term and vote.
+
+    Its indexes are consecutive, and it is never empty once a Core uses it.
+    """
 
     def __len__(self) -> int: ...
 
@@ -63,14 +66,16 @@ class Journal(Protocol):
     def setRaftCommitIndex(self, index: int, /) -> None: ...
 
     def getRaftCommitIndex(self) -> int:
-        """At least 1, and at most the index of the last entry."""
+        """Return the stored commit index, which is at least 1 and at most the last entry's index."""
         ...
 
     def setCurrentTerm(self, term: int, vote: str | None, /) -> None:
-        """Return when term and vote are durable, because messages that depend on them are sent next. Or return
-        immediately, if the messages are held back until `hard_state_durable` (group_commit.ReplicaWal).
+        """Store the term and vote.
 
-        Raises DiskFull, DiskFailed; then they are set but not durable.
+        This returns once they are durable, because messages that depend on them are sent next. It may return
+        immediately if messages are held back until `hard_state_durable` (group_commit.ReplicaWal).
+
+        Raises DiskFull or DiskFailed, in which case the values are set but not durable.
         """
         ...
 

@@ -14,7 +14,10 @@ WITHIN_S = 10.0
 
 
 class LeaderSteps:
-    """Each method returns "" when it is done, or the reason why it failed."""
+    """Runs leadership transfers and voter changes to completion.
+
+    Each method returns "" or the reason for its failure.
+    """
 
     def __init__(self, node: Node, driver: Driver, procedures: Procedures, wake: Callable[[], None]) -> None:
         self._node = node
@@ -23,7 +26,7 @@ class LeaderSteps:
         self._wake = wake
 
     async def transfer_leadership(self, to: str) -> str:
-        """Transfer leadership to `to`."""
+        """Transfer leadership to a voter, and wait until it leads. Return "" or the reason for the failure."""
         node, until = self._node, self._driver.clock() + WITHIN_S
         if node.leader == to:
             return ""
@@ -42,7 +45,11 @@ class LeaderSteps:
         return why
 
     async def change(self, op: str, node_id: str) -> str:
-        """op: "add" or "remove" a voter. Returns when the change is committed."""
+        """Add or remove a voter, and wait until that is committed. Return "" or the reason for the failure.
+
+        Args:
+            op: "add" or "remove".
+        """
         start = self._node.add_member if op == "add" else self._node.remove_member
         done: Promise[ProposeResult] = Promise()
         start(node_id, done.settle)

@@ -40,7 +40,7 @@ PROPOSALS_WAITING_MAX = 10_000
 
 
 class Machine(Protocol):
-    """The state that results from the log."""
+    """The replicated state machine, to which a Raft node applies committed commands."""
 
     def apply(self, index: int, term: int, command: bytes, /) -> object:
         """Apply a committed command. The proposer receives the return value. Must not raise."""
@@ -58,7 +58,14 @@ class Fate(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProposeResult:
-    """index, term: of the entry (0 when refused). applied: the machine's return value. reason: of a refusal."""
+    """The result of proposing a Raft entry.
+
+    Attributes:
+        index: The entry's index, or 0 if the proposal was rejected.
+        term: The entry's term, or 0 if the proposal was rejected.
+        applied: The state machine's return value.
+        reason: Why the proposal was rejected.
+    """
 
     fate: Fate
     index: int = 0
@@ -84,16 +91,22 @@ class _Transfer:
 
 
 def _ignore(*_: object) -> None:
-    """The default of every callback."""
+    """Do nothing. This is the default for a node's callbacks."""
 
 
 class Node:
-    """See the module. Callbacks, set by the owner:
+    """A Raft node without I/O, which takes messages, ticks and proposals, and queues the messages to send.
 
-    on_role(role, leader, term): at least one of the three has changed.
-    on_applied(index): the state machine has applied the log up to `index` (including no-ops and changes).
-    on_membership(voters): sorted ids; in effect as soon as they are in the log.
-    on_snapshot_needed(peer): called while leader, with each heartbeat, until `peer` has caught up.
+    Args:
+        voters: The initial voters. Once the log or the snapshot names voters, those take precedence.
+        observers: The replicas that receive the log without a vote.
+        snapshot: The position of the state machine's initial state, or None if that is empty.
+
+    Attributes:
+        on_role: Is called with the role, leader and term when any of them changes.
+        on_applied: Is called with the applied index, also for no-ops and membership changes.
+        on_membership: Is called with the sorted voter IDs, as soon as a change is in the log.
+        on_snapshot_needed: Is called on the leader with each heartbeat to a peer whose next entry is compacted.
     """
 
     filter_type = MessageFilter
@@ -111,11 +124,7 @@ class Node:
         observers: Sequence[str] = (),
         snapshot: SnapshotMeta | None = None,
     ) -> None:
-        """voters: at the first start; later, the log and the snapshot determine them.
-
-        snapshot: the position of `machine`'s initial state; None: empty.
-        observers: replicas that receive the log without a vote.
-        """
+        """Create the Raft core and its message filter from the journal and the snapshot."""
         self.id = node_id
         self.machine = machine
         self.config = config
@@ -166,7 +175,7 @@ class Node:
 
     @property
     def role(self) -> str:
-        """leader, follower, candidate, or observer (has no vote)."""
+        """This node's Raft role: "leader", "follower", "candidate", or "observer" if it has no vote."""
         return self._core.role if self._core.is_voter else "observer"
 
     @property
@@ -228,9 +237,10 @@ class Node:
         return Change.decode(self._journal[changes[0]][0]).before if changes else self.voters
 
     def has_quorum(self, now: float) -> bool:
-        """Leader: a majority answered within an election timeout. Others: they hear a leader.
+        """Return whether a leader has heard a majority, or another node its leader, within an election timeout.
 
-        now: in seconds of the given clock.
+        Args:
+            now: The time on the node's clock, in seconds.
         """
         if self.is_leader:
             return self.message_filter.append.quorum_heard(self.config.election_timeout_min_s)
@@ -254,7 +264,7 @@ class Node:
             core.send_nothing_new(peer)
 
     def idle_s(self) -> float:
-        """For how many seconds after the next advance() no other is needed, unless an event arrives."""
+        """Return how many seconds the node may sleep after the next advance(), unless an event arrives."""
         core, now = self._core, self._clock()
         if not core.is_leader:
             return 0.0 if self._proposals or self._outbox else core.election_deadline - now
@@ -278,15 +288,17 @@ class Node:
         return bad
 
     def tick(self) -> bool:
-        """advance(), then apply(). True: call it again, because there is more to apply."""
+        """Run one Raft step, and apply a batch of committed entries. Return whether more remain to be applied."""
         self.advance()
         return self.apply()
 
     def advance(self, *, announce: bool = True) -> None:
         """Handle everything that depends on time: elections, heartbeats, commits and their messages.
 
-        Send the commit index before applying: so the other replicas apply at the same time.
-        announce=False: do not send a new commit index alone; the next append or the next advance() does.
+        Call it before `apply`, so that followers get the commit index and apply in parallel.
+
+        Args:
+            announce: If False, a new commit index is not sent alone, but with the next append or the next advance().
         """
         self._core.advance(announce)
         self.message_filter.tick()
@@ -295,11 +307,14 @@ class Node:
         self._after_event()
 
     def apply(self) -> bool:
-        """Apply the next batch of committed entries. True: there is more."""
+        """Apply the next batch of committed entries. Return whether more remain."""
         return self._core.apply()
 
     def durable(self) -> None:
-        """The journal's durable_lsn has risen. Call tick() next, which may commit."""
+        """Handle a completed disk sync: resume writes, and send waiting acknowledgements.
+
+        Call tick() next, which may commit.
+        """
         self.read_only_reason = ""
         self.message_filter.durable()
 
@@ -311,7 +326,10 @@ class Node:
         self.message_filter.peer_down(peer)
 
     def drain_outbox(self) -> list[tuple[str, Message]]:
-        """(peer, message) to send, in order; messages are msgpack-able."""
+        """Remove and return the (peer, message) pairs to send, in order; none while the term or vote is not durable.
+
+        The messages can be encoded with msgpack.
+        """
         if not self._journal.hard_state_durable:
             # Messages may contain a term or a vote that is only in memory, so they wait for the disk. If the
             # disk is full or stalls, they are dropped, which is as harmless as a network that loses them.
@@ -335,7 +353,11 @@ class Node:
         self._await(self._core.append(command), on_done)
 
     def read_index(self, on_done: OnRead) -> None:
-        """Any role. on_done(index): reads of the state at `index` are linearizable; on_done(None): retry."""
+        """Request the index that must be applied for a read to be linearizable (ReadIndex). This works in any role.
+
+        Args:
+            on_done: Receives the index, or None if the read must be retried.
+        """
         self.message_filter.read.read(on_done)
 
     def transfer_leadership(self, to: str) -> str:
@@ -361,7 +383,10 @@ class Node:
         self._change("rem", node_id, on_done)
 
     def set_observers(self, ids: Collection[str]) -> None:
-        """Any role: replicate to `ids` as well while leading. Voters among them keep their vote."""
+        """Set the non-voting replicas to which this node replicates whenever it leads.
+
+        Voters among them keep their vote.
+        """
         self._core.set_observers(ids)
 
     def install_snapshot(self, snapshot: SnapshotMeta, restore: Callable[[], None]) -> bool:
@@ -378,7 +403,11 @@ class Node:
         return True
 
     def pause_writes(self, reason: str) -> None:
-        """The disk is full or stalls: refuse proposals, transfer leadership, start no election. "" ends it."""
+        """Reject proposals, hand over leadership and start no elections, because the disk is full or stalled.
+
+        Args:
+            reason: The error for rejected proposals, or "" to resume.
+        """
         self.read_only_reason = reason
 
     # --- inside --------------------------------------------------------------------------
@@ -406,8 +435,11 @@ class Node:
         self._leader_until = self._clock()
 
     def _change_refusal(self, op: str, node_id: str) -> str:
-        """Single-server changes are safe one at a time, after an entry of the leader's own term (thesis 4.1;
-        for the latter see Ongaro, raft-dev 2015, "bug in single-server membership changes")."""
+        """Return why a voter cannot be added or removed now, or "" if it can.
+
+        Single-server changes are only safe one at a time (thesis 4.1), and after an entry of the leader's own term is
+        committed (Ongaro, raft-dev 2015, "bug in single-server membership changes").
+        """
         core = self._core
         if op == "rem" and node_id == self.id:
             return "the leader cannot remove itself: transfer leadership first"

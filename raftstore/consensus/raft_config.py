@@ -11,19 +11,19 @@ IDLE_HEARTBEAT_S = 0.1
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
-    """Times in seconds. The defaults suit a data centre; a WAN needs about ten times as much.
+    """Raft's timeouts, in seconds, and batch sizes. The default times suit a data centre; a WAN needs about tenfold.
 
-    election_timeout_min_s, election_timeout_max_s: a follower starts an election when it has not heard
-        from a leader for a random time between the two. For the minimum, it also ignores vote
-        requests of others (leader stickiness). A leader without a quorum steps down after the
-        maximum; earlier, and a stalled event loop would cause an election.
-    heartbeat_s: the interval of retries, and at least that of an idle leader's messages (idle_heartbeat_s). At
-        least three must fit into the minimum, so that one lost message does not cause an election.
-    append_batch_bytes: the size of the entries in one message (a larger entry is sent
-        on its own).
-    apply_batch, apply_batch_bytes: the number and size of entries applied in one tick (at least one entry),
-        so that a long backlog does not block the event loop.
-    read_timeout_s: how long a linearizable read may wait until a quorum has confirmed the leader.
+    Attributes:
+        election_timeout_min_s: The lower bound of the random election timeout. For this long after hearing a leader, a
+            follower also ignores vote requests (leader stickiness).
+        election_timeout_max_s: The upper bound, after which a leader without a quorum also steps down. If it did so
+            earlier, a stalled event loop would cause an election.
+        heartbeat_s: The retry interval, and the lower bound of `idle_heartbeat_s`. Three must fit into the minimum
+            election timeout, so that one lost message causes no election.
+        append_batch_bytes: The total size of the entries in one message. A larger entry is sent alone.
+        apply_batch: The most entries applied per tick, so that a backlog does not block the event loop.
+        apply_batch_bytes: The limit on their total size. At least one entry is applied.
+        read_timeout_s: How long a linearizable read waits for a quorum to confirm the leader.
     """
 
     election_timeout_min_s: float = 0.3

@@ -27,7 +27,10 @@ async def paced(steps: Iterable[T], share: float) -> AsyncIterator[T]:
 
 
 class _Thread:
-    """A thread with a plain queue and one callback per job: an executor's futures take as long as a fast disk."""
+    """Runs blocking jobs in order on one thread.
+
+    It uses callbacks, as an executor's futures cost as much as a fast sync.
+    """
 
     def __init__(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -53,7 +56,7 @@ class _Thread:
 
 
 class AsyncioDriver:
-    """Must be created within a running loop. See raftstore.driver.interface.Driver."""
+    """Provides a replica's clock, timers and worker threads on asyncio. Create it within a running event loop."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -74,7 +77,7 @@ class AsyncioDriver:
         thread.run(work, on_done)
 
     async def finished(self, lane: Lane, work: Callable[[], T]) -> T:
-        """Return the result of `work`, after all earlier jobs of the lane."""
+        """Run a blocking job on a lane's thread, after the jobs that are queued there, and return its result."""
         done: asyncio.Future[T] = self._loop.create_future()
 
         def settle(result: T | BaseException) -> None:
@@ -99,4 +102,4 @@ class AsyncioDriver:
 
 
 def _nothing() -> None:
-    """The last job of a lane."""
+    """Do nothing. Awaiting this job waits for all earlier jobs on the same thread."""

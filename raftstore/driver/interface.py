@@ -1,4 +1,4 @@
-"""What a replica's core needs from its driver: asyncio in production (asyncio_driver.py), the simulator in tests.
+"""The interfaces for time, threads and the network, which asyncio (asyncio_driver.py) and the simulator implement.
 
 The core (raftstore/replica/core.py) never blocks, and has no clock, thread or socket. The driver passes events to
 it, and the core calls the methods below: to run something soon, later or in a thread, or to send to a peer. Callbacks
@@ -17,7 +17,7 @@ Address = tuple[str, int]
 
 
 class Lane(StrEnum):
-    """The blocking jobs of one lane run in order, one at a time; lanes are independent of each other."""
+    """A queue of blocking jobs that run in order, one at a time. Different lanes run concurrently."""
 
     LOG = "log"
     COMPACTION = "compaction"
@@ -27,7 +27,7 @@ class Lane(StrEnum):
 
 
 class Driver(Protocol):
-    """Time, threads and random numbers."""
+    """Provides a replica with clocks, timers, worker threads and random numbers, so that they can be simulated."""
 
     rng: random.Random
 
@@ -40,7 +40,7 @@ class Driver(Protocol):
         ...
 
     def effort(self) -> float:
-        """Seconds that also advance within one event-loop iteration, used to limit long computations."""
+        """Return a time in seconds that also advances within an event-loop iteration, to time long computations."""
         ...
 
     def soon(self, callback: Callable[[], object], /) -> object:
@@ -77,10 +77,10 @@ class Links(Protocol):
 
 
 class NoLinks:
-    """The links of a cluster with one replica."""
+    """A stand-in for the peer connections of a single-replica cluster, in which no peer is ever connected."""
 
     def set_peers(self, addresses: Mapping[str, Address], seeds: Sequence[Address] = ()) -> None:
-        """Nothing to connect to."""
+        """Do nothing, because a single replica has no peers."""
 
     def connected(self, peer: str) -> bool:
         return False
@@ -92,7 +92,7 @@ class NoLinks:
         return 0
 
     def flush(self) -> None:
-        """Nothing was queued."""
+        """Do nothing, because no message is ever queued."""
 
 
 # Sends one named frame to a peer, at the end of the iteration. Returns False when it is not connected.

@@ -1,4 +1,4 @@
-"""Procedures of a sans-io core: several steps with waits between them, written as coroutines.
+"""Runs *procedures*: coroutines that a replica's driver schedules without asyncio, so that they can be simulated.
 
 They run without an event loop. They await promises: blocking work, a pause, a response. When a promise is
 settled, the procedure continues in the driver's next iteration. A promise is settled only once, so if a timer and
@@ -20,7 +20,7 @@ Steps = Coroutine[Any, Any, T]
 
 
 class Promise(Generic[T]):
-    """A future result."""
+    """A minimal awaitable future that works without asyncio, and is settled once with a result or an exception."""
 
     __slots__ = ("_result", "_then", "settled")
 
@@ -66,7 +66,7 @@ class Signal:
 
 
 class Procedure:
-    """A running procedure."""
+    """A running coroutine, like an asyncio task, which the driver resumes whenever its awaited promise is settled."""
 
     def __init__(
         self, steps: Steps[Any], driver: Driver, on_end: Callable[[Procedure, object], None]
@@ -108,7 +108,11 @@ class Procedure:
 
 
 class Procedures:
-    """All procedures of one replica. on_failed: called for any exception but StoreErrors; it ends the replica."""
+    """Starts, tracks and cancels a replica's background coroutines.
+
+    Args:
+        on_failed: Is called with any exception other than a StoreError, and stops the replica.
+    """
 
     def __init__(self, driver: Driver, on_failed: Callable[[BaseException], None]) -> None:
         self._driver = driver
@@ -125,7 +129,7 @@ class Procedures:
         return procedure
 
     def prepare(self, steps: Steps[T], on_done: Callable[[T | StoreError], object]) -> Procedure:
-        """Like start, but resume() runs it, for a caller that needs the procedure before it may have ended."""
+        """Register a coroutine without running it, so that the caller can store its handle before calling `resume`."""
         procedure = Procedure(steps, self._driver, self._ended)
         self._running[procedure] = on_done
         return procedure
@@ -164,9 +168,11 @@ class Procedures:
 
 
 class Pace:
-    """Limits a long computation to `share` of the time: `timed` measures its steps, `pause_s` returns how long to wait.
+    """Throttles a long computation: `timed` measures its steps, and `pause_s` returns how long to wait between them.
 
-    effort: a clock that advances during the computation.
+    Args:
+        effort: A clock in seconds that advances during the computation.
+        share: The fraction of the time that the computation may use.
     """
 
     def __init__(self, effort: Callable[[], float], share: float) -> None:

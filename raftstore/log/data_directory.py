@@ -44,12 +44,13 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Meta:
-    """The identity of a data directory.
+    """The contents of a data directory's meta.json: its owner, format and recovery state.
 
-    format: the cluster version of its log (raftstore/state/cluster_version.py).
-    recovering: the log was set aside and is being rebuilt from the peers. A replica that lost its
-    vote must neither vote nor count for a quorum before it has caught up.
-    outdated: a peer has known this replica with a later log, so the same applies.
+    Attributes:
+        format: The cluster version of its log (raftstore/state/cluster_version.py).
+        recovering: Whether the log is being rebuilt from the peers. The replica has lost its vote, so it must neither
+            vote nor count for a quorum until it has caught up.
+        outdated: Whether a peer has seen this replica with a later log. The same restriction then applies.
     """
 
     cluster_id: str
@@ -125,12 +126,15 @@ class DataDir:
         _write_meta(self.path, self.meta)
 
     def mark_as_outdated(self) -> None:
-        """Set `outdated` until recovered(). Raises OSError."""
+        """Record durably that the disk was reverted to an earlier state, until `recovered` is called.
+
+        Raises OSError.
+        """
         self.meta = replace(self.meta, outdated=True)
         _write_meta(self.path, self.meta)
 
     def mark_as_duplicate(self, reason: str) -> None:
-        """Refuse this log from now on, until it is set aside. Raises OSError."""
+        """Mark the directory as a copy of a replica, so that it cannot start until it is rebuilt. Raises OSError."""
         (self.path / _DUPLICATE).write_text(reason)
         sync_dir(self.path)
 
@@ -144,7 +148,7 @@ class DataDir:
             )
 
     def require(self, version: int) -> None:
-        """Refuse, from now on, builds that do not support a cluster version. Raises TooOld, OSError."""
+        """Raise the directory's recorded cluster version, so that older builds reject it. Raises TooOld, OSError."""
         check_supported(version, str(self.path))
         if version > self.meta.format:
             meta = replace(self.meta, format=version)
@@ -162,7 +166,7 @@ class DataDir:
         return self.meta.outdated
 
     def checkpoints(self) -> dict[str, tuple[int, int, int]]:
-        """Return the saved checkpoint of each peer; none if the file is missing or unreadable."""
+        """Return each peer's last known term, commit index and entry checksum; none if the file is unreadable."""
         try:
             saved = (self.path / _CHECKPOINTS).read_bytes()
             return msgspec.json.decode(saved, type=dict[str, tuple[int, int, int]])
@@ -170,15 +174,15 @@ class DataDir:
             return {}
 
     def save_checkpoints(self, checkpoints: Mapping[str, tuple[int, int, int]]) -> None:
-        """Replace the checkpoints durably. Raises OSError."""
+        """Durably replace the saved log positions of the peers, which reveal reverted disks. Raises OSError."""
         write_private(self.path / _CHECKPOINTS, msgspec.json.encode(checkpoints))
 
     def addresses(self) -> dict[str, str]:
-        """See `read_addresses`."""
+        """Return the cached HOST:PORT of each replica by ID; none if the cache is missing or unreadable."""
         return read_addresses(self.path)
 
     def remember_addresses(self, known: Mapping[str, str]) -> None:
-        """Only a cache: if it cannot be written, for example on a full disk, the replica continues without it."""
+        """Write the cache of replica addresses. A failure, for example on a full disk, is only logged."""
         file = self.path / _ADDRESSES
         temporary = file.with_suffix(".tmp")
         try:
@@ -200,7 +204,10 @@ class DataDir:
 
 
 def discard(path: Path) -> None:
-    """Empty the directory of a stopped replica. A log replaces the content of the folder DISCARDED. Raises OSError."""
+    """Remove a stopped replica's Raft data. Raises OSError.
+
+    If it has a log, the files are moved to the folder DISCARDED instead, and replace that folder's contents.
+    """
     aside = path / DISCARDED
     is_kept = _has_log(path)
     if is_kept:

@@ -67,7 +67,11 @@ class Disk(Protocol):
 
 
 def disk_error(error: OSError, doing: str) -> StoreError:
-    """Return the typed error for a failed call: DiskFull may be retried, DiskFailed may not. doing: the operation."""
+    """Convert an OSError to DiskFull, which may be retried, or to DiskFailed, which may not.
+
+    Args:
+        doing: Describes the failed operation in the message.
+    """
     text = f"{doing}: {error.strerror or error}"
     return DiskFull(text) if error.errno in NO_SPACE else DiskFailed(text)
 

@@ -27,19 +27,32 @@ class Reader(Protocol):
     """Reads commands back from disk. Blocks."""
 
     def commands(self, places: Sequence[int], sizes: Sequence[int]) -> list[bytes]:
-        """Commands of consecutive entries; `places` as given to LogEntries.placed. Raises StoreError."""
+        """Read the commands of consecutive log entries from disk. Raises StoreError.
+
+        Args:
+            places: Each entry's segment and offset, as passed to `LogEntries.placed`.
+        """
         ...
 
 
 class LogEntries:
-    """Entries with consecutive indexes, each with the number (lsn) of the change that added it."""
+    """An in-memory index of the Raft log, which caches the newest commands and reads older ones from disk.
+
+    Attributes:
+        first_index: The first entry's index, or 0 if there are no entries.
+        last_index: The last entry's index, or 0 if there are no entries.
+        lsns: For each entry, the log sequence number of the WAL record that added it.
+    """
 
     def __init__(
         self, reader: Reader, *, bytes_max: int = LOG_MEMORY_BYTES, count_max: int = LOG_MEMORY_ENTRIES
     ) -> None:
-        """first_index, last_index: 0 when there are no entries.
+        """Create an empty index.
 
-        bytes_max, count_max: limits of the commands in memory, once the others are durable and committed."""
+        Args:
+            bytes_max: The size limit of the cached commands. Only durable, committed ones are evicted.
+            count_max: The limit on their number.
+        """
         self.first_index = 0
         self.last_index = 0
         self.lsns = array("Q")
@@ -65,7 +78,11 @@ class LogEntries:
     # --- changing ---------------------------------------------------------------------
 
     def append(self, command: bytes, index: int, term: int, lsn: int, place: int = 0) -> None:
-        """Add the next entry. place: 0 when it is not known yet."""
+        """Append the next log entry in memory.
+
+        Args:
+            place: Its location on disk (see `placed`), or 0 if that is not known yet.
+        """
         if not self._terms:
             self.first_index = index
         self.last_index = index

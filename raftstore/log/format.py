@@ -48,7 +48,7 @@ HEADER_BYTES_MAX = 1024  # cluster and node id are short
 
 
 class Type(IntEnum):
-    """What a record means. Numbers are never reused."""
+    """The type of a WAL record. Numbers are never reused."""
 
     ENTRY = 1  # (index, term, command)
     TRUNCATE = 2  # (from index,): entries from it on are removed
@@ -131,12 +131,17 @@ def encode_record(kind: Type, fields: tuple[Any, ...], seeds: Seeds) -> bytes:
 
 
 def encode_sync(epoch: int, batch_bytes: int, seeds: Seeds) -> bytes:
-    """Return the sync record that starts a batch. batch_bytes: the size of the records after it."""
+    """Encode the sync record that starts a batch of WAL records.
+
+    Args:
+        epoch: The batch's sequence number.
+        batch_bytes: The total size of the records that follow.
+    """
     return _framed(Type.SYNC, msgpack.packb(_SYNC.pack(_SYNC_MARK, epoch, batch_bytes)), seeds)
 
 
 def reseal(record: bytes, seeds: Seeds) -> bytes:
-    """The same record with the checksum that another segment needs."""
+    """Recompute an encoded WAL record's checksum for another segment, whose number seeds the CRC."""
     return _framed(Type(record[RECORD_HEAD_BYTES - 1]), record[RECORD_HEAD_BYTES:], seeds)
 
 
@@ -145,7 +150,11 @@ def _framed(kind: Type, payload: bytes, seeds: Seeds) -> bytes:
 
 
 class Raw(NamedTuple):
-    """A record as read, with its payload still packed. end: the offset after it."""
+    """A WAL record as read from a segment, with its payload still encoded.
+
+    Attributes:
+        end: The offset just after the record.
+    """
 
     kind: Type
     payload: bytes
@@ -153,7 +162,7 @@ class Raw(NamedTuple):
     end: int
 
     def fields(self) -> tuple[Any, ...]:
-        """(epoch, bytes) for SYNC, else the tuple that was encoded."""
+        """Decode the record's payload into a tuple. For a sync record, that is the batch's number and size in bytes."""
         if self.kind is Type.SYNC:
             return _SYNC.unpack(msgpack.unpackb(self.payload))[1:]
         fields: tuple[Any, ...] = msgpack.unpackb(self.payload, use_list=False)
@@ -196,9 +205,12 @@ def later_epoch(data: bytes, offset: int, epoch: int, seeds: Seeds) -> int | Non
 
 
 def has_hole(data: bytes, start: int, end: int) -> bool:
-    """Return whether a sector that [start, end) touches reads as zeros from `start` on, so was never written.
+    """Return whether a byte range touches a sector that reads as zeros, which indicates a torn write.
 
-    start: the offset of a record. Its first byte is not zero, so little of its own sector may remain to check.
+    Args:
+        start: A record's offset. Earlier bytes are ignored. Its first byte is not zero, so even a short remainder of
+            its sector counts.
+        end: The end of the range, exclusive.
     """
     at, least = start, 1
     while at < end:

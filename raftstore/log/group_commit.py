@@ -43,9 +43,15 @@ class ReplicaWal(Wal):
 
 
 class GroupCommit:
-    """Drives one Wal. on_durable: called when more of it is durable. on_failed: called when the process must end.
+    """Writes a WAL's pending records in a background thread, with one fdatasync per batch.
 
-    full: the reason why nothing can be written at the moment, or "". under_way: the batch being written.
+    Args:
+        on_durable: Is called after a batch has been synced.
+        on_failed: Is called with a fatal disk error, after which the process must exit.
+
+    Attributes:
+        full: The error message while the disk is full, or "".
+        under_way: The batch that is being written.
     """
 
     def __init__(
@@ -106,7 +112,7 @@ class GroupCommit:
         self._driver.run(Lane.LOG, partial(self._timed_write, batch), partial(self._written, batch))
 
     def _timed_write(self, batch: Batch) -> float:
-        """Write a batch, and return the seconds that it took. Measured in the lane, they exclude a busy event loop."""
+        """Write a batch, and return the seconds that it took. This excludes any delay in the event loop."""
         began = self._driver.effort()
         self._wal.write(batch)
         return self._driver.effort() - began

@@ -18,9 +18,12 @@ from raftstore.log.recovery import recover, segment_names
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A summary of a log. torn: describes the part that opening the log would remove; "" if there is none.
+    """A summary of a verified write-ahead log.
 
-    term: the newest term that the replica has seen. last_term: the term of the last entry, which may be older.
+    Attributes:
+        term: The newest term that the replica has seen.
+        torn: Describes the torn write that opening the log would remove; "" if there is none.
+        last_term: The last entry's term, which may be older than `term`.
     """
 
     segments: int
@@ -36,7 +39,11 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One record of a dump. fields: see format.Type; they include an entry's command."""
+    """One WAL record in a dump, with its location.
+
+    Attributes:
+        fields: The decoded payload (see format.Type), including an entry's command.
+    """
 
     segment: str
     offset: int

@@ -53,7 +53,11 @@ _AROUND_BYTES = RECORD_HEAD_BYTES + 32
 
 @dataclass(slots=True)
 class Segment:
-    """One file of the log. last_lsn: the number of its last change."""
+    """One file of the write-ahead log.
+
+    Attributes:
+        last_lsn: The log sequence number of its last change.
+    """
 
     name: str
     sequence: int
@@ -62,7 +66,11 @@ class Segment:
 
 
 class SegmentReader:
-    """Reads entries back from their segments (see entries.Reader). seeds: by segment number."""
+    """Reads evicted log entries back from the WAL's segment files, and verifies their checksums (entries.Reader).
+
+    Attributes:
+        seeds: The checksum seeds, by segment number.
+    """
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -95,10 +103,13 @@ class SegmentReader:
 
 @dataclass(slots=True)
 class Recovered:
-    """The state that results from all intact records.
+    """The Raft log, term and vote that result from replaying all intact WAL records.
 
-    tail_bytes: the intact length of the last segment. tail_size: the size of its file. torn: describes the
-    part that will be removed, for the operator. discard: the name of a segment without any intact batch.
+    Attributes:
+        tail_bytes: The intact length of the last segment.
+        tail_size: The size of that segment's file.
+        torn: Describes the torn write that will be removed, for the operator.
+        discard: The name of a segment without any intact batch.
     """
 
     log: LogEntries
@@ -151,7 +162,7 @@ class _Batch:
 
 
 def place(sequence: int, offset: int) -> int:
-    """Return the position of a record as one number (entries.LogEntries.placed)."""
+    """Pack a WAL record's segment number and offset into one integer (entries.LogEntries.placed)."""
     return sequence << 32 | offset
 
 
@@ -236,7 +247,7 @@ def _replay(state: Recovered, name: str, data: bytes, offset: int, last: bool) -
 
 
 def _fold(state: Recovered, name: str, records: list[Raw]) -> None:
-    """Apply `records`, and clear the list."""
+    """Replay a batch's WAL records into the state, and clear the list. Raises Corrupt if entries are missing."""
     try:
         for raw in records:
             state.apply(raw)
@@ -246,7 +257,10 @@ def _fold(state: Recovered, name: str, records: list[Raw]) -> None:
 
 
 def _classify_header(state: Recovered, name: str, data: bytes, damage: Damage, last: bool) -> None:
-    """The header is damaged, and with it the format version, so try both."""
+    """Record a damaged segment header as a torn write, or raise Corrupt.
+
+    The segment's format version is unknown without the header, so all versions are tried.
+    """
     sequence = int(name.removesuffix(SUFFIX)) if name.removesuffix(SUFFIX).isdigit() else 0
     for version in range(1, FORMAT_VERSION + 1):
         seeds = seeds_of(sequence, version)
@@ -286,7 +300,10 @@ def _incomplete(where: int, size: int, batch: _Batch | None) -> bool:
 
 
 def _written_end(data: bytes, where: int, batch: _Batch | None) -> int:
-    """A lower bound of the damaged record's end, within its batch, after which nothing may be written yet."""
+    """Return the offset up to which a damaged record is searched for unwritten sectors.
+
+    It never exceeds the record's batch, since zeros after that are no sign of a torn write.
+    """
     if batch is not None and where >= batch.end:
         return min(len(data), where + SYNC_RECORD_BYTES)
     length = int.from_bytes(data[where : where + 4], "little")
@@ -295,7 +312,10 @@ def _written_end(data: bytes, where: int, batch: _Batch | None) -> int:
 
 
 def _first_batch(data: bytes, epoch: int, seeds: Seeds) -> _Batch:
-    """The first intact batch after a damaged header. Without one: a batch that extends beyond any incomplete header."""
+    """Return the first batch with an intact sync record after a damaged segment header.
+
+    If there is none, return a placeholder that extends beyond any incomplete header.
+    """
     start = later_epoch(data, 0, epoch, seeds)
     if start is None:
         return _Batch(epoch, 0, HEADER_BYTES_MAX)

@@ -61,7 +61,11 @@ _WIPE_BYTES = MIB
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Bytes that are written to disk together. offset: their position in `segment`."""
+    """Encoded WAL records that are written with one write and one fdatasync.
+
+    Attributes:
+        offset: Their byte offset in the segment file.
+    """
 
     segment: str
     offset: int
@@ -133,7 +137,7 @@ class Wal:
 
     @property
     def lsn(self) -> int:
-        """The number of the last change, durable or not."""
+        """The log sequence number of the WAL's last change, whether or not it is durable."""
         return self._lsn
 
     @property
@@ -210,7 +214,10 @@ class Wal:
     @overload
     def __getitem__(self, item: slice) -> list[Entry]: ...
     def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
-        """Raises StoreError when an evicted entry cannot be read from disk."""
+        """Return entries by list position, not Raft index.
+
+        Raises StoreError if an evicted one cannot be read from disk.
+        """
         if isinstance(item, slice):
             start, stop, _ = item.indices(len(self._log))
             return self._log.entries(start, stop)
@@ -235,15 +242,24 @@ class Wal:
         return list(self._log.positions(first_byte, start))
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Written with the next batch; it needs no sync of its own, because losing it does no harm."""
+        """Set the commit index, which is written with the next batch.
+
+        It needs no sync, because losing it is harmless.
+        """
         self._commit = raftCommitIndex
 
     def getRaftCommitIndex(self) -> int:
-        """Never above the last index, because that would commit entries without a quorum."""
+        """Return the commit index, at least 1.
+
+        It is capped at the last index, or later entries would need no quorum.
+        """
         return max(1, min(self._commit, self.last_index))
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        """Durable on return. Raises DiskFull (see the module's docstring), DiskFailed."""
+        """Store the term and vote, and block until they are durable. Raises DiskFull or DiskFailed.
+
+        After DiskFull, the change stays buffered, and no message may be sent until `hard_state_durable`.
+        """
         self.note_hard_state(term, votedForNodeId)
         if not self.hard_state_durable:
             self.flush()
@@ -262,7 +278,7 @@ class Wal:
         return self._vote
 
     def onOneSecondTimer(self) -> None:
-        """Nothing to do: the driver starts the writes."""
+        """Ignore pysyncobj's periodic timer, because the driver schedules the writes."""
 
     def _destroy(self) -> None:
         self.close()
@@ -344,8 +360,11 @@ class Wal:
     def drop_to(self, index: int, *, collect: bool = True) -> None:
         """Remove the entries below `index`, except the last one, and the segments that contain only such entries.
 
-        Call it only when a snapshot at or above `index` is durable. collect=False leaves the
-        files to a later collect_garbage() and wipe(), for example in threads.
+        Call it only when a snapshot at or above `index` is durable.
+
+        Args:
+            collect: If False, the files are left to later calls of collect_garbage() and wipe(), for example in
+                threads.
         """
         if len(self._log) and index > self._log.first_index:
             self.deleteEntriesTo(index - self._log.first_index)
@@ -399,7 +418,7 @@ class Wal:
         return bool(self._wiping)
 
     def _release(self, name: str) -> None:
-        """Keep the file for reuse, or remove it; either is durable on return."""
+        """Delete an obsolete segment file, or queue it to be zeroed for reuse. Either is durable on return."""
         kept = len(self._wiping) + len(self._spares) < WAL_SPARES
         try:
             if kept:
@@ -417,11 +436,11 @@ class Wal:
 
     @property
     def _seeds(self) -> Seeds:
-        """The seeds for the next record, unless its segment turns out to be full."""
+        """The current segment's checksum seeds. Records that end up in the next segment get new checksums."""
         return self._segments[-1].seeds if self._segments else seeds_of(1)
 
     def _void(self, at: int) -> None:
-        """Record that the entries from position `at` on are removed once the last record is durable."""
+        """Truncate the in-memory log at a position, and block segment removal until the truncation is durable."""
         self._void_lsn = self._lsn
         first_void = self._log.first_index + at
         while self._buffer_entries and self._buffer_entries[-1][1] >= first_void:
@@ -447,7 +466,7 @@ class Wal:
         return encode_header(header), restated
 
     def _write_one(self, batch: Batch) -> None:
-        """One write and one sync. After a failure, the next attempt first removes the incomplete data."""
+        """Write and sync one batch. After a failed append, the next attempt first removes the incomplete data."""
         try:
             if batch.offset == 0:
                 self._tail_size = self._take_spare(batch.segment)

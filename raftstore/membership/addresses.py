@@ -49,7 +49,10 @@ class Addresses:
         self.retried: tuple[str, ...] = ()
 
     def received(self, peer: str, known: Mapping[str, Value], is_gone: Callable[[str], bool]) -> None:
-        """Take a peer's own address, and its hints. Raises BadCertificate, BadConfig for an invalid ID or address."""
+        """Process a peer's address list: adopt its own address, and keep the others as hints for dialing.
+
+        Raises BadCertificate for an invalid ID, and BadConfig for an invalid address.
+        """
         members: dict[str, str] = {}
         for node_id, address in known.items():
             parse_address(check_node_id(node_id), str(address))
@@ -63,7 +66,10 @@ class Addresses:
         self.suggest(peer, members)
 
     def suggest(self, source: str, addresses: dict[str, str]) -> None:
-        """Replace the hints of one source. Raises BadConfig for an invalid address."""
+        """Replace one source's unconfirmed addresses, which fill gaps and are dialed as alternatives.
+
+        Raises BadConfig for an invalid address.
+        """
         self._hints[source] = {peer: where for peer, where in addresses.items() if not is_anywhere(where)}
         for node_id, address in self._hints[source].items():
             if is_anywhere(self.known.get(node_id)):
@@ -82,14 +88,14 @@ class Addresses:
         self.dial()
 
     def forget(self, gone: Iterable[str]) -> None:
-        """Move removed replicas to `former`."""
+        """Move the addresses of removed replicas from the members to `former`, and update the cache."""
         for node_id in gone:
             self.former[node_id] = self.known.pop(node_id)
             self._hints.pop(node_id, None)
         self.save()
 
     def save(self) -> None:
-        """Write the cache."""
+        """Write the members' addresses to the cache in the data directory."""
         self._directory.remember_addresses(self.known)
 
     def share(self, peer: str) -> None:

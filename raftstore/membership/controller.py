@@ -1,5 +1,4 @@
-"""The controller of the membership: it reconciles the voters with the membership record
-(raftstore/state/membership_record.py).
+"""Reconciles Raft's voters with the desired roles in the membership record (raftstore/state/membership_record.py).
 
 Any replica accepts an operator's command: it is a transaction on the record, conditional on its
 version. Every TICK_S, the leader reads the record, takes the next
@@ -28,7 +27,7 @@ from raftstore.types import Absent, Put, Txn, VersionIs
 log = logging.getLogger(__name__)
 
 TICK_S = 0.05
-# An observer at most this far behind catches up faster than the cluster would miss its vote.
+# An observer that lags by at most this many entries may become a voter: it catches up before its vote is missed.
 CAUGHT_UP_ENTRIES = 100
 # How long a command waits for the change that it started. After that, the change continues without it.
 WAIT_S = 8.0
@@ -41,7 +40,7 @@ OUTDATED = "{} was removed from the cluster, and its data is outdated: stop it"
 
 
 class Membership:
-    """The membership as one replica sees it. `record` and `pending` refer to the log that it has applied."""
+    """Accepts operators' membership commands, and reconciles voters and connections with the applied desired state."""
 
     def __init__(
         self,
@@ -84,7 +83,7 @@ class Membership:
         return self._record
 
     def pending(self) -> str:
-        """Return the change that is under way, or ""."""
+        """Return a description of the unfinished addition or removal of a voter, or "" if there is none."""
         return membership_record.unfinished(self.record, self._voters())
 
     def role_of(self, node_id: str) -> Wanted:
@@ -105,10 +104,15 @@ class Membership:
         voter: bool,
         replaces: str = "",
     ) -> str:
-        """Register `node_id` at "host:port". It becomes a voter once it has caught up, or else stays an observer.
+        """Add a replica to the cluster. Raises Refused, Unavailable or UnknownOutcome.
 
-        replaces: a member that is lost, and is removed by the same transaction; `node_id` becomes a voter.
-        Returns what is still under way after WAIT_S, or "". Raises Refused, Unavailable, UnknownOutcome.
+        Args:
+            address: Its Raft address, as "host:port".
+            voter: Whether it becomes a voter once it has caught up. Otherwise it stays an observer.
+            replaces: A lost member that the same transaction removes. The new replica then becomes a voter.
+
+        Returns:
+            A description of the change that is still pending after WAIT_S seconds, or "".
         """
         check_address(address)
         wanted = Wanted.VOTER if voter else Wanted.OBSERVER
@@ -125,11 +129,11 @@ class Membership:
         return await self._change(change)
 
     async def promote(self, node_id: str) -> str:
-        """Let an observer vote once it has caught up. Returns and raises as add."""
+        """Make an observer a voter once it has caught up. The result and errors are those of `add`."""
         return await self._change(lambda record, voters: membership_record.promoted(record, voters, node_id))
 
     async def remove(self, node_id: str) -> str:
-        """Remove a member. If it is the leader, leadership is transferred first. Returns and raises as add."""
+        """Remove a member, after transferring leadership if it leads. The result and errors are those of `add`."""
 
         def change(record: MembershipRecord, voters: tuple[str, ...]) -> MembershipRecord:
             # A lagging replica may spread a member whose tombstone was dropped.
@@ -163,7 +167,7 @@ class Membership:
         raise Unavailable("write conflict: the membership changed during all attempts; retry")
 
     async def _wait(self) -> str:
-        """Wait until no change is under way, at most WAIT_S, and return what is left."""
+        """Wait up to WAIT_S seconds for the membership change. Return a description if it is still pending, or ""."""
         until = self._driver.clock() + WAIT_S
         while self.pending() and self._driver.clock() < until:
             await self._procedures.sleep(TICK_S)
@@ -225,7 +229,10 @@ class Membership:
         addresses.dial()
 
     async def _take(self, step: Step) -> str:
-        """Take one step. If it fails, this or the next leader will find it still to be done."""
+        """Add or remove one voter, or transfer leadership.
+
+        Return "" or an error; this or the next leader then retries.
+        """
         if step.op == "transfer":
             why = await self._steps.transfer_leadership(step.node_id)
         else:
@@ -241,8 +248,10 @@ class Membership:
             log.warning("membership change failed, will be retried: %s", why)
 
     def _to_retry(self, now: float) -> tuple[str, ...]:
-        """Removed replicas to connect to: all of them while there is no leader, because one may have been added again
-        and lead, without this replica's knowledge; and the current leader, until the log explains its membership.
+        """Return the removed replicas that should be dialed nevertheless.
+
+        Without a leader, these are all of them, because one may have been added again and lead, without this replica's
+        knowledge. Otherwise it is only the leader, until the log shows that it is a member.
 
         An observer never starts an election, so it remembers a leader however long ago it has heard it.
         """
@@ -253,7 +262,7 @@ class Membership:
         return tuple(sorted(former)) if now - self._led_at > LEADERLESS_S else self._addresses.retried
 
     def _leaving(self, now: float) -> tuple[str, ...]:
-        """Removed replicas that the leader stays connected to for a while."""
+        """Return the just-removed replicas to which the leader stays connected, so that they learn of their removal."""
         others = self._addresses.known.keys() - {self._node.id} if self._node.is_leader else ()
         gone = [node_id for node_id in others if self.is_gone(node_id)]
         self._gone_since = {node_id: self._gone_since.get(node_id, now) for node_id in gone}

@@ -1,4 +1,4 @@
-"""Detects a replica whose disk was reverted, and keeps it from breaking its forgotten promises (ADR 240).
+"""Detects a replica whose disk was reverted, so that it cannot contradict lost votes or acknowledgements (ADR 240).
 
     ("checkpoint", term, index, checksum)    the first frame of a connection: what the receiver once had on its disk
     ("position", *Position)                  the sender's log; in response, and again whenever it has changed
@@ -76,14 +76,14 @@ class Position(NamedTuple):
 
 
 class Bound(NamedTuple):
-    """The highest term and the newest log of all voters: an outdated replica cannot have promised more."""
+    """The highest term and newest log among the peers, which bound a reverted replica's lost votes and entries."""
 
     term: int
     last_entry: tuple[int, int]
 
 
 def bound_of(positions: Mapping[str, Position], connected: Collection[str]) -> Bound | str:
-    """Return the bound from the positions of an outdated replica and its peers, or why it is not known yet."""
+    """Return the term and log position that restrict a reverted replica's votes, or why they are not known yet."""
     newest = max(positions.values(), key=lambda position: position.last_entry)
     if missing := [voter for voter in newest.voters if voter not in positions]:
         return f"it waits for {', '.join(missing)}, or for a leader that readmits it"
@@ -96,7 +96,7 @@ def bound_of(positions: Mapping[str, Position], connected: Collection[str]) -> B
 
 
 class Positions:
-    """Exchanges log positions with the peers, sans-io.
+    """Exchanges log positions with peers, to detect reverted disks and restrict their votes. No I/O.
 
     Attributes:
         bound: While this replica is outdated, the limit for its votes, or the reason why it takes no part in Raft.
@@ -125,12 +125,12 @@ class Positions:
     # --- connections ------------------------------------------------------------------------
 
     def checkpoint(self) -> Checkpoint:
-        """Return this replica's checkpoint. Its term is only durable if the log says so."""
+        """Return this replica's term and last durable, committed entry. The term may not be on disk yet."""
         index = min(self._node.commit_index, self._wal.durable_index)
         return Checkpoint(self._node.term, index, self._checksum(index))
 
     def refusal(self, peer: str, checkpoint: Checkpoint | None) -> str:
-        """Return why a peer with this checkpoint in its hello must not connect, or ""."""
+        """Return an error if a connecting peer has committed a different entry at the same index, and "" otherwise."""
         if checkpoint is None:
             self._capable.discard(peer)
             return ""
@@ -143,7 +143,10 @@ class Positions:
         return ""
 
     def peer_up(self, peer: str) -> None:
-        """Remind a peer of its checkpoint. Call it before any Raft message is sent."""
+        """Send a peer its last known log position, so that it can detect a reverted disk.
+
+        Call it before any Raft message.
+        """
         if peer in self._capable:
             self._links.send(peer, ("checkpoint", *self.checkpoints.get(peer, Checkpoint())))
 
@@ -278,7 +281,7 @@ class Positions:
 
 
 def parse(value: object, shape: type[T]) -> T:
-    """Return a peer's value as a named tuple. Raises ValueError."""
+    """Validate a value from a peer's frame, and convert it to the given named tuple. Raises ValueError."""
     try:
         return msgspec.convert(value, shape)
     except msgspec.ValidationError as error:

@@ -1,4 +1,4 @@
-"""Readmission of a replica that lost its disk (`recover_from_peers`), without breaking its earlier promises.
+"""Readmits a replica that lost its disk (`recover_from_peers`), without violating its earlier votes.
 
 It no longer knows its votes and the entries that it acknowledged. If it simply
 started empty, it could vote twice in a term, or help to elect a leader that lacks an entry
@@ -50,7 +50,11 @@ RoleOf = Callable[[str], Wanted]
 
 
 class Readmission:
-    """The leader's side, sans-io. send(peer, frame)."""
+    """The leader's side of readmitting a replica that lost its data: it removes the voter, and adds it again. No I/O.
+
+    Args:
+        send: Sends a frame to a peer.
+    """
 
     def __init__(
         self, node: Node, role_of: RoleOf, send: Callable[[str, tuple[object, ...]], object]
@@ -61,7 +65,10 @@ class Readmission:
         self._busy: set[str] = set()
 
     def asked(self, peer: str) -> None:
-        """Handle a request of `peer`, which is repeated until it succeeds."""
+        """If this node leads, begin to readmit a peer that lost its data.
+
+        The peer repeats its request until it succeeds.
+        """
         node = self._node
         if not node.is_leader or peer in self._busy:
             return
@@ -102,7 +109,11 @@ class Readmission:
 
 
 class Rejoin:
-    """Both sides. silent: this replica may neither vote nor acknowledge."""
+    """Requests readmission after this replica has lost data, and handles such requests from peers.
+
+    Attributes:
+        silent: Whether this replica must neither vote nor acknowledge entries.
+    """
 
     def __init__(
         self,
@@ -115,7 +126,11 @@ class Rejoin:
         send: Send,
         wake: Callable[[], None],
     ) -> None:
-        """peers: the replicas to ask."""
+        """Begin without a vote if the data directory is being rebuilt.
+
+        Args:
+            peers: Returns the replicas from which to request readmission.
+        """
         self._node = node
         self._wal = wal
         self._directory = directory
@@ -131,7 +146,7 @@ class Rejoin:
         self._readmission = Readmission(node, role_of, self._tell)
 
     def tick(self, now: float) -> None:
-        """Repeat the request until this replica has its role, according to the log that the others sent."""
+        """Repeat the readmission request until the replicated log shows this replica as a voter or observer again."""
         node = self._node
         if self._positions.is_outdated:
             self._readmit_outdated(now)
@@ -191,7 +206,10 @@ class Rejoin:
 
 
 def promise(node: Node, wal: Wal, leader: str, term: int) -> bool:
-    """Vote for `leader` in `term`, durably and without sending it. Returns whether the term's vote is spent."""
+    """Durably use up a term's vote on its leader, so that a replica that lost its vote cannot vote twice.
+
+    No message is sent. Return whether a vote for that term is now on disk.
+    """
     end = NUMBER_MAX
     vote = {
         "type": "request_vote",

@@ -38,7 +38,7 @@ def host_name(host: str) -> x509.GeneralName:
 
 
 def key_usage(*wanted: str) -> x509.KeyUsage:
-    """wanted: names as in x509.KeyUsage."""
+    """Return an X.509 KeyUsage extension with only the given usages, named as in `x509.KeyUsage`."""
     return x509.KeyUsage(**{name: name in wanted for name in _USAGES})
 
 

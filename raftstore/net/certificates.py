@@ -90,9 +90,10 @@ def create_ca(
 ) -> str:
     """Create ca.pem and ca.key in `directory`; returns the id of the new cluster. Never overwrites files.
 
-    key_path: the ca.key of an earlier cluster. Whoever trusts that cluster's ca.pem then trusts the certificates of the
-    new one, too. But the replicas of the two do not accept each other, because the cluster ids differ.
-    subject: that of the earlier certificate, if it is not the usual one.
+    Args:
+        key_path: An earlier cluster's ca.key to reuse. Clients that trust that cluster's ca.pem then trust the new
+            certificates too. The two clusters' replicas still reject each other, because their cluster IDs differ.
+        subject: The earlier CA certificate's subject, if it is not the default.
     """
     directory = Path(directory)
     directory.mkdir(parents=True, exist_ok=True)
@@ -128,9 +129,11 @@ def _ca_builder(subject: x509.Name, key: ec.EllipticCurvePrivateKey, days: int) 
 def issue(directory: Path | str, node_id: str, hosts: Iterable[str] = (), *, days: int = NODE_DAYS) -> Path:
     """Create `<node_id>.pem` and `.key` in `directory`, signed by the CA there. Returns the path of the .pem.
 
-    hosts: DNS names and IP addresses at which proxies and API clients reach the replica; the other replicas check only
-    the node id.
-    An existing certificate of the node is replaced (renewal).
+    An existing certificate of the node is replaced, which renews it.
+
+    Args:
+        hosts: The DNS names and IP addresses at which proxies and API clients reach the replica. Other replicas check
+            only the node ID.
     """
     directory = Path(directory)
     key = new_ec_key()
@@ -149,10 +152,12 @@ def certificate_request(node_id: str, key: ec.EllipticCurvePrivateKey) -> bytes:
 def sign_request(
     directory: Path | str, node_id: str, request: bytes, hosts: Iterable[str] = (), *, days: int = NODE_DAYS
 ) -> bytes:
-    """Return the certificate (PEM) of `node_id` for the key of a certificate request (PEM). hosts: as for `issue`.
+    """Sign a replica's CSR (PEM) with the cluster's CA, and return the certificate (PEM). Raises BadCertificate.
 
-    The requester may have chosen the node id, so that is no host name here. All other fields of the request are
-    ignored. Raises BadCertificate.
+    Only the CSR's key is used. The node ID is not added as a host name, because the requester may have chosen it.
+
+    Args:
+        hosts: The DNS names and IP addresses at which proxies and API clients reach the replica.
     """
     try:
         csr = x509.load_pem_x509_csr(request)
@@ -166,9 +171,11 @@ def sign_request(
 
 
 def save_node(directory: Path | str, node_id: str, ca: bytes, certificate: bytes, key: bytes) -> None:
-    """Write the files of one replica, like `issue` and `create_ca`. Does not replace the CA of another cluster.
+    """Write a replica's CA certificate, certificate and key, all in PEM, under the file names that `issue` uses.
 
-    ca, certificate, key: PEM. Raises BadCertificate, OSError.
+    Raises:
+        BadCertificate: The directory has another cluster's CA, which is not replaced.
+        OSError: A file cannot be written.
     """
     directory = Path(directory)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -212,7 +219,11 @@ def cluster_id(ca_path: Path | str) -> str:
 
 
 def check_node(directory: Path | str, node_id: str, now: datetime.datetime | None = None) -> Identity:
-    """The identity of `node_id` by the files of `directory`. Raises BadCertificate with the file and the remedy."""
+    """Check the validity period and URI of a replica's certificate file, and return its identity.
+
+    Raises:
+        BadCertificate: The check failed. The message names the file and the problem.
+    """
     directory = Path(directory)
     check_node_id(node_id)
     path = directory / f"{node_id}.pem"
@@ -281,7 +292,7 @@ def _first_certificate(path: Path) -> x509.Certificate:
 
 
 def _load_ca(directory: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    """The key, and its certificate in ca.pem, which during a replacement of the CA is the second one."""
+    """Return the CA's certificate and key. During a CA rotation, the matching certificate is the second in ca.pem."""
     key = _load_key(directory / CA_KEY)
     try:
         bundle = x509.load_pem_x509_certificates(

@@ -44,7 +44,7 @@ async def is_running_at(address: Address, tls: Tls) -> bool:
 
 
 class Duplicate(NamedTuple):
-    """A refused process.
+    """A process that was rejected because another one is running with the same replica ID.
 
     Attributes:
         kept_host: The host of the process that was there first.

@@ -38,7 +38,11 @@ def encode(value: object, bytes_max: int) -> bytes:
 
 
 class FrameDecoder:
-    """Decodes received bytes. `bytes_max` may be increased after the peer is authenticated."""
+    """Splits a byte stream into length-prefixed msgpack values.
+
+    Attributes:
+        bytes_max: The size limit of a frame, which may be raised once the peer is authenticated.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max

@@ -18,10 +18,13 @@ REASON_CHARS_MAX = 400
 
 
 class Owner(Protocol):
-    """The user of the transport. All methods are called on the event loop and must return quickly."""
+    """The callbacks through which the transport notifies its replica.
+
+    They run on the event loop, and must not block.
+    """
 
     def greeting(self) -> Value:
-        """Return a small value for the hello."""
+        """Return a small value to send in the hello frame, which the peer passes to `check_greeting`."""
         ...
 
     def check_greeting(self, peer: str, address: str, greeting: Value) -> str:
@@ -33,15 +36,15 @@ class Owner(Protocol):
     def peer_down(self, peer: str) -> None: ...
 
     def frame(self, peer: str, value: Value) -> None:
-        """Raises FrameError for a value that a correct peer does not send; the link is then closed."""
+        """Handle a peer's frame. Raise FrameError if it violates the protocol, which closes the connection."""
         ...
 
     def batch_end(self) -> None:
-        """All frames that have been received are delivered."""
+        """Act on the frames that were just delivered. This is called after each read from a connection."""
         ...
 
     def fail(self, error: BaseException) -> None:
-        """A task of the transport failed unexpectedly, so links would not be re-established."""
+        """Stop the replica after a fatal transport error, such as a failed task that would leave peers disconnected."""
         ...
 
 
@@ -65,7 +68,7 @@ class LinkEvents(Protocol):
 
 
 class Link(asyncio.Protocol):
-    """One TLS connection."""
+    """One mutual-TLS connection to another replica, which exchanges hello frames and then carries messages."""
 
     def __init__(self, transport: LinkEvents, expected: str | None) -> None:
         self._owner = transport

@@ -18,7 +18,7 @@ _IPV4_MAPPED = bytes(10) + b"\xff\xff"
 
 
 class Slots(Generic[C]):
-    """Connections without a valid hello: at most `total`, and `per_address` from one address."""
+    """Limits unauthenticated connections, in total and per client address, by evicting the oldest."""
 
     def __init__(self, total: int, per_address: int) -> None:
         self._total = total
@@ -29,9 +29,10 @@ class Slots(Generic[C]):
         return len(self._networks)
 
     def add(self, connection: C, address: str, members: Collection[str] = ()) -> C | None:
-        """Give `connection` a slot. Returns the connection to close if there are too many.
+        """Track a new unauthenticated connection, and return the one to close if a limit is exceeded.
 
-        members: addresses of the cluster; their connections are closed last when all slots are taken.
+        Args:
+            members: The addresses of cluster members, whose connections are closed last when all slots are taken.
         """
         network = network_of(address)
         self._networks[connection] = network
@@ -44,7 +45,7 @@ class Slots(Generic[C]):
         return None
 
     def release(self, connection: C) -> None:
-        """The connection is authenticated or closed. No effect if it has no slot."""
+        """Free a connection's slot once it is authenticated or closed. This does nothing if it has none."""
         self._networks.pop(connection, None)
 
     def _evict(self, network: str) -> C:

@@ -51,7 +51,7 @@ def printable(address: object) -> str:
 
 
 def host_of(where: str) -> str:
-    """Return the host in a result of `printable`."""
+    """Return the host part of a HOST:PORT string from `printable`."""
     return where.rpartition(":")[0]
 
 

@@ -21,7 +21,11 @@ class _Logged:
 
 
 class ThrottledLog:
-    """Warnings by key. `now` is a monotonic clock in seconds."""
+    """Logs at most one message per key within INTERVAL_S seconds, and counts the suppressed ones.
+
+    Args:
+        now: A monotonic clock in seconds.
+    """
 
     def __init__(self, log: logging.Logger, now: Callable[[], float]) -> None:
         self._log = log

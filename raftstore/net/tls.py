@@ -24,7 +24,10 @@ class Tls:
         self._load()
 
     def renewed(self) -> bool:
-        """Load the files again if they have changed, for new connections; returns whether. Raises BadCertificate."""
+        """Reload changed certificate files for new connections, and return whether any changed.
+
+        Raises BadCertificate.
+        """
         if self._stamp() == self._loaded:
             return False
         ca, _, _ = self._files

@@ -57,7 +57,7 @@ RENEWAL_S = 1.0
 
 
 class Transport:
-    """All links of one replica."""
+    """Dials, accepts and monitors a replica's mutual-TLS connections, and keeps one per peer."""
 
     def __init__(self, tls: Tls, listen: Address, owner: Owner, rng: random.Random | None = None) -> None:
         self.owner = owner
@@ -88,7 +88,7 @@ class Transport:
 
     async def start(self, own_addresses: Iterable[Address] = ()) -> None:
         """Listen for peers. Raises AddressInUse, or DuplicateReplica if this replica runs at one of its addresses."""
-        # A predecessor that still has the port is no copy, and the next attempt may succeed.
+        # Check the port first: a previous process that still holds it is no duplicate, and a retry may succeed.
         listening_socket(self._listen).close()
         for host, port in own_addresses:
             if await is_running_at((host, port), self._tls):

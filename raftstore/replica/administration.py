@@ -56,7 +56,7 @@ class Admin:
             raise Refused(error)
 
     async def add(self, node_id: str, address: str, voter: bool = True, replaces: str = "") -> str:
-        """See Membership.add; the same for the two below."""
+        """Add a replica to the cluster (see `Membership.add`). Return a description of the pending change, or ""."""
         return await self._membership.add(node_id, address, voter=voter, replaces=replaces)
 
     async def promote(self, node_id: str) -> str:

@@ -35,7 +35,9 @@ T = TypeVar("T")
 class Replica:
     """A member of the cluster; implements raftstore.port.Store. Create it with `Replica.start`.
 
-    failed: gets the error that ended the replica. admin: the administrative operations.
+    Attributes:
+        failed: A future that receives the error which stopped the replica.
+        admin: The administrative operations.
     """
 
     core_type = ReplicaCore
@@ -87,29 +89,32 @@ class Replica:
     # --- Store ----------------------------------------------------------------------------
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
-        """See raftstore.port.Store."""
+        """Commit a transaction through the leader, and return its outcome once it is applied on this replica.
+
+        Raises Unavailable, UnknownOutcome, Overloaded or TooLarge.
+        """
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         data = check_txn(self.core.requests.named(txn))
         self.core.requests.submit(data, timeout_s, lambda result: _resolve(done, result))
         return await done
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
-        """See raftstore.port.Store."""
+        """Return a linearizable read index, once this replica has applied it (Raft's ReadIndex). Raises Unavailable."""
         done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self.core.requests.read_index(timeout_s, lambda result: _resolve(done, result))
         return await done
 
     async def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
-        """See raftstore.port.Store."""
+        """Yield the events after a log index, or a snapshot and then events (see `Store.feed`). Raises Compacted."""
         async for item in self._subscriptions.subscribe(after):
             yield item
 
     async def checksum(self) -> Checksum:
-        """See raftstore.port.Store."""
+        """Return the checksum of the applied records, with which readers verify their copies."""
         return await checksum(self.core.feed)
 
     async def status(self) -> Status:
-        """See raftstore.port.Store."""
+        """Return this replica's Raft status, with the members' versions, connection failures and duplicates."""
         status = self._versions.completed(self.core.status_reporter.status(self._driver.clock()))
         if self.transport is None:
             return status
@@ -123,8 +128,10 @@ class Replica:
         return replace(status, members=members, non_members=transport.non_members())
 
     async def run(self, steps: Steps[T]) -> T:
-        """The result of a procedure of the core. The procedure continues if the caller is cancelled. Raises Unavailable
-        if the replica ends first."""
+        """Run one of the core's coroutines from asyncio, and return its result.
+
+        It continues if the caller is cancelled. Raises Unavailable if the replica stops first.
+        """
         if self.core.ended:
             steps.close()
             raise Unavailable(ENDED)
@@ -135,7 +142,7 @@ class Replica:
         return await done
 
     async def close(self) -> None:
-        """Leave the cluster and close the data directory. Everything that was acknowledged is already on disk."""
+        """Stop the replica and close the data directory. Everything that was acknowledged is already on disk."""
         if self._closed:
             return
         self._closed = True

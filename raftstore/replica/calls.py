@@ -1,4 +1,4 @@
-"""Calls from replica to replica: a numbered frame that is answered by one, or fails at its deadline.
+"""A minimal RPC mechanism between replicas, with numbered requests and a timeout.
 
 It forwards a request for the leader that reached another replica. Changes of the membership do not need it:
 they are transactions (raftstore/membership/controller.py).
@@ -20,7 +20,11 @@ WAITING_MAX = 100
 
 
 class Calls:
-    """Both sides. answer(op, argument): executes a call, and returns "" or the reason why it failed."""
+    """Sends administrative RPCs to the leader, and serves those from other replicas.
+
+    Args:
+        answer: Takes an operation and its argument, executes it, and returns "" or the reason for its failure.
+    """
 
     def __init__(
         self,
@@ -40,7 +44,12 @@ class Calls:
         self._answering = 0
 
     async def call(self, peer: str, op: str, argument: str) -> str:
-        """Return the response of `peer`. Raises Unavailable if the call was not sent, else UnknownOutcome."""
+        """Run an operation on a peer, and return "" or the peer's error message.
+
+        Raises:
+            Unavailable: The request could not be sent.
+            UnknownOutcome: The peer did not respond within TIMEOUT_S seconds.
+        """
         number, answered = next(self._numbers), Promise[str]()
         self._waiting[number] = answered
         try:

@@ -60,9 +60,12 @@ FEW_TXNS = 8
 
 
 class ReplicaCore:
-    """A member of the cluster. A driver calls start(), then passes events: peer_up, frame, batch_end, peer_down.
+    """A complete replica without I/O, which connects Raft, the WAL, snapshots, membership and client requests.
 
-    on_failed: called once, when an unexpected exception has ended the replica.
+    A driver calls `start`, and then passes events to `peer_up`, `frame`, `batch_end` and `peer_down`.
+
+    Args:
+        on_failed: Is called once, when an unexpected exception has stopped the replica.
     """
 
     node_type = Node
@@ -194,7 +197,7 @@ class ReplicaCore:
             self.procedures.close()
 
     def fail(self, error: BaseException) -> None:
-        """End because of an unexpected exception."""
+        """Stop the replica after a fatal error, and report that error to `on_failed` once."""
         if not self.ended:
             self.end()
             self._on_failed(error)
@@ -202,7 +205,7 @@ class ReplicaCore:
     # --- the links' owner -----------------------------------------------------------------------
 
     def greeting(self) -> Value:
-        """Return the part of a hello that the peer passes to `check_greeting`."""
+        """Return this replica's term and last committed entry for the hello frame, so peers can detect divergence."""
         return tuple(self.positions.checkpoint())
 
     def check_greeting(self, peer: str, address: str, greeting: Value) -> str:
@@ -279,7 +282,7 @@ class ReplicaCore:
         return self.requests, self.transfers, self.admin, self.rejoin
 
     def batch_end(self) -> None:
-        """All received frames have been delivered.
+        """Schedule the disk write, commit or iteration that the just-delivered frames require, if any.
 
         Most replies to a leader change nothing: what they acknowledge is committed already.
         """
@@ -296,8 +299,10 @@ class ReplicaCore:
         self._work = False
 
     def _commit_soon(self) -> None:
-        """A majority has acknowledged more entries. With few writers, all of them wait for this, so it is handled at
-        once; with many, the other events of this event-loop iteration share the replica's iteration."""
+        """Commit newly acknowledged entries: immediately under light load, and otherwise in the next iteration.
+
+        With few writers, all of them wait for this commit. With many, it is batched with other events.
+        """
         if self.requests.intake.undecided <= FEW_TXNS and not self._due:
             self._due = True
             self._iterate()
@@ -357,7 +362,10 @@ class ReplicaCore:
         self._wake_lightly()
 
     def _wake_lightly(self) -> None:
-        """A short iteration, in which a follower only writes, sends and applies: its timers can wait for the timer."""
+        """Schedule an iteration in which a follower only writes, sends and applies.
+
+        Raft's timers wait for the next tick.
+        """
         if not self._due and not self.ended:
             self._due = True
             self._driver.soon(self._iterate)
@@ -442,7 +450,10 @@ class ReplicaCore:
             self.wake()
 
     def _answers_soon(self) -> bool:
-        """Leader: its own clients wait, and applying few writes takes less time than sending the commit index."""
+        """Return whether the leader should respond to its own clients before it sends the commit index to followers.
+
+        It should if they wait for only a few writes, since applying those is faster than sending.
+        """
         node, intake = self.node, self.requests.intake
         return (
             node.is_leader

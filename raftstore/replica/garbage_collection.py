@@ -46,7 +46,7 @@ def configure(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def retained(count: int) -> None:
-    """Report that `count` long-lived items were created. No effect in a process without configure()."""
+    """Count new long-lived objects, and call `gc.freeze` after every FREEZE_EVERY. It needs `configure` to have run."""
     global _retained
     _retained += count
     if _retained >= FREEZE_EVERY:
@@ -57,7 +57,10 @@ def retained(count: int) -> None:
 
 @contextlib.contextmanager
 def retaining() -> Iterator[None]:
-    """For a step, in any thread, whose result is long-lived and that leaves no garbage."""
+    """Disable garbage collection within the block, and freeze all objects afterwards, if `configure` has run.
+
+    Use it, in any thread, for work that creates long-lived objects and no garbage.
+    """
     if not _configured:
         yield
         return

@@ -35,7 +35,11 @@ _WAL, _SNAPSHOTS = "wal", "snapshots"
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The content of a data directory. snapshots: their headers, oldest first."""
+    """A summary of a verified data directory: its owner, its log and its snapshots.
+
+    Attributes:
+        snapshots: The snapshots' headers, oldest first.
+    """
 
     node_id: str
     cluster_id: str
@@ -145,8 +149,11 @@ def new_cluster(path: Path | str) -> Found:
 
 
 def start_from(directory: DataDir, header: Header, state: State, *, term: int) -> None:
-    """Write a snapshot and an empty log with at least `term` to an empty directory, so that no new entry has an older
-    term than the snapshot. Raises DiskFull, DiskFailed."""
+    """Initialize an empty data directory with a snapshot and an empty log. Raises DiskFull, DiskFailed.
+
+    Args:
+        term: The log's minimum term. It is raised to the snapshot's, so that no new entry has an older term.
+    """
     directory.require(version_of(state))
     disk = RealDisk(directory.snapshot_path)
     try:
@@ -204,7 +211,10 @@ def _move_aside(path: Path, name: str) -> None:
 
 
 def _replayed(path: Path) -> tuple[State, int]:
-    """The state after all entries of the log, and the current term."""
+    """Replay a data directory's log, committed or not, on top of its snapshot.
+
+    Return the state and the current term.
+    """
     logs, snapshots = RealDisk(path / _WAL), RealDisk(path / _SNAPSHOTS)
     try:
         snapshot, recovered = load_latest(snapshots), recover(logs)

@@ -1,4 +1,4 @@
-"""Operators' commands to a running replica, for asyncio: the procedures of administration.py, awaited."""
+"""Makes the administrative commands in administration.py awaitable from asyncio."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ T = TypeVar("T")
 
 
 class Run(Protocol):
-    """Replica.run."""
+    """The signature of `Replica.run`, which makes one of the core's coroutines awaitable from asyncio."""
 
     def __call__(self, steps: Steps[T]) -> Awaitable[T]: ...
 
 
 class Operators:
-    """Every method may be called on any replica. See Admin for what each does, returns and raises."""
+    """An asyncio wrapper for `Admin`: leadership transfer, membership changes and snapshots, on any replica."""
 
     def __init__(self, admin: Admin, run: Run) -> None:
         self._admin = admin

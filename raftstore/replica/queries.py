@@ -23,7 +23,11 @@ Worker = Callable[[int, bytes], None]
 
 
 class Queries:
-    """Both sides, in one replica. workers: those that answer; their connections add and remove them."""
+    """Fans queries out to the local workers and to peers, and answers the peers' queries from the local workers.
+
+    Attributes:
+        workers: The local workers that answer queries. Their connections add and remove them.
+    """
 
     def __init__(self, node_id: str, transport: Transport | None) -> None:
         self.workers: set[Worker] = set()
@@ -52,7 +56,7 @@ class Queries:
                     self._answering.add(task)
                     task.add_done_callback(self._answering.discard)
             case ("query_answers", int(number), tuple(answers)):
-                self._settle(peer, number, tuple(each for each in answers if isinstance(each, bytes)))
+                self._settle(peer, number, tuple(answer for answer in answers if isinstance(answer, bytes)))
             case ("query" | "query_answers", *_):
                 raise FrameError("malformed frame of a query")
             case _:
@@ -60,7 +64,7 @@ class Queries:
         return True
 
     def close(self) -> None:
-        """Stop answering."""
+        """Cancel the tasks that are answering queries from peers."""
         for task in self._answering:
             task.cancel()
 

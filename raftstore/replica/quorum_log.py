@@ -12,7 +12,12 @@ LOG_AFTER_S = 3.0
 
 
 class QuorumLog:
-    """has_quorum: at a time in seconds of the driver's clock. why_not: returns the reason and a remedy."""
+    """Logs a warning when the quorum has been lost for LOG_AFTER_S seconds, and another when it is back.
+
+    Args:
+        has_quorum: Takes the driver's time in seconds, and returns whether there is a quorum.
+        why_not: Returns the reason for the loss, and a remedy.
+    """
 
     def __init__(self, has_quorum: Callable[[float], bool], why_not: Callable[[], str]) -> None:
         self._has_quorum = has_quorum

@@ -30,7 +30,11 @@ class Wire(Protocol):
 
 
 class Outbound:
-    """Queues over a Wire. An acknowledgement is not repeated within `quiet_s`, by `clock`."""
+    """Queues outgoing Raft messages per peer, with flow control, and drops repeated acknowledgements.
+
+    Args:
+        quiet_s: For how many seconds an identical acknowledgement is not sent again.
+    """
 
     def __init__(self, wire: Wire, quiet_s: float, clock: Callable[[], float]) -> None:
         self._wire = wire
@@ -45,7 +49,7 @@ class Outbound:
         self._queues.setdefault(peer, deque()).append(message)
 
     def drop(self, peer: str) -> None:
-        """The peer is disconnected; Raft sends again when it returns."""
+        """Discard the messages for a disconnected peer. Raft sends them again when it reconnects."""
         self._queues.pop(peer, None)
         self._claims.pop(peer, None)
 

@@ -46,8 +46,11 @@ class Opened:
     own_addresses: list[Address]
 
     def record_failure(self, error: BaseException) -> None:
-        """Mark the directory of an outdated copy, which a supervisor would otherwise start while its peers are away."""
-        # A replica that waits for its readmission has made no promises.
+        """If the replica failed as a duplicate or a reverted sole voter, mark its directory so that it cannot restart.
+
+        Otherwise a supervisor could restart it while the peers that would detect the problem are down.
+        """
+        # A replica that awaits readmission has neither voted nor acknowledged entries.
         if isinstance(error, DuplicateReplica | RevertedOnlyVoter) and not self.directory.recovering:
             try:
                 self.directory.mark_as_duplicate(str(error))

@@ -17,7 +17,7 @@ from raftstore.state.storage import Storage
 
 
 class StatusReporter:
-    """Reads the parts of one replica, without changing them."""
+    """Builds a replica's status report, and explains why it cannot serve requests. It changes nothing."""
 
     def __init__(
         self,
@@ -40,7 +40,11 @@ class StatusReporter:
         self._is_overloaded = is_overloaded
 
     def status(self, now: float) -> Status:
-        """now: in seconds of the driver's clock."""
+        """Return the replica's Raft state, members and disk health.
+
+        Args:
+            now: The time on the driver's clock, in seconds.
+        """
         node = self._node
         has_quorum = node.has_quorum(now)
         return Status(

@@ -1,4 +1,4 @@
-"""When a replica wakes up without an event: for its tick, and to announce a commit (ADR 57). Sans-io.
+"""Schedules a replica's ticks and its delayed commit notifications (ADR 57). No I/O.
 
 Waking up costs more than most of what a replica does then, because its code and data have left the processor's caches.
 """
@@ -23,13 +23,14 @@ OVERLOADED_S = 0.5
 
 
 class Ticker:
-    """Calls `tick` once after each `schedule`."""
+    """A one-shot timer for the next tick, which sleeps longer when idle and detects an overloaded event loop."""
 
     def __init__(self, driver: Driver, tick: Callable[[], None], idle_tick_s: float) -> None:
         self._driver = driver
         self._tick = tick
         self._idle_tick_s = idle_tick_s
-        self._timer = 0  # the number of the timer that counts: a driver cannot cancel one
+        # Identifies the latest timer. Earlier ones are ignored, as a driver cannot cancel them.
+        self._timer = 0
         self._is_idle = False
         self._overdue_s = 0.0
 
@@ -51,7 +52,7 @@ class Ticker:
 
     def _fire(self, timer: int, scheduled_at: float, delay_s: float) -> None:
         late_s = self._driver.clock() - scheduled_at - delay_s
-        # Punctual ticks wear the sum off, and the cap lets them do that within a few seconds.
+        # Punctual ticks reduce the sum, and the cap lets it decay within a few seconds.
         self._overdue_s = min(max(self._overdue_s + late_s - delay_s, 0.0), 4 * OVERLOADED_S)
         if timer == self._timer:
             self._is_idle = False
@@ -59,9 +60,10 @@ class Ticker:
 
 
 class Announcer:
-    """Commits for a leader, and saves the message that only has the commit index if another entry is likely to follow.
+    """Commits on the leader, and during bursts delays sending the commit index, so that the next append can carry it.
 
-    wake: schedules an iteration that sends what was held back.
+    Args:
+        wake: Schedules an iteration that sends the delayed commit index.
     """
 
     def __init__(self, node: Node, driver: Driver, wake: Callable[[], None]) -> None:

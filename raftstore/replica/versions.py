@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 
 class Versions:
-    """Keeps older builds from the data directory and from the connections of a replica."""
+    """Propagates the cluster version to the data directory and the transport, so that both reject older builds."""
 
     def __init__(self, directory: DataDir, transport: Transport | None) -> None:
         self._directory = directory
@@ -26,7 +26,7 @@ class Versions:
             transport.require(self._version)
 
     def follow(self, state: State) -> None:
-        """Take over the version of a state, before any reader sees that state. Raises TooOld.
+        """Enforce the cluster version that a new state records, before any reader sees that state. Raises TooOld.
 
         Blocks for one sync, once per upgrade. If the directory cannot be written, the next call tries again.
         """

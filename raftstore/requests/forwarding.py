@@ -47,7 +47,12 @@ class Verdict(IntEnum):
 
 
 class Answer(Struct, frozen=True, gc=False):
-    """The leader's answer to transaction `seq`. outcome: None if there is none."""
+    """The leader's response to one forwarded transaction.
+
+    Attributes:
+        seq: The transaction's sequence number at the forwarding replica.
+        outcome: Its outcome, or None unless the verdict is APPLIED.
+    """
 
     seq: int
     verdict: Verdict
@@ -57,7 +62,13 @@ class Answer(Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """Transactions `seq`, `seq` + 1, ... of one epoch, to be sent to replica `to`."""
+    """A batch of consecutively numbered transactions to forward to the leader.
+
+    Attributes:
+        to: The leader's ID.
+        epoch: Changes whenever the sender begins to resend its pending transactions.
+        seq: The first transaction's sequence number.
+    """
 
     to: str
     epoch: int
@@ -79,10 +90,10 @@ class _Waiting:
 
 
 class Forwarder:
-    """This replica's transactions that have no outcome yet.
+    """Forwards a replica's transactions to the leader in order, and resends them until they complete or time out.
 
-    grace_s: how long to wait for a leader before submitting fails immediately; longer than an
-    election.
+    Args:
+        grace_s: After this long without a leader, new writes fail immediately. It must exceed an election's duration.
     """
 
     def __init__(self, grace_s: float, now: float, rng: random.Random | None = None) -> None:
@@ -125,7 +136,12 @@ class Forwarder:
         self._unsent.append(self._seq)
 
     def set_route(self, leader: str | None, now: float, why: str = "") -> None:
-        """Set the leader if it can be reached; None: there is none, for the reason `why`."""
+        """Set the leader to which writes are forwarded. If it has changed, all pending writes are resent.
+
+        Args:
+            leader: The leader's ID, or None if none is reachable.
+            why: The reason why there is none, for error messages.
+        """
         if why:
             self._why = why
         if leader == self._route:
@@ -231,17 +247,20 @@ class Forwarder:
 
 @dataclass(slots=True)
 class _Source:
-    """The state of one replica's sequence at the leader."""
+    """The leader's record of a forwarding replica: its current epoch, and whether a write in it was rejected."""
 
     epoch: int = -1
     refused: bool = False
 
 
 class Intake:
-    """Transactions from all replicas, combined into Raft entries.
+    """The leader's queue of transactions from all replicas, which batches them into Raft entries.
 
-    propose: of the node. answer(to, epoch, answers): sends answers to a replica. time_ms: Unix
-    milliseconds. refusal: returns the reason why nothing may be written now, or "".
+    Args:
+        propose: The Raft node's `propose` method.
+        answer: Takes a replica's ID, its epoch and responses, and sends them to that replica.
+        time_ms: Returns the time in Unix milliseconds.
+        refusal: Returns why nothing may be written now, or "".
     """
 
     def __init__(
@@ -348,7 +367,7 @@ def request_to_wire(request: Request) -> tuple[object, ...]:
 
 
 def request_from_wire(wire: Sequence[object]) -> tuple[int, int, tuple[bytes, ...]]:
-    """(epoch, seq, transactions). Raises ValueError."""
+    """Parse a frame of forwarded writes into its epoch, first sequence number and transactions. Raises ValueError."""
     match wire:
         case (_, int(epoch), int(seq), tuple(txns)) if 0 < len(txns) <= limits.BATCH_TXNS_MAX:
             if all(type(txn) is bytes and len(txn) <= limits.TXN_BYTES_MAX for txn in txns):
@@ -365,7 +384,7 @@ def answers_to_wire(epoch: int, answers: Iterable[Answer]) -> tuple[object, ...]
 
 
 def answers_from_wire(wire: Sequence[object]) -> tuple[int, list[Answer]]:
-    """(epoch, answers). Raises ValueError."""
+    """Parse the leader's response to forwarded writes into its epoch and answers. Raises ValueError."""
     match wire:
         case (_, int(epoch), tuple(items)):
             return epoch, [_answer_from_wire(item) for item in items]

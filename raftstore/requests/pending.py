@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class AppliedWaits:
-    """Callbacks by index and by deadline. Sans-io."""
+    """Holds callbacks until a log index is applied or their deadline passes. No I/O."""
 
     def __init__(self) -> None:
         self._by_index: list[tuple[int, int]] = []

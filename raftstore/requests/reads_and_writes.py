@@ -29,10 +29,12 @@ OnIndex = Callable[[int | StoreError], None]
 
 
 class Requests:
-    """The requests of all clients of one replica; and while it leads, the writes of all replicas.
+    """Handles a replica's writes and linearizable reads and, on the leader, the writes that other replicas forward.
 
-    wake: schedules the replica's next iteration. refusal: returns the reason why nothing may be written here now,
-    or "". why_no_leader: returns the reason to report to clients that waited without success.
+    Args:
+        wake: Schedules the replica's next iteration.
+        refusal: Returns why nothing may be written here now, or "".
+        why_no_leader: Returns the reason to report to clients whose requests have timed out.
     """
 
     def __init__(
@@ -75,7 +77,11 @@ class Requests:
         self._wake()
 
     def read_index(self, timeout_s: float, on_done: OnIndex) -> None:
-        """on_done gets an index that is linearizable once it is applied here, or an Unavailable."""
+        """Start a linearizable read (ReadIndex).
+
+        Args:
+            on_done: Receives the read index once this replica has applied it, or an Unavailable error.
+        """
         if self._ended:
             on_done(Unavailable(ENDED))
             return
@@ -83,7 +89,7 @@ class Requests:
         self._ask_index(self._reads.add(deadline, on_done), deadline)
 
     def named(self, txn: Txn) -> Txn:
-        """Return the transaction with a request id, without which a retry could apply twice, and with `via`."""
+        """Fill in a transaction's missing request ID, which makes retries safe, and its receiving replica (`via`)."""
         if txn.request_id and txn.via:
             return txn
         self._named += 1
@@ -93,7 +99,10 @@ class Requests:
     # --- for the replica's own procedures ----------------------------------------------------
 
     async def submitted(self, txn: Txn, timeout_s: float = 5.0) -> Outcome:
-        """Raises Unavailable, UnknownOutcome, Overloaded, TooLarge."""
+        """Commit a transaction, and return its outcome once it is applied on this replica.
+
+        Raises Unavailable, UnknownOutcome, Overloaded or TooLarge.
+        """
         done: Promise[Outcome] = Promise()
         self.submit(check_txn(self.named(txn)), timeout_s, done.settle)
         return await done
@@ -118,11 +127,11 @@ class Requests:
         self._reads.tick(now, lambda: Unavailable(self._why_no_leader(), self._forwarder.leader))
 
     def route(self, leader: str | None, now: float) -> None:
-        """Set the leader if it can be reached; None: there is none."""
+        """Set the leader to which writes are forwarded, or None if no leader is reachable."""
         self._forwarder.set_route(leader, now, "" if leader else self._why_no_leader())
 
     def expect_leader(self, now: float) -> None:
-        """See Forwarder.expect_leader."""
+        """Restart the grace period in which writes wait for a leader, for example after a peer has reconnected."""
         self._forwarder.expect_leader(now)
 
     def flush(self, now: float) -> None:
@@ -165,7 +174,10 @@ class Requests:
         )
 
     def _ask_index(self, number: int, deadline: float) -> None:
-        """Separate methods instead of closures that refer to each other: those would be garbage cycles."""
+        """Request a read index from the Raft node, unless the read has already completed or timed out.
+
+        This and `_confirmed` are methods, because closures that refer to each other would form reference cycles.
+        """
         if number in self._reads:
             self._node.read_index(partial(self._confirmed, number, deadline))
             self._wake()

@@ -61,7 +61,7 @@ class _Request:
 
     @property
     def may_be_applied(self) -> bool:
-        """Whether the store may have changed something because of it."""
+        """Whether the request was sent and is not read-only, so that it may have taken effect."""
         return self.sent and self.op not in _READ_ONLY
 
 

@@ -30,7 +30,7 @@ async def checksum(feed: Feed) -> Checksum:
 
 
 async def sum_of(records: Iterable[Record]) -> int:
-    """Return the sum of a reader's records; equal to that of a checksum for the same content at the same index."""
+    """Return the sum of the records' hashes, which equals the store's checksum if the content is the same."""
     total = 0
     async for part in paced(_parts(records), SHARE):
         total += part
@@ -38,7 +38,7 @@ async def sum_of(records: Iterable[Record]) -> int:
 
 
 def _parts(records: Iterable[Record]) -> Iterator[int]:
-    """Sums of a few records each: about a millisecond."""
+    """Yield partial sums of the records' hashes, each of which takes about a millisecond to compute."""
     total = 0
     for number, record in enumerate(records, 1):
         total += record_hash(record)

@@ -34,12 +34,17 @@ def hash_of(member: object) -> int:
 
 
 class Digest(Generic[M]):
-    """The digest of one value of a persistent collection. hashed: returns the hash of a member."""
+    """A lazily computed, order-independent hash of one version of an immutable collection."""
 
     __slots__ = ("_before", "_came", "_hashed", "_noted", "_value", "_went")
 
     def __init__(self, hashed: Callable[[M], int], value: int | None = None) -> None:
-        """value: the sum, if it is known; 0 of an empty collection."""
+        """Create a digest without hashing anything yet.
+
+        Args:
+            hashed: Returns one member's hash.
+            value: The sum of all hashes, if it is known. It is 0 for an empty collection.
+        """
         self._hashed = hashed
         self._value = value
         self._before: Digest[M] | None = None
@@ -48,7 +53,10 @@ class Digest(Generic[M]):
         self._noted = 0
 
     def changed(self, came: Sequence[M], went: Sequence[M]) -> Digest[M]:
-        """After a change. The sequences must stay as they are."""
+        """Return the digest after adding and removing members.
+
+        They are hashed later, so do not modify the sequences.
+        """
         after = Digest(self._hashed)
         noted = self._noted + len(came) + len(went)
         if noted <= NOTED_MAX and (self._value is not None or self._before is not None):
@@ -56,14 +64,18 @@ class Digest(Generic[M]):
         return after
 
     def value(self, members: Callable[[], Iterable[M]]) -> int:
-        """members: all of this value of the collection, if they are needed."""
+        """Return the sum of the members' hashes, and compute it first if necessary.
+
+        Args:
+            members: Returns all members. It is only called if the sum cannot be updated incrementally.
+        """
         for _ in self.compute(members):
             pass
         assert self._value is not None
         return self._value
 
     def compute(self, members: Callable[[], Iterable[M]]) -> Iterator[None]:
-        """Steps of about a millisecond, after which value() costs nothing."""
+        """Compute and cache the digest, yielding about every millisecond, so that `value` then returns immediately."""
         if self._value is None and self._before is None:
             total = 0
             for number, member in enumerate(members(), 1):

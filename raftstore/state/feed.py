@@ -51,12 +51,12 @@ from raftstore.types import (
 
 # The size of an event without its value: a dozen small objects.
 _EVENT_BYTES = 300
-# Released nodes are freed once they are one in so many.
+# Released nodes are freed in bulk, once they exceed 1/_DROPPED_SHARE of the list.
 _DROPPED_SHARE = 200
 
 
 def _ignore() -> None:
-    """The default of on_change."""
+    """Do nothing. This is the default for `Feed.on_change`."""
 
 
 class _Node:
@@ -75,10 +75,11 @@ class _Node:
 
 
 class Reader:
-    """The position of one reader.
+    """One watcher's cursor in the feed, which returns snapshots, commits and bookmarks in order.
 
-    bookmark_at: when next() returns a Bookmark even without a change, by the caller's clock; valid after next() has
-    returned None.
+    Attributes:
+        bookmark_at: When `next` returns a Bookmark even without a change, on the caller's clock. It is valid after
+            `next` has returned None.
     """
 
     def __init__(
@@ -90,7 +91,12 @@ class Reader:
         *,
         bookmark_s: float = limits.FEED_BOOKMARK_S,
     ) -> None:
-        """state: that at `node`, which the reader gets first."""
+        """Position the cursor at a node of the commit list.
+
+        Args:
+            after: The index after which to read, or None to begin with a snapshot of the current state.
+            state: The state at `node`, if the reader is to get it as a snapshot first.
+        """
         self._feed = feed
         self._node = node
         self._caught_up = False
@@ -106,7 +112,8 @@ class Reader:
     def next(self, now: float) -> FeedItem | None:
         """Return the next item, or None if there is none until the feed changes or `bookmark_at`. Raises Compacted.
 
-        now: seconds of any monotonic clock.
+        Args:
+            now: The time in seconds on any monotonic clock.
         """
         if self._feed.closed:
             return None
@@ -138,7 +145,11 @@ class Reader:
         return None
 
     def _next_node(self) -> _Node | None:
-        """Raises Compacted. Any node may have been released, also a jump that the reader has only just reached."""
+        """Return the next node in the commit list, or None at its end. Raises Compacted.
+
+        If the current node was released, the position is looked up again. That can happen to any node, even a snapshot
+        marker that the reader has only just reached.
+        """
         if self._node.dropped:
             self._node = self._feed.seek(self.position)
         return self._node.next
@@ -153,15 +164,19 @@ class Reader:
         return Bookmark(self.position)
 
     def _splice(self, tail: _Node) -> None:
-        """Continue with the current state, and then with the commits after `tail`."""
+        """Make the reader deliver a snapshot of the current state next, followed by the commits after `tail`."""
         self._node, self.position = tail, self._feed.head
         self._snapshot = _snapshot(self._feed.head, self._feed.state)
 
 
 class Feed:
-    """The list of commits. state: the state at its start.
+    """A bounded buffer of recent commits, which any number of watchers read at their own pace.
 
-    on_change: called when readers may have something to read, and when it is closed.
+    Args:
+        state: The state before the first commit.
+
+    Attributes:
+        on_change: Is called when readers may have something to read, and when the feed is closed.
     """
 
     reader_type = Reader
@@ -207,10 +222,13 @@ class Feed:
     # --- the writer's side ------------------------------------------------------------
 
     def publish(self, index: int, events: tuple[Event, ...], state: State, now_ms: int) -> None:
-        """Add the events of entry `index`, and the state after it.
+        """Publish an applied entry's events and the resulting state. Indexes that are already published are ignored.
 
-        Also called for an entry without events, so that readers can get a bookmark for it. Events of the store's own
-        records (membership_record.py) are omitted. now_ms: any monotonic clock. Indexes up to the head are ignored.
+        Call it also for an entry without events, so that readers get a bookmark. Events of the store's own records
+        (membership_record.py) are omitted.
+
+        Args:
+            now_ms: The time on any monotonic clock.
         """
         if index <= self._head:
             return
@@ -222,7 +240,7 @@ class Feed:
         self.on_change()
 
     def jump(self, index: int, state: State, now_ms: int) -> None:
-        """The store switched to a snapshot at `index`, so the commits before it are unknown here."""
+        """Drop all commits after the store has installed a snapshot, so that lagging readers get a snapshot next."""
         self._state, self._head = state, index
         jump = _Node(index, None, now_ms, state)
         self._link(jump)
@@ -255,7 +273,11 @@ class Feed:
             self._nodes[-self._replay_max - 2].state = None
 
     def _drop(self, count: int, onward: _Node | None = None) -> None:
-        """Release the first `count` commits. onward: where their readers continue; None: they seek again."""
+        """Evict the oldest commits from the feed.
+
+        Args:
+            onward: The node at which their readers continue. If None, they must look up their position again.
+        """
         for _ in range(max(0, count)):
             old = self._nodes[self._first]
             self._first += 1
@@ -268,10 +290,12 @@ class Feed:
     # --- the readers' side ------------------------------------------------------------
 
     def reader(self, after: int | None = None, *, bookmark_s: float = limits.FEED_BOOKMARK_S) -> Reader:
-        """A reader after index `after`. None: the current state first; OLDEST: an old one first. Raises Compacted.
+        """Return a new cursor in the feed. Raises Compacted if the requested commits are no longer retained.
 
-        `after` may be above the head, if the client has read from a replica that is ahead; the reader then waits.
-        bookmark_s: a Bookmark is sent after each idle period of this length.
+        Args:
+            after: The index after which to begin. None begins with the current state, and OLDEST with the oldest
+                retained one. If it is above the head, as after reading from a replica that is ahead, the reader waits.
+            bookmark_s: The idle time after which a Bookmark is sent.
         """
         if after == OLDEST:
             node = self._nodes[max(self._first, len(self._nodes) - 1 - self._replay_max)]

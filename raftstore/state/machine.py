@@ -39,10 +39,13 @@ NOT_UNDERSTOOD = -1
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """The result of one entry. outcomes[i] and request_ids[i] belong to its i-th transaction.
+    """The result of applying one log entry.
 
-    events: those of all transactions in order, with the index of the entry. They become one Commit of the feed, unless
-    there are none.
+    Attributes:
+        outcomes: Each transaction's outcome, in order.
+        events: The events of all transactions, in order and with the entry's index. If there are any, they become one
+            Commit in the feed.
+        request_ids: Each transaction's request ID, in order.
     """
 
     index: int
@@ -52,10 +55,12 @@ class Applied:
 
 
 class StateMachine:
-    """The current state.
+    """Applies committed log entries to the key-value state, deterministically and once per request ID.
 
-    rejected: number of invalid entries and transactions. repeated: entries that were already applied. duplicates:
-    requests that were already applied.
+    Attributes:
+        rejected: The number of invalid entries and transactions.
+        repeated: The number of entries that were skipped as already applied.
+        duplicates: The number of requests that were skipped as already applied.
     """
 
     def __init__(self, state: State = State()) -> None:

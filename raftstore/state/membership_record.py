@@ -1,4 +1,4 @@
-"""The membership record: what operators want of each replica, stored in the log, and the next step towards it.
+"""Defines the membership record, which stores each replica's desired role, and computes the next step towards it.
 
 One record of the log contains the wanted role of each replica:
 
@@ -52,7 +52,7 @@ class Wanted(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """The entry of one replica.
+    """One replica's address and desired role in the membership record.
 
     Attributes:
         address: The HOST:PORT at which it was added. It is only a hint for the first connection.
@@ -66,7 +66,7 @@ MembershipRecord = Mapping[str, Entry]
 
 
 def decode(value: bytes | None) -> dict[str, Entry]:
-    """Return the entries of a record's value; None: there is no record yet. Raises Corrupt."""
+    """Decode the membership record's JSON into entries by node ID; none if there is no record. Raises Corrupt."""
     if value is None:
         return {}
     try:
@@ -146,7 +146,7 @@ def replaced(
 
 
 def unfinished(record: MembershipRecord, voters: Collection[str]) -> str:
-    """Describe the change that is under way; "" when the voters are as wanted."""
+    """Describe the pending addition or removal of a voter; "" if the voters match the membership record."""
     for node_id, line in sorted(record.items()):
         if line.wanted is Wanted.VOTER and node_id not in voters:
             return f"{node_id} is waiting to become a voter"
@@ -184,7 +184,11 @@ def is_gone(record: MembershipRecord, voters: Collection[str], node_id: str) -> 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """op: "add", "remove" (a voter) or "transfer" (leadership, to `node_id`)."""
+    """One action that the leader takes to reach the desired membership.
+
+    Attributes:
+        op: "add" or "remove" to change the voters, or "transfer" to make `node_id` the leader.
+    """
 
     op: str
     node_id: str
@@ -195,10 +199,13 @@ def next_step(
 ) -> Step | None:
     """Return the next single change that brings the voters closer to the record, or None.
 
-    leader: the replica that calls this. caught_up: replica -> last log index, of those that are connected and almost
-    as up to date as the leader; others are neither added nor made the leader. A voter is removed only while a majority
-    of the remaining voters is connected: the removal needs their majority, and without it there would be no leader
-    that could undo it.
+    A voter is only removed while a majority of the remaining voters is connected. The removal needs their majority, and
+    without it no leader could undo it.
+
+    Args:
+        leader: The calling replica.
+        caught_up: The last log index of each connected replica that is nearly up to date. Other replicas are neither
+            added nor made the leader.
     """
     for node_id, line in sorted(record.items()):
         if line.wanted is Wanted.REMOVED and node_id in voters:
@@ -218,7 +225,7 @@ def next_step(
 
 
 def is_spared(voters: Collection[str], node_id: str, reachable: Collection[str]) -> bool:
-    """Whether the voters would still have a majority without `node_id`."""
+    """Return whether a majority of the remaining voters would be reachable after removing one voter."""
     left = [voter for voter in voters if voter != node_id]
     return 2 * len([voter for voter in left if voter in reachable]) > len(left)
 

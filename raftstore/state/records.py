@@ -35,7 +35,7 @@ def record_hash(record: Record) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """All records, by key and by scope."""
+    """An immutable collection of all stored records, indexed by kind, mesh and name."""
 
     tree: Map[str, Meshes] = _EMPTY
     count: int = 0
@@ -85,7 +85,7 @@ class Records:
 
 
 class RecordsEdit:
-    """All changes of one log entry, so that each path is copied once per entry and not once per write.
+    """A mutable batch of changes to the immutable records, which copies each trie path once instead of per write.
 
     Reads include the changes so far; `done()` returns the result. `base` does not change.
     """
@@ -102,7 +102,7 @@ class RecordsEdit:
         return self._names(key).get(key.name)
 
     def put(self, record: Record) -> Record | None:
-        """Returns the previous record, if any."""
+        """Store a record, and return the one that it replaces, if any."""
         names = self._names(record.key)
         name = record.key.name
         old = names.get(name)
@@ -115,7 +115,7 @@ class RecordsEdit:
         return old
 
     def delete(self, key: Key) -> Record | None:
-        """Returns the deleted record, if any."""
+        """Delete a record and return it, or return None if the key does not exist."""
         old: Record | None = self._names(key).pop(key.name, None)
         if old is not None:
             self._count -= 1
@@ -123,7 +123,11 @@ class RecordsEdit:
         return old
 
     def done(self, total: int | None = None) -> Records:
-        """Return the records with all changes so far; more may follow. total: the digest, if the caller knows it."""
+        """Return an immutable collection with all changes so far. More changes may follow.
+
+        Args:
+            total: The resulting digest, if the caller knows it.
+        """
         tree = self._tree
         for (kind, mesh), mutation in self._open.items():
             meshes: Meshes = tree.get(kind) or Map()
@@ -153,7 +157,11 @@ class RecordsEdit:
 
 
 class AppliedRequest(Struct, frozen=True, gc=False):
-    """The outcome of a request. position: its number in the order of the log."""
+    """A request's outcome, which is remembered to deduplicate retries.
+
+    Attributes:
+        position: The request's sequence number in log order.
+    """
 
     outcome: Outcome
     time_ms: int
@@ -190,13 +198,16 @@ class Requests:
         return remembered.outcome if remembered is not None else None
 
     def add(self, request_id: str, outcome: Outcome, time_ms: int) -> Requests:
-        """Returns the requests with another one, whose id must be new."""
+        """Return a copy that also remembers this request's outcome. The request ID must be new."""
         edit = RequestsEdit(self)
         edit.add(request_id, outcome, time_ms)
         return edit.done()
 
     def forget(self, now_ms: int, *, count_min: int, count_max: int, age_ms_max: int) -> Requests:
-        """Returns the requests without those beyond count_max or older than age_ms_max; the last count_min remain."""
+        """Return a copy without the oldest outcomes that exceed the count or age limit.
+
+        The newest `count_min` remain.
+        """
         oldest = self.oldest
         gone: list[RequestItem] = []
         while (count := self.next - oldest) > count_min:
@@ -214,14 +225,14 @@ class Requests:
         return Requests(by_id.finish(), order.finish(), oldest, self.next, self.digest.changed((), gone))
 
     def in_order(self) -> Iterator[RequestItem]:
-        """Oldest first."""
+        """Yield each remembered request's ID and outcome, oldest first."""
         for position in range(self.oldest, self.next):
             request_id = self.order[position]
             yield request_id, self.by_id[request_id]
 
 
 class RequestsEdit:
-    """All requests of one log entry; see RecordsEdit."""
+    """A mutable batch of additions to the immutable table of request outcomes, such as those of one log entry."""
 
     def __init__(self, base: Requests) -> None:
         self._by_id = base.by_id.mutate()
@@ -242,7 +253,11 @@ class RequestsEdit:
         self._added.append((request_id, entry))
 
     def done(self, total: int | None = None) -> Requests:
-        """The requests with all additions. Must be called only once. total: the digest, if the caller knows it."""
+        """Return the immutable table of request outcomes with all additions. Call this only once.
+
+        Args:
+            total: The resulting digest, if the caller knows it.
+        """
         by_id, order, digest = self._by_id.finish(), self._order.finish(), self._digest
         if total is not None:
             digest = Digest(request_hash, total)

@@ -59,7 +59,12 @@ class _Type(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The metadata of a snapshot. term: that of the entry at `index`. voters: sorted ids."""
+    """A snapshot's metadata.
+
+    Attributes:
+        term: The term of the entry at `index`.
+        voters: The voters' IDs, sorted.
+    """
 
     index: int
     term: int
@@ -80,7 +85,14 @@ class Snapshot:
 def header_of(
     state: State, *, term: int, voters: Iterable[str], cluster_id: str, index: int | None = None
 ) -> Header:
-    """index: the applied index of Raft, above state.index when the last entries contained no commands."""
+    """Return the snapshot header for a state, with its counts and digest.
+
+    Args:
+        index: Raft's applied index, which exceeds the default, `state.index`, if the last entries had no commands.
+
+    Raises:
+        ValueError: The index is below the state's.
+    """
     at = state.index if index is None else index
     if at < state.index:
         raise ValueError(f"the state is already at index {state.index}, above {at}")
@@ -141,12 +153,12 @@ def snapshot_name(index: int) -> str:
 
 
 def index_of(name: str) -> int:
-    """Return the index of the snapshot in a file, or in a part of one."""
+    """Return the log index in the file name of a complete or partly received snapshot."""
     return int(name[:20])
 
 
 def snapshot_names(disk: Disk) -> list[str]:
-    """Complete snapshots, oldest first."""
+    """Return the file names of the complete snapshots, oldest first."""
     return [name for name in disk.list() if _NAME.fullmatch(name)]
 
 
@@ -209,10 +221,12 @@ TRAILER_BYTES_MAX = 64
 
 
 def identity(tail: bytes) -> int:
-    """Return the identity of a snapshot: the checksum of all its bytes, from its trailer.
+    """Return a snapshot file's checksum from its trailer, to identify it when a transfer resumes. Raises Corrupt.
 
-    tail: its last TRAILER_BYTES_MAX bytes. Index and size are not enough, because snapshots of two replicas at the
-    same index contain the same state in different order. Raises Corrupt.
+    Index and size are not enough, because two replicas' snapshots at one index have the records in different orders.
+
+    Args:
+        tail: The file's last TRAILER_BYTES_MAX bytes.
     """
     for size in range(_FRAME.size + 1, min(len(tail), TRAILER_BYTES_MAX) + 1):
         length, crc, kind = _FRAME.unpack_from(tail, len(tail) - size)
@@ -255,9 +269,10 @@ def _crc(kind: int, payload: bytes) -> int:
 
 
 class SnapshotReader:
-    """Decodes a Snapshot. After `feed` has raised Corrupt, the reader must not be used any more.
+    """Decodes and verifies a snapshot incrementally. It must not be used after `feed` has raised Corrupt.
 
-    cluster_id: the id that the header must contain; None: any.
+    Args:
+        cluster_id: The cluster ID that the header must contain, or None to accept any.
     """
 
     def __init__(self, name: str = "the snapshot", *, cluster_id: str | None = None) -> None:
@@ -399,7 +414,7 @@ def _header_from_wire(wire: Any) -> Header:
 
 
 def read_in_slices(data: bytes, reader: SnapshotReader, slice_bytes: int = 256 * limits.KIB) -> Iterator[int]:
-    """Feed `data` in chunks, with pauses for the event loop in between; yields the offset."""
+    """Pass bytes to a snapshot reader in slices, and yield its offset after each, so that the caller can pause."""
     for start in range(0, len(data), slice_bytes):
         yield reader.feed(data[start : start + slice_bytes])
 

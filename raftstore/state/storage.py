@@ -1,4 +1,4 @@
-"""The storage of a replica's core, for any disk."""
+"""The interface to a replica's persistent data, on a real or simulated disk."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Directory(Protocol):
 
     @property
     def recovering(self) -> bool:
-        """Whether the log is being rebuilt from the peers: the replica is silent until it is readmitted."""
+        """Whether the log is being rebuilt from the peers: the replica does not vote until it is readmitted."""
         ...
 
     @property
@@ -26,23 +26,23 @@ class Directory(Protocol):
         ...
 
     def mark_as_outdated(self) -> None:
-        """Set `outdated`; durable on return."""
+        """Record durably that the disk was reverted to an earlier state."""
         ...
 
     def checkpoints(self) -> dict[str, tuple[int, int, int]]:
-        """Return the saved checkpoint of each peer (raftstore/membership/positions.py)."""
+        """Return each peer's last known term, commit index and entry checksum (raftstore/membership/positions.py)."""
         ...
 
     def save_checkpoints(self, checkpoints: Mapping[str, tuple[int, int, int]]) -> None:
-        """Replace the checkpoints. It blocks until they are durable."""
+        """Replace the saved log positions of the peers, and block until they are durable."""
         ...
 
     def recovered(self) -> None:
-        """Record the readmission; durable on return."""
+        """Durably clear `recovering` and `outdated`, once the leader has readmitted this replica."""
         ...
 
     def addresses(self) -> dict[str, str]:
-        """Replica id -> "host:port", as last stored."""
+        """Return the cached "host:port" of each replica, by ID."""
         ...
 
     def remember_addresses(self, known: Mapping[str, str]) -> None: ...
@@ -50,7 +50,7 @@ class Directory(Protocol):
 
 @dataclass(slots=True)
 class Storage:
-    """The machine's state is the one of `snapshot`, or empty."""
+    """A replica's opened directory, snapshots and WAL, and a state machine that starts from the snapshot, if any."""
 
     cluster_id: str
     directory: Directory

@@ -19,7 +19,10 @@ _ITEMS_PER_SLICE = 64
 
 
 class Subscriptions:
-    """Any number of subscriptions to one feed, whose `on_change` it sets."""
+    """Serves one feed of commits to any number of asyncio subscribers.
+
+    It takes over the feed's `on_change` callback.
+    """
 
     def __init__(self, feed: Feed) -> None:
         self._feed = feed
@@ -29,9 +32,14 @@ class Subscriptions:
     async def subscribe(
         self, after: int | None = None, *, bookmark_s: float = limits.FEED_BOOKMARK_S
     ) -> AsyncIterator[FeedItem]:
-        """Items as they arrive, and a Bookmark after each idle period of `bookmark_s`; ends when the feed is closed.
+        """Yield feed items as they arrive, until the feed is closed.
 
-        after: as of Feed.reader. Raises Compacted, at once or when the reader was too slow.
+        Args:
+            after: The index after which to begin, or None or OLDEST to begin with a snapshot (`Feed.reader`).
+            bookmark_s: The idle time after which a Bookmark is yielded.
+
+        Raises:
+            Compacted: The next commits are no longer retained, at the start or because the subscriber was too slow.
         """
         reader = self._feed.reader(after, bookmark_s=bookmark_s)
         clock = asyncio.get_running_loop().time

@@ -35,7 +35,7 @@ class Contradiction(Exception):
 
 
 class AppendFilter:
-    """Both sides of append_entries and its reply, next_node_idx."""
+    """Enforces Raft's replication rules on append_entries and its reply, next_node_idx, as leader and as follower."""
 
     def __init__(self, context: Context) -> None:
         self.context = context
@@ -44,7 +44,7 @@ class AppendFilter:
         self.leader_gone = False  # its connection was closed, and it has sent nothing since
         self._responded_at: dict[str, float] = {}
         self._numbers: dict[str, int] = defaultdict(int)  # the last q sent to each peer
-        # (q, time of sending) of appends whose reply would prove something; see _evidence.
+        # The number (q) and sending time of recent appends, from which `_evidence` dates a peer's liveness.
         self._sent: dict[str, deque[tuple[int, float]]] = defaultdict(deque)
         self._rewound_at: dict[str, int] = defaultdict(int)  # the last q sent before the last rewind
         self._answering = 0  # the q of the append that the core is processing
@@ -133,7 +133,9 @@ class AppendFilter:
         return None
 
     def receive_heartbeat(self, peer: str, message: Message) -> BadMessage | None:
-        """Sent while this node needs a snapshot. It does not compare logs, so it commits nothing.
+        """Acknowledge the heartbeat that a leader sends while this node needs a snapshot.
+
+        It does not compare logs, so it commits nothing.
 
         The committed entries here equal the leader's (leader completeness), so they may be acknowledged:
         this is how the leader learns that a snapshot was installed.
@@ -200,7 +202,14 @@ class AppendFilter:
         return {**message, "prevLogIdx": match, "prevLogTerm": core.term_at(match), "entries": new}, None
 
     def _nothing_new(self, message: Message, match: int) -> tuple[Message, int | None]:
-        """An append that ends at `match`, up to which both logs are equal; this log may continue after it."""
+        """Rewrite an append that has no new entries into an empty one, so that pysyncobj does not truncate the log.
+
+        Args:
+            match: The index up to which both logs are known to be equal. This log may continue after it.
+
+        Returns:
+            The rewritten message, and the next index to acknowledge.
+        """
         core = self.core
         if match < core.last_index:
             self.context.counts["nothing_cut"] += 1
@@ -234,7 +243,7 @@ class AppendFilter:
         return self.context.journal.durable_index >= index
 
     def release(self) -> None:
-        """More of the journal is durable: send each leader the latest acknowledgement that is covered now."""
+        """Send the newest held acknowledgement whose entries are now on disk, unless the term has changed."""
         durable = self.context.journal.durable_lsn
         for peer, held in self._held.items():
             last = None
@@ -249,7 +258,10 @@ class AppendFilter:
         self._responded_at.pop(peer, None)
 
     def _answer(self, q: int, next_index: int, *, success: bool) -> Message:
-        """A reply. Without success it acknowledges and requests nothing, and only shows that this node is alive."""
+        """Build a reply to an append.
+
+        Without `success`, it acknowledges nothing and only shows that this node is alive.
+        """
         return {
             "type": "next_node_idx",
             "term": self.core.term,

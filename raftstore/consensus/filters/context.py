@@ -1,4 +1,4 @@
-"""What the parts of the message filter share: core, journal, configuration, clock and network."""
+"""The context that all Raft message filters share: core, journal, configuration, clock and network."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ NEVER = float("-inf")
 
 @dataclass(slots=True)
 class Context:
-    """send(peer, message): sends a message without changing it.
+    """The Raft state and callbacks that the append, election and read filters share.
 
-    epoch: a number that no earlier process of this node used; see read_index.py.
-
-    snapshot_needed(peer): the leader's log no longer contains what `peer` needs;
-    called with each heartbeat until it has caught up.
-    counts: how often each rule was applied; for metrics and tests.
+    Attributes:
+        send: Sends a message to a peer, unfiltered.
+        snapshot_needed: Is called with each heartbeat to a peer whose next entry is compacted.
+        epoch: A number that no earlier process of this node has used (read_index.py).
+        counts: How often each rule was applied, for metrics and tests.
     """
 
     core: Core

@@ -38,7 +38,7 @@ class _Round:
 
 
 class ElectionFilter:
-    """Votes, pre-votes, terms, transfers."""
+    """Adds pre-vote, leader stickiness, stale-term notices and leadership transfer to pysyncobj's elections."""
 
     def __init__(self, context: Context, append: AppendFilter) -> None:
         self.context = context
@@ -52,7 +52,7 @@ class ElectionFilter:
     # --- starting an election --------------------------------------------------------------
 
     def may_campaign(self) -> bool:
-        """The election timer has expired: whether to start an election."""
+        """Return whether to start an election now that the timer has expired. This may start a pre-vote instead."""
         now, timeout_s = self.context.clock(), self.context.config.election_timeout_min_s
         if not self.core.peers:
             return True
@@ -69,7 +69,7 @@ class ElectionFilter:
         return False
 
     def peer_down(self, peer: str) -> None:
-        """The connection to `peer` was closed, by its process or its kernel."""
+        """If the connection to the leader has closed, bring the election forward, staggered by this voter's rank."""
         core = self.core
         if peer != core.leader or not core.is_voter:
             return

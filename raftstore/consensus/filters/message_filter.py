@@ -37,7 +37,7 @@ Handler = Callable[[str, Message], BadMessage | None]
 
 
 class MessageFilter:
-    """All rules together: `outgoing` for messages of the core, `incoming` for messages of peers."""
+    """Routes each Raft message between pysyncobj and the network through the append, election or read filter."""
 
     append_type = AppendFilter
     election_type = ElectionFilter
@@ -65,7 +65,7 @@ class MessageFilter:
         }
 
     def outgoing(self, peer: str, message: Message) -> None:
-        """Send a message of the core: completed, delayed or rewritten."""
+        """Send one of pysyncobj's messages through its filter, which may add fields, rewrite it or delay it."""
         kind = message["type"]
         if kind in ("append_entries", "heartbeat"):
             self.append.send_append(peer, message)
@@ -89,11 +89,11 @@ class MessageFilter:
         return bad
 
     def durable(self) -> None:
-        """More of the journal is on disk: send acknowledgements that waited for it."""
+        """Send the acknowledgements that were waiting for a disk sync, which has now completed."""
         self.append.release()
 
     def tick(self) -> None:
-        """Called after the core's tick, for reads."""
+        """Start, retry or time out pending ReadIndex rounds. Call this after the core's tick."""
         self.read.tick()
 
     def peer_down(self, peer: str) -> None:

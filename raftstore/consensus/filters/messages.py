@@ -115,7 +115,7 @@ SHAPES: dict[str, dict[str, _Check]] = {
 
 
 def fault(message: object) -> str | None:
-    """Return the fault of `message`, or None. Converts its entries to tuples, in place."""
+    """Return why a Raft message is malformed, or None if it is valid. Its entries are converted to tuples in place."""
     if not isinstance(message, dict):
         return f"a message must be a map, not {type(message).__name__}"
     kind = message.get("type")
@@ -135,7 +135,7 @@ def fault(message: object) -> str | None:
 
 
 def _append_fault(message: Message) -> str | None:
-    """Entries must be consecutive, with terms that never decrease and never exceed the sender's."""
+    """Return an error unless an append has consecutive entries whose terms never decrease or exceed the sender's."""
     entries = message["entries"] = [tuple(entry) for entry in message["entries"]]
     index, term = message["prevLogIdx"], message["prevLogTerm"]
     for entry in entries:

@@ -41,7 +41,7 @@ class _Round:
 
 
 class ReadFilter:
-    """Reads requested on this node in any role, and those of peers while leading."""
+    """Implements ReadIndex: a leader confirms its commit index with a quorum, and other nodes query the leader."""
 
     def __init__(self, context: Context) -> None:
         self.context = context
@@ -52,7 +52,11 @@ class ReadFilter:
         self._relayed: dict[int, _Read] = {}  # follower: forwarded to the leader
 
     def read(self, on_done: OnRead) -> None:
-        """Request an index. on_done is called once, possibly at once, with the index or None."""
+        """Request the index for a linearizable read.
+
+        Args:
+            on_done: Is called once, possibly immediately, with the index, or with None if the read must be retried.
+        """
         if len(self._waiting) + len(self._relayed) >= READS_WAITING_MAX:
             self.context.counts["reads_refused"] += 1
             on_done(None)

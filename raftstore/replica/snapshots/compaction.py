@@ -34,10 +34,14 @@ SHARE = 0.3
 
 
 class Compactor:
-    """The snapshots of one replica. `index`: that of the newest one on disk.
+    """Takes a replica's snapshots, and deletes the log entries and older snapshots that they replace.
 
-    held: returns the files of snapshots that are being sent, with the index of each. keep_entries: how many log
-    entries before a snapshot are kept.
+    Args:
+        held: Returns the file names of the snapshots that are being sent to followers, each with its index.
+
+    Attributes:
+        index: The log index of the newest snapshot on disk.
+        keep_entries: How many log entries before a snapshot are kept.
     """
 
     write_bytes = limits.MIB
@@ -100,7 +104,10 @@ class Compactor:
         await self._drop(index)
 
     async def remove_before(self, index: int) -> None:
-        """Take a snapshot, and keep no entry below `index` that it covers, whoever needs it. Raises StoreError."""
+        """Take a snapshot, and delete its log entries below an index, even if followers need them.
+
+        Raises StoreError.
+        """
         await self.take()
         await self._drop(self.index, min(index, self.index))
 
@@ -111,7 +118,7 @@ class Compactor:
         making.settle(result)
 
     def _state(self) -> State:
-        """The state to write. Faulty builds of the simulator override it."""
+        """Return the state for the next snapshot. The simulator overrides this to inject bugs."""
         return self._machine.state
 
     async def _make(self) -> int:
@@ -180,9 +187,10 @@ async def write_file(
 ) -> int:
     """Write a file under a temporary name, and rename it when it is durable. Returns its size in bytes.
 
-    write_bytes: the size of each write.
+    Raises DiskFull or DiskFailed. The incomplete file is then deleted, because the log may need the space.
 
-    Raises DiskFull, DiskFailed; the incomplete file is then deleted, because the log may need the space.
+    Args:
+        write_bytes: How many bytes are buffered for each write.
     """
     temporary = name + ".tmp"
     do = partial(procedures.blocking, Lane.COMPACTION)

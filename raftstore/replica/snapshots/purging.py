@@ -1,4 +1,4 @@
-"""Removes the past from a replica's disk on request: values that were overwritten or deleted (docs/adr/0044).
+"""Purges overwritten and deleted values from a replica's log and snapshots on request (docs/adr/0044).
 
 The request is a record, so a replica that was down finds it later. Each replica then
 
@@ -32,12 +32,12 @@ REPLICATION_S = 0.5
 
 
 def receipt_key(node_id: str) -> Key:
-    """Return the record whose value is the version (decimal) of the last request that a replica has carried out."""
+    """Return the key of the record that holds the version, in decimal, of a replica's last completed purge request."""
     return Key(KIND, "", f"done-by-{node_id}")
 
 
 class Purging:
-    """Carries out requests on one replica."""
+    """Deletes a replica's old log segments and snapshots when a purge is requested, and records the completion."""
 
     def __init__(
         self, node_id: str, storage: Storage, compactor: Compactor, requests: Requests, procedures: Procedures
@@ -52,13 +52,13 @@ class Purging:
         self._reported = ""
 
     def tick(self, now: float) -> None:
-        """Start if a request is open."""
+        """Start a purge if one is requested, none is running, and the retry delay has passed."""
         if not self._is_running and now >= self._retry_at and self._open_request():
             self._is_running, self._retry_at = True, now + RETRY_S
             self._procedures.start(self._purge(), self._ended)
 
     def _open_request(self) -> int:
-        """The index of the request; 0 if there is none, or it is done."""
+        """Return the log index of the purge request that this replica has yet to complete, or 0 if there is none."""
         state = self._storage.machine.state
         request = state.get(REQUEST)
         if request is None:
@@ -77,7 +77,7 @@ class Purging:
         await self._procedures.sleep(REPLICATION_S)
         await self._compactor.remove_before(first)
         if old & set(wal.segments) or any(
-            index_of(each) < request for each in snapshot_names(self._storage.snapshots)
+            index_of(name) < request for name in snapshot_names(self._storage.snapshots)
         ):
             raise Unavailable("older files are still in use")
         await self._requests.submitted(Txn((Put(self._receipt, b"%d" % request),), cause="purge"))

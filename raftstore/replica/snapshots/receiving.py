@@ -43,7 +43,12 @@ SHARE = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The snapshot that the leader offers. identity: see snapshot.identity."""
+    """The leader's offer to send a snapshot.
+
+    Attributes:
+        size: The file's size in bytes.
+        identity: The file's checksum (`snapshot.identity`).
+    """
 
     index: int
     size: int
@@ -57,10 +62,13 @@ class Offer:
 
 @dataclass(eq=False)
 class _Receiving:
-    """The snapshot that is being received.
+    """The progress of the snapshot that a follower is receiving.
 
-    written: bytes in the file; -1 until the file has been read. expected: the offset of the next chunk.
-    accepting: whether chunks are accepted. more: set when a chunk is received, or `written` has increased.
+    Attributes:
+        written: The number of bytes in the partial file; -1 until that has been checked.
+        expected: The offset of the next chunk.
+        accepting: Whether chunks are accepted.
+        more: Is set when a chunk arrives, or `written` increases.
     """
 
     peer: str
@@ -76,9 +84,11 @@ class _Receiving:
 
 
 class Receiver:
-    """Receives snapshots, at most one at a time.
+    """Receives, verifies and installs snapshots from the leader, one at a time.
 
-    restore: replaces the state of the state machine. installed: called with the index afterwards.
+    Args:
+        restore: Replaces the state machine's state.
+        installed: Is called with the snapshot's index afterwards.
     """
 
     def __init__(
@@ -156,7 +166,7 @@ class Receiver:
             current.more.set()
 
     def peer_down(self, peer: str) -> None:
-        """`peer` is disconnected. The file is kept for a later resumption."""
+        """Pause a snapshot transfer from a disconnected peer, and keep the partial file so that it can resume."""
         current = self._current
         if current is not None and current.peer == peer:
             self._stop_fetching(current)
@@ -170,7 +180,7 @@ class Receiver:
     # --- the two procedures --------------------------------------------------------------------------
 
     async def _fetch(self, current: _Receiving) -> None:
-        """Write the received bytes after those that are already in the file."""
+        """Request the rest of a snapshot, append its chunks to the partial file, and acknowledge the progress."""
         offer = current.offer
         try:
             if current.written < 0:
@@ -195,7 +205,10 @@ class Receiver:
             raise disk_error(error, f"receiving the snapshot at {offer.index}") from error
 
     def _resume_offset(self, offer: Offer) -> int:
-        """The intact bytes of an earlier attempt. Deletes the parts of other snapshots. Blocks."""
+        """Return how many bytes of this snapshot are already intact on disk, and delete other partial snapshots.
+
+        Blocks.
+        """
         for name in self._disk.list():
             if name.endswith(snapshot.PART_SUFFIX) and name != offer.part:
                 self._disk.unlink(name)
@@ -252,7 +265,7 @@ class Receiver:
     # --- private ----------------------------------------------------------------------------------
 
     def _blocking(self, work: Callable[[], T]) -> Promise[T]:
-        """Run `work` after all earlier ones, also after a write that an interrupted transfer has left pending."""
+        """Queue disk work on the snapshot receiver's thread, behind any pending write of an interrupted transfer."""
         return self._procedures.blocking(Lane.RECEIVING, work)
 
     def _send_offset(self, peer: str, index: int, offset: int) -> None:

@@ -27,10 +27,12 @@ log = logging.getLogger(__name__)
 
 @dataclass(eq=False)
 class _Sending:
-    """The transfer of the snapshot in file `name` to one follower.
+    """The progress of sending one snapshot file to one follower.
 
-    offset: the next byte to send; -1 until the follower has sent its offset. confirmed: bytes that it has.
-    heard_at: when its last response arrived.
+    Attributes:
+        heard_at: When the follower last responded.
+        offset: The next byte to send; -1 until the follower has reported where to start.
+        confirmed: The number of bytes that it has acknowledged.
     """
 
     name: str
@@ -45,7 +47,11 @@ class _Sending:
 
 @dataclass(frozen=True, slots=True)
 class _Interrupted:
-    """A transfer that the follower may resume. until: by the driver's clock."""
+    """An interrupted snapshot transfer, whose file is kept so that the follower can resume.
+
+    Attributes:
+        until: When it expires, in seconds on the driver's clock.
+    """
 
     name: str
     index: int
@@ -53,7 +59,7 @@ class _Interrupted:
 
 
 class Sender:
-    """All transfers of the replica while it is the leader."""
+    """Sends snapshots from the leader to lagging followers, in chunks with flow control."""
 
     chunk_bytes = limits.TRANSFER_CHUNK_BYTES
     window_bytes = limits.TRANSFER_WINDOW_BYTES
@@ -80,7 +86,10 @@ class Sender:
         self._completed_until: dict[str, float] = {}
 
     def needed(self, peer: str) -> None:
-        """`peer` needs a log entry that is compacted. Called repeatedly, until it has a snapshot."""
+        """Offer a snapshot to a peer whose next entry is compacted, unless a transfer is running or has just finished.
+
+        This is called repeatedly until the peer has the snapshot.
+        """
         now = self._driver.clock()
         if peer in self._sending or now < self._completed_until.get(peer, 0.0):
             return
@@ -95,7 +104,7 @@ class Sender:
         self._send(peer, ("snapshot", index, size, identity))
 
     def confirmed(self, peer: str, index: int, offset: int) -> None:
-        """`peer` has the first `offset` bytes of the snapshot at `index`."""
+        """Process a follower's acknowledged byte offset, which starts, continues or completes its snapshot transfer."""
         sending, now = self._sending.get(peer), self._driver.clock()
         if sending is None or sending.index != index or offset > sending.size:
             return
@@ -119,12 +128,14 @@ class Sender:
         for peer, sending in list(self._sending.items()):
             if now - sending.heard_at > limits.TRANSFER_SILENCE_S or not self._node.is_leader:
                 self.stop(peer)
-        self._interrupted = {peer: each for peer, each in self._interrupted.items() if each.until > now}
+        self._interrupted = {
+            peer: transfer for peer, transfer in self._interrupted.items() if transfer.until > now
+        }
 
     def held(self) -> dict[str, int]:
         """Return the files of current and interrupted transfers, with the index of each snapshot."""
-        sending = {each.name: each.index for each in self._sending.values()}
-        return sending | {each.name: each.index for each in self._interrupted.values()}
+        sending = {transfer.name: transfer.index for transfer in self._sending.values()}
+        return sending | {transfer.name: transfer.index for transfer in self._interrupted.values()}
 
     def stop(self, peer: str) -> None:
         """Stop the transfer to `peer`, which may resume it later."""
@@ -137,7 +148,7 @@ class Sender:
     # --- private --------------------------------------------------------------------------------
 
     def _start_at(self, offset: int) -> int:
-        """Where to start for a follower that has `offset` bytes. Faulty builds of the simulator override it."""
+        """Return the byte offset at which a snapshot transfer resumes. The simulator overrides this to inject bugs."""
         return offset
 
     def _choose(self, peer: str) -> str:
@@ -149,7 +160,10 @@ class Sender:
         return names[-1] if names else ""
 
     async def _send_all(self, peer: str, sending: _Sending) -> None:
-        """Raises DiskFailed."""
+        """Send the rest of a snapshot file in chunks, pausing while the flow-control window is full.
+
+        Raises DiskFailed.
+        """
         while sending.offset < sending.size:
             if sending.offset - sending.confirmed >= self.window_bytes:
                 await sending.progress.wait()

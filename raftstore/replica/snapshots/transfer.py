@@ -31,18 +31,18 @@ _CRC_MAX = 2**32 - 1
 
 
 class Transfers:
-    """The sender and the receiver of one replica."""
+    """Dispatches snapshot transfer frames and events to a replica's snapshot sender and receiver."""
 
     def __init__(self, sender: Sender, receiver: Receiver) -> None:
         self.sender = sender
         self.receiver = receiver
 
     def needed(self, peer: str) -> None:
-        """See Sender.needed."""
+        """Offer a snapshot to a peer whose next log entry is compacted (see `Sender.needed`)."""
         self.sender.needed(peer)
 
     def held(self) -> dict[str, int]:
-        """See Sender.held."""
+        """Return the snapshot files that running or resumable transfers need, each with its log index."""
         return self.sender.held()
 
     def frame(self, peer: str, name: str, frame: tuple[Value, ...]) -> bool:
