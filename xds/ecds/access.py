@@ -1,4 +1,4 @@
-"""The clients that some filters admit, and whether a change takes access away from one of them.
+"""Determine which clients a set of filters admits, and whether a change revokes any client's access.
 
 The conditions are read from Envoy's own configuration, so they cover every cause: a policy, a label that a policy
 selects, or a MeshProxyPatch. Whatever is not understood is opaque, so a change of it counts as taking access away.
@@ -44,7 +44,7 @@ _DIGEST_MARK = "#"
 
 
 def access_of(condition: Condition) -> Access:
-    """Return the access of the clients for which a condition holds."""
+    """Encode a condition on clients as an Access, with a token that fits into a resource version."""
     return _encoded(msgspec.json.encode(condition))
 
 
@@ -58,7 +58,10 @@ def _encoded(text: bytes) -> Access:
 
 
 def from_token(token: str) -> Access:
-    """Return the access that a proxy presents. It has no condition if the token is only a digest, or is malformed."""
+    """Decode the access token from a proxy's resource version.
+
+    The condition is empty if the token is only a digest, or is malformed.
+    """
     token = token[:ACCESS_TOKEN_CHARS_MAX]
     try:
         compressed = base64.b64decode(token, altchars=b"-_", validate=True)
@@ -69,7 +72,7 @@ def from_token(token: str) -> Access:
 
 @lru_cache(maxsize=256)
 def is_revoked(before: Access, after: Access) -> bool:
-    """Return whether some client may lose access. In doubt, one does."""
+    """Return whether any client may lose access through a change; True if that cannot be decided."""
     if before.token == after.token:
         return False
     try:
@@ -101,7 +104,7 @@ def admitted_by(config: Any) -> Condition:
             return _by_matcher(serialize(rbac.matcher))
         return _by_rules(serialize(rbac.rules)) if rbac.HasField("rules") else ALWAYS
     if config.type_url == _JWT:
-        return _by_tokens(unpack_any(config))
+        return _by_jwt(unpack_any(config))
     if config.type_url == _EXT_AUTHZ:
         return ["opaque", "authorized"]
     if config.type_url == WITH_MATCHER:
@@ -114,12 +117,18 @@ def admitted_by(config: Any) -> Condition:
 
 
 def _opaque(message: Any) -> Condition:
-    """Only a digest is kept, because a token is visible in the proxy's versions, and the message may hold a secret."""
+    """Return a condition that represents a message which is not interpreted.
+
+    Only a digest is kept, because a token is visible in the proxy's versions, and the message may hold a secret.
+    """
     return ["opaque", version_of(message.DESCRIPTOR.name.encode() + serialize(message))]
 
 
-def _by_tokens(authentication: Any) -> Condition:
-    """The keys do not count: like the expiry of a token, their rotation does not end a request that has begun."""
+def _by_jwt(authentication: Any) -> Condition:
+    """Return the condition of a JWT filter: the issuers and audiences that it accepts.
+
+    Signing keys are ignored: like a token's expiry, their rotation does not abort a request in progress.
+    """
     accepted: list[Condition] = []
     for _, provider in sorted(authentication.providers.items()):
         source = f"audience of {provider.issuer}"
@@ -177,7 +186,7 @@ def uri_matcher(principal: Any) -> Any:
 
 
 def _claim_values(sourced: Any) -> Condition:
-    """Take the alternatives of a metadata matcher apart, so that one more value for a claim takes nothing away."""
+    """Return a metadata matcher's values as alternatives, so that allowing another claim value revokes nothing."""
     matcher = sourced.metadata_matcher
     if matcher.invert or not matcher.value.HasField("or_match"):
         return _opaque(sourced)
@@ -189,7 +198,10 @@ def _claim_values(sourced: Any) -> Condition:
 
 @lru_cache(maxsize=64)
 def _by_matcher(encoded: bytes) -> Condition:
-    """The first entry that matches decides, so the condition is built from the last one backwards."""
+    """Return the condition under which a serialized RBAC matcher admits a client.
+
+    The first entry that matches decides, so the condition is built from the last one backwards.
+    """
     matcher = msg(_MATCHER).FromString(encoded)
     entries = [(action_of(entry.on_match), entry.predicate) for entry in matcher.matcher_list.matchers]
     runs = [

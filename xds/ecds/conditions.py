@@ -102,7 +102,7 @@ class _Branch:
         return _Branch(self._truths, self._choices, [claim])
 
     def expand(self) -> bool:
-        """Decide all that follows without a choice. Returns False on a contradiction."""
+        """Assign all truth values that follow without branching. Returns False on a contradiction."""
         # Until now, both were shared with the sibling branches.
         self._truths = dict(self._truths)
         self._choices = list(self._choices)

@@ -54,7 +54,7 @@ def denial_filter(rbac_config: Any) -> Any:
 
 
 def connect_after_handshake(tcp_proxy_config: Any, rbac_config: Any) -> None:
-    """Edit the `typed_config` of a tcp_proxy, so that it obeys the denial filters and counts as RBAC does."""
+    """Make a tcp_proxy connect only after the TLS handshake, and count early denials in `rbac.denied`."""
     proxy = unpack_any(tcp_proxy_config)
     # A MeshProxyPatch may have chosen to wait even longer.
     if not proxy.upstream_connect_mode:

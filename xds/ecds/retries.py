@@ -1,4 +1,4 @@
-"""Makes Envoy judge a filter again that it may have rejected.
+"""Make Envoy validate a filter again that it may have rejected.
 
 Envoy 1.40 records the hash of a filter before it tries to apply it, and skips a filter with the recorded hash. So it
 acknowledges a rejected filter at the second attempt, although it does not use it. Each attempt must therefore differ.

@@ -102,7 +102,7 @@ def encode_listener(name: str, listener: Any | bytes, options: SplitOptions) -> 
 
 
 def as_listener_variant(listener: Encoded, plain: Encoded) -> Encoded:
-    """Return a result of `encode_listener` in which the whole and each part are variants of those in another one."""
+    """Mark a split listener and each of its parts as variants of their plain forms (see VARIANT_MARK)."""
     split, other = listener.split, plain.split
     assert split is not None and other is not None
     filters = {
@@ -145,7 +145,7 @@ class _Splitter:
         self._route_suffixes: dict[str, bytes] = {}
         self._access: dict[str, Access] = {}
         self._has_http = False
-        # The current chain: the start of its names, and the resources that decide on access to it.
+        # For the chain being split: the name prefix of its parts, and the resources that authorize its clients.
         self._prefix = ""
         self._authorizers: list[str] = []
 
@@ -174,7 +174,7 @@ class _Splitter:
         )
 
     def _version(self) -> str:
-        """The hash of the remaining listener. A shared one has the same with and without a proxy's own fields."""
+        """Hash the listener that remains after the split. For a shared listener, per-proxy fields are left out."""
         if not self._options.prefix:
             return version_of(serialize(self._listener))
         shared = type(self._listener)()
@@ -246,7 +246,10 @@ class _Splitter:
     # --- network filters -------------------------------------------------------------------------
 
     def _move_connection_limit(self, chain: Any) -> None:
-        """Every inbound chain begins with this filter, because adding one later would change the chain."""
+        """Move the connection rate limit to ECDS, with a no-op filter if there is none.
+
+        Every inbound chain begins with this filter, because adding one later would change the chain.
+        """
         limit = type(chain.filters[0])(typed_config={"type_url": _NO_OP})
         for position, network_filter in enumerate(chain.filters):
             if network_filter.typed_config.type_url == _CONNECTION_LIMIT:
@@ -312,7 +315,7 @@ class _Splitter:
         self._has_http = True
         if self._options.http is HttpDiscovery.MANAGER:
             admitted = None
-            # The filters of an outbound decide nothing, and a gateway's routes select filters by host name.
+            # An outbound's filters authorize nothing, and a gateway's routes select filters by host name.
             if self._is_inbound and manager.HasField("route_config"):
                 admitted = all_of([_permissions_to_routes(manager), _filters_to_routes(manager)])
             self._move_routes(manager, admitted)
@@ -323,7 +326,10 @@ class _Splitter:
             terminal.typed_config.value = serialize(manager)
 
     def _move_http_filters(self, manager: Any) -> None:
-        """All filters before the router become one resource, so that they change at once and their number can vary."""
+        """Move all filters before the router into one resource.
+
+        They then change atomically, and their number can vary freely.
+        """
         *filters, router = manager.http_filters
         config = msg_of_url(HTTP_FILTERS)(default_filter_chain=_filter_list(filters))
         admitted = admitted_by_http_filters(filters)

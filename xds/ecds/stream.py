@@ -26,12 +26,12 @@ from xds.proto import msg_of_url
 from xds.types import FILTER, LISTENER, ROUTE, SECRET, Access, Delta, Encoded, Snapshot, SplitListener
 
 TCP_FEATURE = "feature-filter-discovery"
-"""The node feature of a proxy that gets listeners without HTTP split."""
+"""The node feature that enables filter discovery for listeners whose split involves no HTTP connection manager."""
 HTTP_FEATURE = "feature-http-filter-discovery"
-"""The node feature of a proxy that gets the others split, too."""
+"""The node feature that enables filter discovery for HTTP listeners."""
 
 AUTHORIZING = (FILTER, ROUTE, SECRET)
-"""The types of the resources that can decide on access."""
+"""The resource types that can affect which clients are admitted."""
 
 _MARK = "~"
 _GENERATION_CHARS = 16
@@ -55,7 +55,7 @@ def split_for(listener: Encoded | None, features: Collection[str]) -> SplitListe
 
 
 class _Grant(NamedTuple):
-    """An upper bound on the access with which the connections of one generation have begun."""
+    """An upper bound on the clients that may have opened connections during one generation of a resource."""
 
     generation: str
     access: Access
@@ -67,12 +67,12 @@ class _Grant(NamedTuple):
 
 
 def has_generation(resource: Encoded) -> bool:
-    """Return whether a served resource decides on access."""
+    """Return whether a resource's version has a generation, which means that the resource authorizes clients."""
     return _MARK in resource.version
 
 
 def has_trust_generations(listeners: Iterable[str]) -> bool:
-    """Return whether one of these versions is of a listener that was drained for the removal of a CA."""
+    """Return whether any of these listener versions shows a drain caused by the removal of a CA."""
     return any(_MARK in version for version in listeners)
 
 
@@ -110,7 +110,7 @@ class FilterDiscovery:
     # --- events ----------------------------------------------------------------------------------
 
     def follow(self, snapshot: Snapshot, deltas: Sequence[Delta]) -> None:
-        """Take over a snapshot. The deltas name what has changed since the last one."""
+        """Update the served resources from a new snapshot and its deltas since the previous one."""
         is_first = self._whole is None
         self._whole = snapshot
         self.snapshot = {**snapshot, **self._served}
@@ -157,7 +157,7 @@ class FilterDiscovery:
             self._update_listener(name)
 
     def unsubscribed(self, names: Iterable[str]) -> None:
-        """Forget the resources whose last chain is gone."""
+        """Forget the state of resources that the proxy has unsubscribed from, because their last chain is gone."""
         for name in names:
             self._presented.pop(name, None)
             if not any(name in self._served[type_url] for type_url in AUTHORIZING):
@@ -322,7 +322,10 @@ def _names_in(deltas: Sequence[Delta], type_url: str) -> list[str]:
 
 
 def _with_suffix(routes: Encoded, owner: SplitListener) -> Encoded:
-    """Protobuf merges concatenated messages. The result is kept with the listener, so that its proxies share it."""
+    """Return a route configuration with the fields that its split listener adds to it.
+
+    Protobuf merges concatenated messages. The result is cached in the listener, so that its proxies share it.
+    """
     version, completed = owner.completed_routes.get(routes.name, ("", routes))
     if version != routes.version:
         completed = encode(ROUTE, routes.name, routes.body + owner.route_suffixes[routes.name])

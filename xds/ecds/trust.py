@@ -1,4 +1,4 @@
-"""The CAs of a secret as a condition of access, and the filter chains that verify clients by it (ADR 262)."""
+"""Express a secret's CAs as an access condition, and find the filter chains that verify clients with it (ADR 262)."""
 
 from __future__ import annotations
 
@@ -47,7 +47,11 @@ def ca_secrets_of(encoded: Encoded) -> list[str]:
 
 
 def with_trust_generations(encoded: Encoded, generations: Mapping[str, str]) -> Encoded:
-    """Return a listener whose chains have the generations of their CA secrets, which are given by name."""
+    """Return a listener with the generation of each chain's CA secret in its metadata, so that Envoy replaces it.
+
+    Args:
+        generations: The generations by secret name.
+    """
     listener = msg_of_url(LISTENER).FromString(encoded.body)
     of_chains = [generations.get(_ca_secret_of(chain), "") for chain in listener.filter_chains]
     for chain, own in zip(listener.filter_chains, of_chains, strict=True):
