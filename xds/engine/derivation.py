@@ -43,14 +43,18 @@ class Query(msgspec.Struct, frozen=True, cache_hash=True):
 
 
 class Context(Reader, Protocol):
-    """Through which a derivation reads the view and other results. Every read is recorded."""
+    """A derivation's access to the view and to other results. Every read is recorded as a dependency."""
 
     def derive(self, query: Query) -> Any:
         """Return the result of another derivation. Raises DerivationFailed, Cycle."""
 
 
 class Derivation(Generic[P, R]):
-    """A pure function whose results the engine memoises. name: module and function, for logs and statistics."""
+    """A pure function whose results the engine memoises.
+
+    Attributes:
+        name: "module.function", for logs and statistics.
+    """
 
     __slots__ = ("fn", "name")
 

@@ -30,4 +30,4 @@ def without_edge(edges: Edges[T], edge: T) -> Edges[T]:
     if isinstance(edges, dict):
         edges.pop(edge, None)
         return edges
-    return tuple([each for each in edges if each != edge])
+    return tuple([member for member in edges if member != edge])

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from xds.engine.derivation import Query
 
 FAILED_WITH = "failed with"
-"""In the summary of a failure, unless it is an overrun."""
+"""The phrase in `DerivationFailed.summary` that marks an exception, as opposed to an exceeded work budget."""
 
 
 class DerivationFailed(Exception):
@@ -28,7 +28,7 @@ class DerivationFailed(Exception):
         self.cause = cause
 
     def __str__(self) -> str:
-        """Made only on request: the arguments of a query may print as gigabytes."""
+        """Format the failure lazily, because a query's arguments may print as gigabytes."""
         return f"{self.query}: {type(self.cause).__name__}: {self.cause}"
 
     @property

@@ -54,12 +54,17 @@ class _Unwind(BaseException):
 
 
 class Engine:
-    """Memoised derivations over a view that changes. breakers, mesh: if it serves one mesh on a shared event loop."""
+    """Memoises derivations over a changing view.
+
+    Args:
+        breakers: The worker's record of halted meshes, if this engine shares the event loop with others.
+        mesh: The mesh that the engine serves in that case.
+    """
 
     def __init__(self, view: Reader, breakers: Breakers | None = None, mesh: str = SHARED) -> None:
         self._breakers = breakers
         self._mesh = mesh
-        # While derivations may be unwound: the value of `ran` at which they are.
+        # The value of `ran` at which running derivations are unwound to yield; None if they must finish.
         self._yield_at: int | None = None
         self._meters: list[Meter] = []  # of the running derivations, outermost first
         self._view = view
@@ -115,7 +120,7 @@ class Engine:
         return result
 
     def result(self, query: Query) -> Any:
-        """As `get`, for a query."""
+        """Return a query's result on the newest view, computed ahead of the queue. Raises DerivationFailed."""
         node = self._node(query)
         if not node.needed:
             self._orphans[node] = None
@@ -123,7 +128,7 @@ class Engine:
         return _outcome(node)
 
     def prepare(self, query: Query) -> bool:
-        """Work on a watched result, ahead of the queue. Returns whether `result` would now run nothing."""
+        """Advance a watched query ahead of the queue. Returns whether its result is now up to date."""
         return self._try(self._settle, self._nodes[query])
 
     def watch(self, query: Query) -> None:
@@ -280,7 +285,10 @@ class Engine:
             return None, DerivationFailed(node.query, error)
 
     def _work_to_repeat(self) -> int:
-        """What unwinding would waste, in derivations. At least as much is done before, which keeps the total linear."""
+        """Return the work that unwinding would discard, in derivation runs.
+
+        The engine does at least as much new work before it unwinds, which keeps the total linear.
+        """
         return sum([meter.spent for meter in self._meters]) // limits.WORK_PER_RUN
 
     def _rewire(self, node: Node, read: _Recorder) -> None:

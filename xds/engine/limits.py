@@ -20,5 +20,5 @@ WORK_PER_RUN = 250
 # results: about a tenth of a second. Starting again costs its own work once more, so this is far more than a slice.
 YIELD_AFTER = 400
 
-# Of the error of a derivation, as users see it.
+# The length at which a derivation's error is truncated for users.
 ERROR_CHARS_MAX = 400

@@ -41,8 +41,11 @@ class Reads(NamedTuple):
 class Node:
     """One derivation with its arguments, and its result.
 
-    height: greater than that of every node it reads, so that an update in order of height runs each node once.
-    uses, dependents: the nodes it reads and those that read it, ordered. watchers: the number of its watches.
+    Attributes:
+        height: Greater than that of every node it reads, so that an update in order of height runs each node once.
+        uses: The nodes that it reads, in order.
+        dependents: The nodes that read it, in order.
+        watchers: The number of its watches.
     """
 
     __slots__ = (

@@ -54,21 +54,29 @@ class PendingViews:
         return self._view is not None
 
     def offer(self, view: Reader, changes: Changes) -> None:
-        """Add a newer view. changes: since the view that was offered before it."""
+        """Queue a newer view, with its changes since the previously offered one."""
         self.offered += 1
         self._view = view
         self._keys.update(dict.fromkeys(changes.keys))
         self._index_keys.update(dict.fromkeys(changes.index_keys))
 
     def slice_done(self, finished: bool) -> None:
-        """Count a slice. finished: whether everything of the current view is derived."""
+        """Count one slice of the engine's work.
+
+        Args:
+            finished: Whether the current view is now completely derived.
+        """
         self._slices += 1
         if finished:
             self._slices = self._next_move = 0
             self.derived = self._current
 
     def take(self, *, at_once: bool = False) -> NewerView | None:
-        """Return the view to move to now; None if there is none or it has to wait. at_once: the cycle cannot go on."""
+        """Return the view to move to now; None if there is none or it has to wait.
+
+        Args:
+            at_once: Do not wait, because the current cycle cannot continue.
+        """
         if self._view is None or (self._slices < self._next_move and not at_once):
             return None
         self._next_move = 2 * self._slices

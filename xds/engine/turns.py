@@ -1,4 +1,4 @@
-"""Keeps meshes apart: each has an engine of its own, they take turns, and one that blocks is halted (ADR 68)."""
+"""Isolate meshes: schedule their engines fairly, and halt a mesh that blocks the worker (ADR 68)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from mesh.resource import ResourceKey
 
 SHARED = ""
-"""In place of a mesh: what serves all meshes, such as zone ingresses and egresses."""
+"""The pseudo mesh name for work that serves all meshes, such as zone ingresses and egresses."""
 
 
 class Turns:
@@ -53,11 +53,16 @@ class Turns:
 class Breakers:
     """The meshes of one worker whose derivations are halted or fail. The engines write this, a controller reads it.
 
-    halted: mesh -> what blocked it; its engines run nothing until `resume`, and its proxies keep what they have.
-    tolerant: meshes in which a derivation that exceeds its budget fails like any other, and does not halt the mesh.
-    of_proxies: mesh -> the errors of its failed derivations. of_generators: generated resource -> why it is not
-    written; None unless this worker runs the generators.
-    on_running: called with the mesh for which derivations start to run, and with None when they have ended.
+    Attributes:
+        halted: The reason for each halted mesh. Its engines run nothing until `resume`, and its proxies keep their
+            configuration.
+        tolerant: The meshes in which exceeding a budget only fails the derivation, and does not halt the mesh.
+        of_proxies: The errors of failed derivations, by mesh.
+        of_generators: For each generated resource that is not written, the reason. None unless this worker runs the
+            generators.
+
+    Args:
+        on_running: Called with the mesh when its derivations start to run, and with None when they stop.
     """
 
     def __init__(self, on_running: Callable[[str | None], None] = lambda mesh: None) -> None:
@@ -69,7 +74,7 @@ class Breakers:
         self._listeners: dict[Callable[[], object], None] = {}
 
     def subscribe(self, listener: Callable[[], object]) -> Callable[[], None]:
-        """Call a function after each change; returns a function that ends that. It must not run derivations."""
+        """Register a change callback, which must not run derivations. Returns a function that unsubscribes it."""
         self._listeners[listener] = None
         return lambda: self._listeners.pop(listener, None)
 
@@ -92,14 +97,14 @@ class Breakers:
             self._changed()
 
     def report_generators(self, failures: Mapping[ResourceKey, str] | None) -> None:
-        """Set `of_generators`."""
+        """Record why generated resources are not written; None if this worker does not run the generators."""
         if failures != self.of_generators:
             self.of_generators = None if failures is None else dict(failures)
             self._changed()
 
     @contextmanager
     def running(self, mesh: str) -> Iterator[None]:
-        """Mark the time in which derivations of a mesh run, so that a successor knows what ended this process."""
+        """Record which mesh is being derived, so that the next worker knows the cause if this process dies."""
         self._on_running(mesh)
         try:
             yield
