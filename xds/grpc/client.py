@@ -34,7 +34,7 @@ _RETRIABLE = ("cancelled", "deadline-exceeded", "internal", "resource-exhausted"
 
 @derivation
 def api_listener(ctx: Context, outbound: Outbound) -> Encoded:
-    """Return the listener of one name of a destination."""
+    """Return the API listener for one of the names under which a destination can be dialed."""
     manager = {
         "rds": {"config_source": ADS, "route_config_name": outbound.route_config},
         "http_filters": [ROUTER],
@@ -45,7 +45,11 @@ def api_listener(ctx: Context, outbound: Outbound) -> Encoded:
 
 @derivation
 def client_routes(ctx: Context, outbound: Outbound, for_core: bool) -> Encoded:
-    """Return the routes of a destination. Those for the C core are another resource, with the same name inside."""
+    """Return a destination's route configuration.
+
+    Args:
+        for_core: Return the variant for gRPC's C core, which has its own resource name but the same `name` field.
+    """
     drafts = []
     for route in outbound.routes:
         action = _target(route, outbound) | _policies(route, outbound, CORE_EARLY_NS if for_core else 0)
@@ -58,7 +62,7 @@ def client_routes(ctx: Context, outbound: Outbound, for_core: bool) -> Encoded:
 
 
 def _matches(match: Mapping[str, Any]) -> Iterator[Draft]:
-    """The conditions for a match; none if no call can meet it: a call is a POST without a query."""
+    """Yield the RouteMatch for a route's match, unless no gRPC call (a POST without a query) can satisfy it."""
     spend(30)
     if match.get("queryParams") or match.get("method") not in (None, "POST"):
         return
@@ -72,7 +76,10 @@ def _matches(match: Mapping[str, Any]) -> Iterator[Draft]:
 
 
 def _path(path: Mapping[str, str]) -> Draft | None:
-    """The path of a call is /SERVICE/METHOD, and a prefix matches whole elements."""
+    """Return the path specifier of a RouteMatch; None if it cannot match a gRPC call.
+
+    The path of a call is /SERVICE/METHOD, and a prefix matches whole elements.
+    """
     value = path["value"]
     if path["type"] == "RegularExpression":
         return {"safe_regex": {"regex": regexes.for_envoy(value)}}
@@ -91,9 +98,14 @@ def _header(header: Mapping[str, str]) -> Draft:
 
 
 def _target(route: Route, outbound: Outbound) -> Draft:
-    """A call that a sidecar would redirect, or send out of the mesh, fails."""
+    """Return the clusters of a route action.
+
+    A call that a sidecar would redirect, or send out of the mesh, fails.
+    """
     splits: Sequence[Split] = route.splits if outbound.splits is None else outbound.splits
-    if not splits or any(each["type"] == "RequestRedirect" for each in msgspec.json.decode(route.filters)):
+    if not splits or any(
+        route_filter["type"] == "RequestRedirect" for route_filter in msgspec.json.decode(route.filters)
+    ):
         return {"cluster": NOWHERE}
     clusters = [
         {"name": NOWHERE if split.external else split.cluster, "weight": wrap_value(split.weight)}
@@ -107,7 +119,11 @@ def _target(route: Route, outbound: Outbound) -> Draft:
 
 
 def _policies(route: Route, outbound: Outbound, early_ns: int) -> Draft:
-    """The timeout, retries and hash policies of a route. early_ns: how much too early the client ends calls."""
+    """Return the timeout, retry and hash policies of a route action.
+
+    Args:
+        early_ns: How much too early the client times out. It is added to the timeout.
+    """
     of_sidecar: Draft = {}
     for edit in (retry.edit_route, loadbalancing.edit_route):
         edit({"route": of_sidecar}, route, outbound)
@@ -115,16 +131,18 @@ def _policies(route: Route, outbound: Outbound, early_ns: int) -> Draft:
     if limit_ns := _limit_ns(route, outbound):
         action["max_stream_duration"] = {"max_stream_duration": duration_ns(limit_ns + early_ns)}
     retries = of_sidecar.get("retry_policy", {})
-    if conditions := [each for each in retries.get("retry_on", "").split(",") if each in _RETRIABLE]:
+    if conditions := [
+        condition for condition in retries.get("retry_on", "").split(",") if condition in _RETRIABLE
+    ]:
         kept = {name: retries[name] for name in ("num_retries", "retry_back_off") if name in retries}
         action["retry_policy"] = kept | {"retry_on": ",".join(conditions)}
-    if hashed := [each for each in of_sidecar.get("hash_policy", ()) if "header" in each]:
+    if hashed := [policy for policy in of_sidecar.get("hash_policy", ()) if "header" in policy]:
         action["hash_policy"] = hashed
     return action
 
 
 def _limit_ns(route: Route, outbound: Outbound) -> int:
-    """How long a call may last; 0 for no limit. gRPC has one limit for both settings."""
+    """Return the smaller of the request timeout and the maximum stream duration, as gRPC has one limit; 0 for none."""
     config = config_of(meshtimeout.KIND, route.configs) or config_of(meshtimeout.KIND, outbound.configs)
     if config is None or config.http is None:
         return 0

@@ -34,7 +34,7 @@ _OF_OUTLIERS = ("interval", "base_ejection_time", "max_ejection_percent", *_DETE
 
 @derivation
 def client_cluster(ctx: Context, backend: Backend) -> Encoded:
-    """Return the cluster of a destination. The client reports its calls, which puts them on the map."""
+    """Return a destination's cluster, with load reporting (LRS) so that the calls appear on the service map."""
     of_sidecar = cluster.base(backend.name, "EDS")
     for edit in (circuitbreaker.edit_backend, loadbalancing.edit_backend):
         edit(of_sidecar, backend)
@@ -67,15 +67,15 @@ def _algorithm(of_sidecar: Draft) -> Draft:
     count = {
         key: value for key, value in of_sidecar.get("least_request_lb_config", {}).items() if "count" in key
     }
-    choices = _first_known(("least_request.v3.LeastRequest", count), ("round_robin.v3.RoundRobin", {}))
+    choices = _policy_list(("least_request.v3.LeastRequest", count), ("round_robin.v3.RoundRobin", {}))
     by_locality = ("wrr_locality.v3.WrrLocality", {"endpoint_picking_policy": choices})
-    return {"load_balancing_policy": _first_known(by_locality)}
+    return {"load_balancing_policy": _policy_list(by_locality)}
 
 
-def _first_known(*policies: tuple[str, Draft]) -> Draft:
-    """A list of algorithms, of which a client uses the first that it has."""
+def _policy_list(*policies: tuple[str, Draft]) -> Draft:
+    """Return a LoadBalancingPolicy with several algorithms. A client uses the first that it supports."""
     extensions = (named_extension(name, _POLICIES + name, fields) for name, fields in policies)
-    return {"policies": [{"typed_extension_config": each} for each in extensions]}
+    return {"policies": [{"typed_extension_config": extension} for extension in extensions]}
 
 
 @derivation
@@ -92,18 +92,21 @@ def no_endpoints(ctx: Context, name: str) -> Encoded:
 
 @derivation
 def client_assignment(ctx: Context, of_sidecar: Query) -> Encoded:
-    """Return the endpoints of a sidecar's assignment, in localities that all have a weight, at priorities without gaps.
+    """Convert a sidecar's assignment for gRPC: every locality gets a weight, and priorities have no gaps.
 
-    gRPC only uses endpoints to which it is connected, which is what a sidecar checks unreachable endpoints for.
+    Unreachable endpoints need no health check as in a sidecar, because gRPC only uses endpoints that it is connected
+    to.
     """
     encoded: Encoded = ctx.derive(of_sidecar)
     spend(len(encoded.body) // 64)
     localities = list(filter(_serving, proto.parse(proto.msg_of_url(ENDPOINT), encoded.body).endpoints))
     # Weights that a policy gives to localities are small numbers, and may have to be divided among versions.
-    scale = max(1, _WEIGHTS_TOTAL // max(1, sum(each.load_balancing_weight.value for each in localities)))
-    if all(len({each.load_balancing_weight.value for each in _serving(one)}) == 1 for one in localities):
+    scale = max(1, _WEIGHTS_TOTAL // max(1, sum(group.load_balancing_weight.value for group in localities)))
+    if all(
+        len({endpoint.load_balancing_weight.value for endpoint in _serving(one)}) == 1 for one in localities
+    ):
         scale = 1
-    ranks = {priority: rank for rank, priority in enumerate(sorted({each.priority for each in localities}))}
+    ranks = {priority: rank for rank, priority in enumerate(sorted({group.priority for group in localities}))}
     parts = [part for locality in localities for part in _weighted(locality, ranks[locality.priority], scale)]
     return encode_assignment(encoded.name.removesuffix(CHECKED), parts)
 
@@ -114,11 +117,14 @@ def _serving(locality: Any) -> list[Any]:
 
 
 def _weighted(locality: Any, priority: int, scale: int) -> Iterator[LocalityEndpoints]:
-    """Round robin ignores the weights of endpoints, so those of each weight are a locality with the sum of them."""
+    """Split a locality into one per endpoint weight, each weighted by the total of its endpoints.
+
+    gRPC's round robin ignores endpoint weights.
+    """
     own = locality.load_balancing_weight.value * scale
     by_weight: dict[int, list[bytes]] = {}
-    for each in _serving(locality):
-        address, weight = each.endpoint.address.socket_address, each.load_balancing_weight.value or 1
+    for endpoint in _serving(locality):
+        address, weight = endpoint.endpoint.address.socket_address, endpoint.load_balancing_weight.value or 1
         frame = socket_endpoint_frame(address.address, address.port_value)
         by_weight.setdefault(weight, []).append(frame)
     total = sum(weight * len(frames) for weight, frames in by_weight.items())

@@ -50,7 +50,7 @@ PROTOCOL = "grpc"
 def proxyless_plan(
     ctx: Context, facts: DataplaneFacts, settings: MeshFacts, sets: ProxySets, client: Client
 ) -> tuple[tuple[Item, ...], tuple[Query, ...], tuple[Identity, ...]]:
-    """Return the items, groups and identities of a ProxyPlan."""
+    """Return a proxyless workload's own resources, shared resource groups and certificates, for its ProxyPlan."""
     items = [Item(CLUSTER, EPOCH_CLUSTER, cluster.empty_cluster.query(EPOCH_CLUSTER))]
     spiffe = spiffe_of(ctx, facts.mesh, facts.name, client.zone)
     if spiffe is not None and spiffe.spire_timeout:  # nothing would write its certificate
@@ -59,7 +59,7 @@ def proxyless_plan(
     security = security_of(ctx, facts.mesh, spiffe, False, True)
     if security is not None:
         security = dataclasses.replace(security, identity_secret=naming.identity_secret_name(facts.mesh))
-    # A server cannot accept both. While mTLS is switched on or off, it changes together with its clients.
+    # A gRPC server cannot accept both TLS and plaintext, so it switches mTLS on or off together with its clients.
     in_use = None if settings.sends_plain and spiffe is None else security
     items += _servers(ctx, facts, sets, in_use, client.zone)
     own = identities(facts, Client(zone=client.zone), security, spiffe)
@@ -70,7 +70,7 @@ def proxyless_plan(
         )
         name = naming.ca_secret_name(facts.mesh)
         items.append(Item(SECRET, name, tls.domain_roots.query(facts.mesh, domain, name)))
-        own = tuple(each._replace(ca_secret="") for each in own)
+        own = tuple(identity._replace(ca_secret="") for identity in own)
     if _must_not_call(ctx, sets):
         return tuple(items), (), own
     return tuple(items), (_destinations(ctx, facts, settings, sets, client, in_use),), own
@@ -91,9 +91,12 @@ def unenforceable(ctx: Context, policies: PolicySet) -> tuple[str, ...]:
 
 
 def _must_not_call(ctx: Context, sets: ProxySets) -> bool:
-    """The MeshTLS of a proxy's first inbound also applies to its own calls."""
+    """Return whether a workload gets no destinations, because gRPC cannot enforce a security policy on its calls.
+
+    The MeshTLS of a proxy's first inbound also applies to its own calls.
+    """
     return any(POLICY_KINDS[kind].has_to_for("") for kind in unenforceable(ctx, sets.outbound)) or any(
-        "MeshTLS" in unenforceable(ctx, each) for each in sets.endpoints[:1]
+        "MeshTLS" in unenforceable(ctx, policies) for policies in sets.endpoints[:1]
     )
 
 
@@ -126,7 +129,7 @@ def _destinations(
     client: Client,
     security: Security | None,
 ) -> Query:
-    """The destinations of a transparent proxy, or those of its outbounds if it lists any."""
+    """Return the query for a workload's destinations: its declared outbounds, or else a transparent proxy's."""
     policies = proxy_policies(ctx, sets, False)
     quiet = policies._replace(proxy=(), outbounds=OfOutbounds(policies.outbounds.tags, False, False, False))
     source = TelemetrySource("", facts.mesh, "", "", "", "", (), False, ())
@@ -146,9 +149,15 @@ def _destinations(
 def dialable(
     ctx: Context, profile: Profile, reach: Reach, declared: Query | None, namespace: str, exclusive: bool
 ) -> tuple[Item, ...]:
-    """Return the resources for all gRPC ports that a client may dial. declared: its outbounds, if it lists any."""
+    """Return the resources for all gRPC ports that a client may dial.
+
+    Args:
+        declared: The query for its declared outbounds, if it has any.
+    """
     listed = (
-        None if declared is None else {each.route_config for each in _values(ctx.derive(declared), Outbound)}
+        None
+        if declared is None
+        else {outbound.route_config for outbound in _values(ctx.derive(declared), Outbound)}
     )
     nowhere = Backend(clients.NOWHERE, PROTOCOL)
     items = [
@@ -165,15 +174,17 @@ def dialable(
 def _candidates(
     ctx: Context, profile: Profile, reach: Reach, namespace: str, exclusive: bool
 ) -> Iterator[tuple[Query, tuple[str, ...], bool]]:
-    """(a sidecar's resources, names to dial, whether it is within reach) of each destination."""
+    """Yield, for each destination, the query for a sidecar's resources, its dial names, and whether it is reachable."""
     for kind, name in destinations(ctx, profile.mesh):
         facts = destination(ctx, kind, profile.mesh, name)
         if facts is None or kind == "MeshExternalService" or kubernetes.is_instance(facts):
             continue
-        for port in (each.number for each in facts.ports if each.protocol == PROTOCOL):
+        for port in (
+            service_port.number for service_port in facts.ports if service_port.protocol == PROTOCOL
+        ):
             names = tuple(f"{host}:{port}" for host in _hosts(facts, profile.zone, namespace))
             is_reached = reach.resources is None or any(
-                (kind, name, each) in reach.resources for each in (0, port)
+                (kind, name, number) in reach.resources for number in (0, port)
             )
             yield outbound_items.query(profile, kind, name, port, "", port), names, is_reached
     if exclusive:
@@ -186,7 +197,7 @@ def _candidates(
 
 
 def _hosts(facts: Destination, zone: str, namespace: str) -> Iterator[str]:
-    """The host names of a destination. One of the own zone also has its plain name, as in the DNS of Kubernetes."""
+    """Yield a destination's host names. A service in the local zone also has its short names, as in Kubernetes DNS."""
     yield from facts.hostnames
     if facts.kind != "MeshService" or facts.zone not in ("", zone):
         return
@@ -199,7 +210,7 @@ def _hosts(facts: Destination, zone: str, namespace: str) -> Iterator[str]:
 
 @derivation
 def _dialed(ctx: Context, of_sidecar: Query, names: tuple[str, ...]) -> tuple[str, tuple[Item, ...]]:
-    """The name of the routes of one destination, and its resources; none unless it speaks gRPC."""
+    """Return a destination's route configuration name and its gRPC resources; both empty unless it speaks gRPC."""
     resources: Sequence[Item] = ctx.derive(of_sidecar)
     outbound = next(_values(resources, Outbound), None)
     if outbound is None or outbound.protocol != PROTOCOL:
@@ -219,7 +230,7 @@ def _dialed(ctx: Context, of_sidecar: Query, names: tuple[str, ...]) -> tuple[st
         items.append(
             Item(CLUSTER, backend.name, cluster.client_cluster.query(replace(backend, checked=False)))
         )
-    for item in (each for each in resources if each.type_url == ENDPOINT):
+    for item in (resource for resource in resources if resource.type_url == ENDPOINT):
         items.append(
             Item(ENDPOINT, item.name.removesuffix(CHECKED), cluster.client_assignment.query(item.query))
         )
@@ -227,5 +238,5 @@ def _dialed(ctx: Context, of_sidecar: Query, names: tuple[str, ...]) -> tuple[st
 
 
 def _values(items: Iterable[Item], wanted: type[Any]) -> Iterator[Any]:
-    """The values of one type from which some resources of a sidecar are derived."""
+    """Return the model objects of one type, such as Outbound, from which a sidecar's resources are derived."""
     return (item.query.args[0] for item in items if isinstance(item.query.args[0], wanted))

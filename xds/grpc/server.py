@@ -66,7 +66,7 @@ def _rbac_configs(text: str, mesh: str, security: Security) -> Iterator[Draft]:
     The first stands for a sidecar's check of the trust domain. It also refuses all calls to an application that has
     not asked gRPC for xDS credentials, and so serves without TLS.
     """
-    yield _rules("ALLOW", [_named("prefix", each) for each in security.trust_prefixes or ("spiffe://",)])
+    yield _rules("ALLOW", [_named("prefix", prefix) for prefix in security.trust_prefixes or ("spiffe://",)])
     if security.revoked:
         yield revocation.denial(security.revoked)
     decided = msgspec.json.decode(text or "{}", type=permissions.Permissions)

@@ -30,7 +30,10 @@ def server_socket(security: Security) -> Draft:
 
 
 def _common(identity: str, ca: str) -> Draft:
-    """gRPC ignores `certificate_name`. It makes a stream hold the resource back until that secret is issued."""
+    """Return a CommonTlsContext that uses the certificate provider.
+
+    gRPC ignores `certificate_name`. We set it so that the stream holds the resource back until that secret is issued.
+    """
     own, roots = (
         {"instance_name": CERTIFICATE_PROVIDER, "certificate_name": name} for name in (identity, ca)
     )
