@@ -1,4 +1,4 @@
-"""External services: what their clusters depend on."""
+"""The inputs from which an external service's cluster is generated."""
 
 from __future__ import annotations
 
@@ -10,9 +10,12 @@ from xds.model.inputs.policy_config import KindConfigs
 
 @dataclass(frozen=True, slots=True)
 class External:
-    """What the cluster of an external service depends on, except its secrets.
+    """The inputs of an external service's cluster, except its secrets.
 
-    name: of the cluster. service: stored name. log_dirs: in which health checks may write logs.
+    Attributes:
+        name: The cluster name.
+        service: The external service's stored name.
+        log_dirs: The directories in which health checks may write logs.
     """
 
     name: str

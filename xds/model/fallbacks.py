@@ -1,4 +1,4 @@
-"""Activates the fallback policies for the destinations at which they do no harm (ADR 152)."""
+"""Enable the fallback outlier detection and load balancer for the destinations where they are safe (ADR 152)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Activated(NamedTuple):
 
 @lru_cache(maxsize=256)
 def activate_fallbacks(configs: KindConfigs, protocol: str) -> Activated:
-    """Return the configs of an Envoy cluster in which each endpoint is one instance."""
+    """Enable the fallback policies that are safe for a cluster, each of whose endpoints must be one instance."""
     breaker = raw_config(CIRCUIT_BREAKER, configs) or {}
     balancing = raw_config(LOAD_BALANCING, configs) or {}
     balancer = balancing.get("loadBalancer") or balancing.get(INACTIVE) or {}

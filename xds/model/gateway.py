@@ -1,4 +1,4 @@
-"""Builtin gateways: what the listener of one port depends on."""
+"""The inputs from which a builtin gateway's listeners are generated."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ from xds.model.telemetry import TelemetrySource
 
 @dataclass(frozen=True, slots=True)
 class GatewayHost:
-    """What the HTTP filters for one host name on a port depend on. share: of a MeshGlobalRateLimit."""
+    """The inputs of the HTTP filters for one host name on a gateway port.
+
+    Attributes:
+        share: This gateway's share of a MeshGlobalRateLimit.
+    """
 
     hostname: str
     configs: KindConfigs
@@ -23,12 +27,18 @@ class GatewayHost:
 
 @dataclass(frozen=True, slots=True)
 class GatewayListener:
-    """What the listener of one port depends on.
+    """The inputs of a builtin gateway's listener for one port.
 
-    route_configs: (host name, name) pairs. certificates: secrets per host name. splits: the destinations of TCP
-    traffic. configs: policies for incoming traffic; to_configs: for outgoing traffic. proxy, source: as for any proxy
-    with logs or traces. security: set if only proxies of any mesh may connect (`crossMesh`). hosts: the host names
-    with filters of their own.
+    Attributes:
+        route_configs: (host name, route configuration name) pairs.
+        certificates: The secrets for each host name.
+        splits: The destinations of TCP traffic.
+        configs: The policy configs for incoming traffic.
+        to_configs: The policy configs for outgoing traffic.
+        proxy: The proxy-wide policy configs.
+        source: The proxy's identity in access logs and spans.
+        security: The mTLS settings of a `crossMesh` listener, which accepts only proxies, from any mesh.
+        hosts: The host names that have their own filters.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Inbounds: what the listener of an inbound and the cluster of its application depend on."""
+"""The inputs from which an inbound's listener and its application's cluster are generated."""
 
 from __future__ import annotations
 
@@ -16,17 +16,22 @@ LOOPBACK = "127.0.0.1"
 
 
 class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
-    """What the listener and the cluster of an inbound depend on.
+    """The inputs of an inbound's listener and cluster.
 
-    configs: for all incoming traffic. rules: kind -> JSON of rules that depend on the client. proxy: configs for the
-    proxy as a whole. source: the identity of the proxy in logs and spans, only set if there are any. kafka: whether
-    Kafka messages are counted. share: of a MeshGlobalRateLimit. original_source: whether Envoy connects to the
-    application from the client's address. answers_checks: whether Envoy itself answers other proxies' liveness checks.
-    requires_mtls: whether a binding policy forbids plain text, even if the proxy has no certificate.
-    envoy_zone: replaces the zone in the listener's tags, because Envoy drains a listener whose metadata changes.
-    in_container_network: whether the application gets each call at its original address and port (ADR 246).
-    redirect_port: the port at which a catch-all inbound accepts all redirected connections; 0 for other inbounds.
-    sheds_connections: whether the port is not ready, so that HTTP clients should connect to another instance.
+    Attributes:
+        configs: The policy configs for all incoming traffic.
+        rules: The client-specific rules of each policy kind, as JSON.
+        proxy: The proxy-wide policy configs.
+        source: The proxy's identity in logs and spans; only set if it writes any.
+        kafka: Whether Kafka messages are counted.
+        share: This inbound's share of a MeshGlobalRateLimit.
+        original_source: Whether Envoy connects to the application from the client's address.
+        answers_checks: Whether Envoy itself answers other proxies' liveness checks.
+        requires_mtls: Whether a binding policy forbids plaintext, even if the proxy has no certificate.
+        envoy_zone: Replaces the zone in the listener's tags, because Envoy drains a listener whose metadata changes.
+        in_container_network: Whether the application gets each call at its original address and port (ADR 246).
+        redirect_port: The port at which a catch-all inbound accepts all redirected connections; 0 for other inbounds.
+        sheds_connections: Whether the port is not ready, so that HTTP clients should connect to another instance.
     """
 
     facts: InboundFacts

@@ -1,4 +1,4 @@
-"""Destinations on demand: which destination has an address, and what a workload is known to call.
+"""Look up destinations by address, and a workload's learned destinations, for on-demand loading.
 
 Only `directory` reads the whole mesh, once for all proxies. The look-ups in it are derivations of their own, so a new
 service reaches only the proxies that have asked for its address.
@@ -28,16 +28,16 @@ class _Directory(NamedTuple):
 
 @derivation
 def directory(ctx: Context, mesh: str, zone: str) -> _Directory:
-    """The destinations by their addresses; and where each service that is known by tags is called, first by its VIP."""
+    """Index a mesh's destinations by address, and the addresses of tag-based services by service, virtual IP first."""
     found = _Directory({}, {})
     for address, place in _addresses_of_resources(ctx, mesh):
         found.places[address] = (*found.places.get(address, ()), place)
     known = [Tagged(service, address, vips.PORT) for service, address in vips.service_vips(ctx, mesh, zone)]
     if known and kubernetes.has_pods(ctx, mesh):
         known += kubernetes.tagged_cluster_ips(ctx, mesh, zone)
-    for each in known:
-        found.places[each.address] = (*found.places.get(each.address, ()), Place("", each.service))
-        found.tagged[each.service] = (*found.tagged.get(each.service, ()), each)
+    for tagged in known:
+        found.places[tagged.address] = (*found.places.get(tagged.address, ()), Place("", tagged.service))
+        found.tagged[tagged.service] = (*found.tagged.get(tagged.service, ()), tagged)
     return found
 
 
@@ -54,7 +54,7 @@ def _vips(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:
 
 @derivation
 def places_at(ctx: Context, mesh: str, zone: str, address: str) -> tuple[Place, ...]:
-    """Return the destinations that have an address."""
+    """Return the destinations to which an IP address belongs."""
     return directory(ctx, mesh, zone).places.get(address, ())
 
 
@@ -68,7 +68,7 @@ def addresses_of(ctx: Context, mesh: str, zone: str, place: Place) -> tuple[str,
     """Return all addresses of a destination."""
     if place.kind:
         return _vips(ctx, place.kind, mesh, place.name)
-    return tuple(each.address for each in tagged_addresses(ctx, mesh, zone, place.name))
+    return tuple(tagged.address for tagged in tagged_addresses(ctx, mesh, zone, place.name))
 
 
 def ports_in(reach: Reach, place: Place) -> tuple[int, ...]:
@@ -82,7 +82,11 @@ def ports_in(reach: Reach, place: Place) -> tuple[int, ...]:
 
 @derivation
 def listed_addresses(ctx: Context, mesh: str, zone: str, reach: Reach, with_range: bool) -> tuple[str, ...]:
-    """Return the addresses of the destinations that a proxy reaches, sorted. with_range: also in VIRTUAL_RANGE."""
+    """Return the sorted addresses of the destinations that a proxy may reach.
+
+    Args:
+        with_range: Whether to include the addresses in VIRTUAL_RANGE.
+    """
     resources = None if reach.resources is None else {(kind, name) for kind, name, _ in reach.resources}
     services = set(reach.services or ())
 
@@ -99,7 +103,7 @@ def listed_addresses(ctx: Context, mesh: str, zone: str, reach: Reach, with_rang
 
 
 def _is_in_range(address: str) -> bool:
-    """As `in VIRTUAL_RANGE`, in a twentieth of the time."""
+    """Return whether an address is in VIRTUAL_RANGE, twenty times as fast as `ipaddress` does."""
     first = address.partition(".")[0]
     return first.isdecimal() and int(first) >= VIRTUAL_RANGE.network_address.packed[0]
 
@@ -112,7 +116,11 @@ def on_demand_caller(ctx: Context, mesh: str, name: str) -> Caller | None:
 
 
 class LearnedDestinations(NamedTuple):
-    """What a workload has called. is_observed: reports of its traffic have contributed to that."""
+    """The destinations that a workload has called.
+
+    Attributes:
+        is_observed: Whether its traffic reports have contributed to the set.
+    """
 
     places: frozenset[Place] = frozenset()
     is_observed: bool = False

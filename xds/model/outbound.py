@@ -1,4 +1,4 @@
-"""Outbounds: what the listener of a destination and its clusters depend on.
+"""The inputs from which a destination's outbound listener and clusters are generated.
 
 The values identify the resources made from them: two proxies with equal outbounds share one listener and one cluster,
 which are encoded once.
@@ -17,15 +17,21 @@ from xds.model.telemetry import TelemetrySource
 
 
 class Backend(msgspec.Struct, frozen=True, cache_hash=True):
-    """What the cluster of a destination depends on.
+    """The inputs of a destination's cluster.
 
-    http2: None if it does not carry requests. configs: of the kinds that configure clusters. tls_config: MeshTLS of
-    the client, which determines versions and ciphers for both directions. client_tags: tags of the client that health
-    checks contain. remote: whether other zones may have endpoints.
-    log_dirs: in which health checks may write logs. checked: whether unreachable endpoints get traffic.
-    fallbacks: the kinds whose fallback policy is active in `configs`.
-    needs_weights, reconnect_s: see xds/envoy/resources/split_clusters.py. has_unmeshed: whether endpoints may be pods
-    without a sidecar. keeps_address, keeps_http_version: whether calls keep those that the application chose (ADR 246).
+    Attributes:
+        http2: Whether to use HTTP/2 upstream; None if the cluster does not carry HTTP.
+        configs: The configs of the policy kinds that affect clusters.
+        tls_config: The client's MeshTLS, which determines versions and ciphers for both directions.
+        client_tags: The client's tags, which are sent with health checks.
+        remote: Whether other zones may have endpoints.
+        log_dirs: The directories in which health checks may write logs.
+        checked: Whether unreachable endpoints are health-checked, and so can get traffic.
+        fallbacks: The kinds whose fallback policy is active in `configs`.
+        needs_weights, reconnect_s: See xds/envoy/resources/split_clusters.py.
+        has_unmeshed: Whether endpoints may be pods without a sidecar.
+        keeps_address, keeps_http_version: Whether calls keep the address and HTTP version that the application chose
+            (ADR 246).
     """
 
     name: str
@@ -50,12 +56,17 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
-    """What the listener of a destination depends on.
+    """The inputs of a destination's outbound listener.
 
-    service: name of the destination in statistics; display_service: in logs. tags: metadata. client_tags: tags of the
-    client that requests contain, for servers that inject faults by tags. splits: destinations of a TCP route,
-    None without one. proxy: configs for the client as a whole. kafka: whether Kafka messages are counted, which this
-    Envoy supports. dynamic_routes: routes are a separate resource with the name of the listener (ADR 5).
+    Attributes:
+        service: The destination's name in statistics.
+        display_service: Its name in logs.
+        tags: The tags in the listener's metadata.
+        dynamic_routes: Whether the routes are a separate resource (RDS), named after the listener (ADR 5).
+        splits: The destinations of a TCP route; None without one.
+        proxy: The client's proxy-wide policy configs.
+        client_tags: The client's tags, which are sent with requests for servers that inject faults by tags.
+        kafka: Whether Kafka messages are counted, which requires an Envoy that supports it.
     """
 
     name: str

@@ -19,13 +19,17 @@ from xds.model.inputs.policy_config import KindConfigs, text_of
 
 CATCH_ALL: Sequence[Mapping[str, Any]] = ({"path": {"type": "PathPrefix", "value": "/"}},)
 PERCENTAGE = "percentage"
-"""A key of a match that policies do not have: only this share of the requests matches."""
+"""An internal match key, not available in policies, that restricts a match to a percentage of the requests."""
 CATCH_ALL_NAME = hash_matches(CATCH_ALL)
 
 
 class Split(msgspec.Struct, frozen=True):
-    """A cluster and its share of the traffic. weight 0: none. external: it is outside the mesh, where servers have
-    their own host names."""
+    """A cluster and its share of the traffic.
+
+    Attributes:
+        weight: Its relative weight; 0 for no traffic.
+        external: Whether it is outside the mesh, where servers have their own host names.
+    """
 
     cluster: str
     weight: int = 1
@@ -33,9 +37,13 @@ class Split(msgspec.Struct, frozen=True):
 
 
 class Route(msgspec.Struct, frozen=True, cache_hash=True):
-    """One route. match, filters: JSON of the policy's values. kri: of the route policy, "" for the default route.
+    """One HTTP route, with a single match.
 
-    mirrors: cluster and percentage ("" for all requests) of each copy. configs: policies for this route only.
+    Attributes:
+        match, filters: The policy's values as JSON.
+        kri: The route policy's KRI; "" for the default route.
+        mirrors: The cluster and percentage ("" for all requests) of each request mirror.
+        configs: The policy configs for this route only.
     """
 
     name: str
@@ -52,13 +60,17 @@ FAILING_ROUTE = Route(CATCH_ALL_NAME, text_of(CATCH_ALL[0]), splits=())
 
 
 def default_route(own: Split) -> Route:
-    """Return the route of all requests to one destination."""
+    """Return a catch-all route to one cluster."""
     return Route(CATCH_ALL_NAME, text_of(CATCH_ALL[0]), (own,))
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """One merged rule of a route policy, with resolved backends. fails: it has a route although it has no backend."""
+    """One merged rule of a route policy, with resolved backends.
+
+    Attributes:
+        fails: Whether it gets a route even without a backend, so that its requests fail.
+    """
 
     matches: Sequence[Mapping[str, Any]]
     filters: Sequence[Mapping[str, Any]]
@@ -122,7 +134,7 @@ _NO_PATH = 3
 
 
 def precedence(match: Mapping[str, Any], *, is_3_0: bool = False) -> tuple[int, ...]:
-    """Sort key: the most specific match first. In Kuma 3.0 no path is the prefix `/`."""
+    """Return a sort key that puts the most specific match first. In Kuma 3.0, a missing path means the prefix `/`."""
     path = match.get("path") or (CATCH_ALL[0]["path"] if is_3_0 else None)
     return (
         _NO_PATH if path is None else _PATH_TYPES[path["type"]],

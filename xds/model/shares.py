@@ -23,10 +23,12 @@ from xds.model.inputs.versions import tagged_split
 
 
 class Share(NamedTuple):
-    """The part of a limit that one listener enforces.
+    """The part of a MeshGlobalRateLimit that one listener enforces.
 
-    counter: the name of what is counted, which is equal for all instances. instances: among how many the limit is
-    divided; 1 if a rate limit service counts. During a canary, it is the inverse of the instance's share of traffic.
+    Attributes:
+        counter: The name of the rate-limit counter, which is the same for all instances.
+        instances: The number of instances among which the limit is divided; 1 if a rate limit service counts. During a
+            canary, it is the inverse of the instance's share of traffic.
     """
 
     mesh: str
@@ -37,7 +39,7 @@ class Share(NamedTuple):
 def inbound_share(
     ctx: Context, mesh: str, name: str, inbound: InboundFacts, configs: KindConfigs
 ) -> Share | None:
-    """Return the share of an inbound of a Dataplane; None if it has no such limit."""
+    """Return an inbound's share of its MeshGlobalRateLimit; None if it has none."""
     config = dict(configs).get(KIND.name, "")
     facts = dataplane_facts(ctx, mesh, name) if config and is_http(inbound.protocol) else None
     if facts is None:
@@ -60,7 +62,7 @@ def inbound_share(
 def gateway_share(
     ctx: Context, facts: DataplaneFacts, port: int, hostname: str, configs: KindConfigs
 ) -> Share | None:
-    """Return the share of a host name on a port of a builtin gateway; None if it has no such limit."""
+    """Return a builtin gateway's share of the MeshGlobalRateLimit for a port and host name; None if it has none."""
     if not (config := dict(configs).get(KIND.name, "")):
         return None
     counter = f"{facts.service}:{port}:{hostname}"
@@ -114,7 +116,7 @@ def _gateways(ctx: Context, mesh: str, service: str, port: int) -> int:
         dataplane_facts(ctx, mesh, key.name) for key in ctx.lookup("dataplane_by_service", mesh, service)
     )
     return sum(
-        each.gateway == "BUILTIN" and _serves(ctx, mesh, each.name, port) for each in instances if each
+        facts.gateway == "BUILTIN" and _serves(ctx, mesh, facts.name, port) for facts in instances if facts
     )
 
 

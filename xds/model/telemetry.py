@@ -11,9 +11,12 @@ from xds.model.inputs.facts import Pairs
 class TelemetrySource:
     """The identity of a proxy in its access logs and spans.
 
-    log_socket: on which the runner receives log records for collectors. workload: KRI, "" without one. log_clusters:
-    (endpoint of a collector, name of its cluster) for log records. unified: whether the proxy uses the unified naming
-    scheme. log_dirs: in which it may write logs.
+    Attributes:
+        log_socket: The socket on which the runner receives log records for collectors.
+        workload: The workload's KRI; "" without one.
+        log_clusters: (endpoint, cluster name) for each log collector.
+        unified: Whether the proxy uses the unified naming scheme.
+        log_dirs: The directories in which it may write logs.
     """
 
     service: str
@@ -27,5 +30,5 @@ class TelemetrySource:
     log_dirs: tuple[str, ...] = ()
 
     def log_cluster(self, endpoint: str) -> str:
-        """Return the cluster of a collector of log records."""
+        """Return the cluster name for a log collector's endpoint."""
         return dict(self.log_clusters)[endpoint]

@@ -1,4 +1,4 @@
-"""Transparent proxying: what a listener for redirected traffic depends on."""
+"""The inputs from which a transparent proxy's passthrough listeners are generated."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ SPEAKS_FIRST = "mysql"
 
 
 class Match(NamedTuple):
-    """An allowed destination outside the mesh. port 0: all ports that no other match names."""
+    """A destination outside the mesh that a MeshPassthrough allows.
+
+    Attributes:
+        port: 0 for all ports that no other match names.
+    """
 
     kind: str
     value: str
@@ -46,7 +50,11 @@ class Match(NamedTuple):
 
 
 class Holding(NamedTuple):
-    """Whose connections a proxy holds while it asks for them. lists_all: not those to unknown virtual addresses."""
+    """Selects the destinations whose connections a proxy holds while it loads them on demand.
+
+    Attributes:
+        lists_all: Whether virtual IPs are listed individually, so that connections to unknown ones are not held.
+    """
 
     mesh: str
     zone: str
@@ -56,11 +64,13 @@ class Holding(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Passthrough:
-    """What a passthrough listener depends on.
+    """The inputs of a passthrough listener.
 
-    ports: for inbound traffic only: the ports that it may reach; None for all. closed: ports that it never reaches.
-    matches: for outbound traffic only: the allowed destinations; if empty, `allows_all` decides.
-    holding: for outbound traffic only: None unless destinations are loaded on demand.
+    Attributes:
+        ports: For inbound traffic, the ports that it may reach; None for all.
+        closed: The ports that traffic never reaches.
+        matches: For outbound traffic, the allowed destinations. If it is empty, `allows_all` decides.
+        holding: For outbound traffic, set if destinations are loaded on demand.
     """
 
     direction: str

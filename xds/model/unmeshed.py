@@ -36,7 +36,9 @@ def with_unmeshed(
     """Return a backend and its client's locality, extended by the pods without a sidecar that these Services have."""
     if is_proxyless and backend.tls is not None:
         return backend, place  # gRPC has one TLS setting for all endpoints
-    unmeshed = tuple(each for each in services if each is not None and has_unmeshed_pods(ctx, each))
+    unmeshed = tuple(
+        service for service in services if service is not None and has_unmeshed_pods(ctx, service)
+    )
     if not unmeshed:
         return backend, place
     # A cluster has one HTTP version, and sidecars understand that of the application.

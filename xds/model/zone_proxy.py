@@ -1,4 +1,4 @@
-"""Zone proxies: what the listener of an ingress or egress depends on."""
+"""The inputs from which the listener of a zone ingress or egress is generated."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from xds.model.telemetry import TelemetrySource
 class Chain:
     """The filter chain for one server name.
 
-    security: set if TLS is terminated. configs, permissions: of policies for this server name. rules: configs that
-    depend on the client. service: display name of the destination.
+    Attributes:
+        security: The mTLS settings, if the chain terminates TLS.
+        configs, permissions: The policy configs and the permissions for this server name.
+        rules: The client-specific policy configs.
+        service: The destination's display name.
     """
 
     sni: str
@@ -30,7 +33,7 @@ class Chain:
 
 @dataclass(frozen=True, slots=True)
 class ZoneListener:
-    """What the listener of a zone proxy depends on."""
+    """The inputs of a zone ingress's or egress's listener."""
 
     name: str
     address: str

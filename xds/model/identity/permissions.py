@@ -47,7 +47,7 @@ Aliases = tuple[tuple[str, tuple[str, ...]], ...]
 
 
 class ByTags(msgspec.Struct, frozen=True):
-    """What `from` decides.
+    """The clients that the `from` entries of permissions admit, selected by their tags.
 
     Attributes:
         denies: Whether it denies some clients by their tags.
@@ -61,7 +61,7 @@ class ByTags(msgspec.Struct, frozen=True):
 
 
 class Rule(Model):
-    """The `default` of one of `rules`, and the KRI of its policy."""
+    """One entry of a MeshTrafficPermission's `rules`: its `default` section, and its policy's KRI."""
 
     kri: str
     deny: Sequence[Match] = ()
@@ -75,7 +75,7 @@ class Rule(Model):
 
 
 class Permissions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Each part that is not None must admit a client.
+    """The merged permissions of a listener. A client must be admitted by every part that is not None.
 
     Attributes:
         limits: For each authority whose binding policies allow by `rules`, the only clients that can be admitted.
@@ -91,7 +91,11 @@ DENY_ALL = text_of(Permissions(by_tags=ByTags()))
 
 
 class _Element(NamedTuple):
-    """An element of `from`. is_targeted: its policy is for certain proxies."""
+    """One entry of a permission's `from` list.
+
+    Attributes:
+        is_targeted: Whether its policy targets specific proxies, and not the whole mesh.
+    """
 
     subset: Subset
     action: str
@@ -100,7 +104,7 @@ class _Element(NamedTuple):
 
 @derivation
 def permission_rules(ctx: Context, mesh: str, names: Names, zone: str) -> str:
-    """Return the JSON for some policies, all of which select one listener; "" if there are none.
+    """Merge the MeshTrafficPermissions that select one listener into `Permissions` JSON; "" if there are none.
 
     If one of them has `rules`, `from` allows nobody, but still denies.
     """
@@ -165,7 +169,7 @@ def _limited(permissions: Permissions, binding: Sequence[Item], elements: list[_
 
 @derivation
 def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapping[str, str]:
-    """As `permission_rules`, for each server name (SNI) of an egress; under "" for all others.
+    """Return an egress's `Permissions` JSON by server name (SNI). The key "" is for all other names.
 
     Each name has a filter chain with its own RBAC filter. If the rules mention many names, a chain gets only those for
     its own and for any name. Otherwise it gets all, as in Kuma.
@@ -196,7 +200,7 @@ def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapp
 
 @derivation
 def _elements_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[_Element, ...]:
-    """The `from` of one policy. A derivation of its own, so that another policy does not repeat the look-ups."""
+    """Return one policy's resolved `from` entries. This is memoised, so another policy's change repeats no look-ups."""
     policy = policy_of(ctx, KIND, mesh, name)
     elements = []
     for entry in from_entries([policy] if policy is not None else []):
@@ -207,14 +211,16 @@ def _elements_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[_Elemen
 
 
 def _denied_targets(ctx: Context, entry: Entry, zone: str) -> list[TargetRef]:
-    """The target of a denial, with the tags that the certificates of its clients really contain."""
+    """Translate a denial's targetRef into targets with the tags that its clients' certificates contain."""
     target, meta = entry.target, entry.source.meta
     tags = {key: value for key, value in (target.get("tags") or {}).items() if value != "*"}
     targets: list[TargetRef] = [] if target.get("labels") else [{**target, "tags": tags}]
     if target["kind"] == "MeshService":
         services = resolve(ctx, meta, {**target, "sectionName": ""})
         denied = {
-            each for service in services for each in identities_of(ctx, meta.mesh, service.meta.name, zone)
+            identity
+            for service in services
+            for identity in identities_of(ctx, meta.mesh, service.meta.name, zone)
         }
         names = {value for kind, value in denied if kind == "ServiceTag"} - {target.get("name")}
         targets += [{"kind": "MeshService", "name": name} for name in sorted(names)]
@@ -224,7 +230,7 @@ def _denied_targets(ctx: Context, entry: Entry, zone: str) -> list[TargetRef]:
 
 
 def _denials_beside(by_identity: Sequence[Item], elements: Sequence[_Element]) -> list[_Element]:
-    """The elements of `from` that restrict what `rules` allow, after one that allows all.
+    """Return the `from` entries that still restrict clients when `rules` exist, normally after an allow-all entry.
 
     A denial of the whole mesh is the default of `rules` anyway. It only counts if it is for certain proxies, and all
     `rules` are for the whole mesh.
@@ -237,12 +243,17 @@ def _denials_beside(by_identity: Sequence[Item], elements: Sequence[_Element]) -
 
 
 def _by_tags(elements: Sequence[_Element]) -> ByTags:
-    """The last element that matches a client decides. Kuma's combinations of tags are used where they are few and
-    mean the same."""
-    selectors, actions = [each.subset for each in elements], [each.action for each in elements]
-    allows, shadows = [each != DENY for each in actions], [each == SHADOW_DENY for each in actions]
+    """Compute the admitted clients from `from` entries, of which the last match wins.
+
+    Kuma's tag combinations are used if there are few of them, and they are equivalent.
+    """
+    selectors, actions = [element.subset for element in elements], [element.action for element in elements]
+    allows, shadows = (
+        [verdict != DENY for verdict in actions],
+        [verdict == SHADOW_DENY for verdict in actions],
+    )
     start = max((at for at, subset in enumerate(selectors) if not subset and allows[at]), default=-1)
-    denies = any(each.subset and each.action == DENY for each in elements[start + 1 :])
+    denies = any(element.subset and element.action == DENY for element in elements[start + 1 :])
     alternatives = small_alternatives(selectors)
     if alternatives is None or not (
         are_exact(alternatives, selectors, allows) and are_exact(alternatives, selectors, shadows)
@@ -259,7 +270,7 @@ def _by_tags(elements: Sequence[_Element]) -> ByTags:
 
 
 def _with_aliases(ctx: Context, mesh: str, zone: str, rules: Sequence[Rule]) -> Iterator[Rule]:
-    """The rules, whose denials also name the other IDs of the denied clients, unless a denial covers them already."""
+    """Yield the rules, with each denial extended to the denied clients' other SPIFFE IDs that are not denied yet."""
     denied = {_key(match) for rule in rules for match in rule.deny}
     lengths = {len(value) for _, kind, value in denied if kind == "Prefix"}
     widened: set[tuple[str, str, str]] = set()
@@ -288,13 +299,13 @@ def _key(match: Match) -> tuple[str, str, str]:
 
 
 def matches_id(matcher: SpiffeIDMatch, spiffe_id: str) -> bool:
-    """Return whether the `spiffeID` of a match is for an ID."""
+    """Return whether a SPIFFE ID satisfies an exact or prefix matcher."""
     value = matcher.value
     return spiffe_id.startswith(value) if matcher.type == "Prefix" else spiffe_id == value
 
 
 def _aliases_of(matcher: SpiffeIDMatch, aliases: Aliases) -> Iterator[str]:
-    """All IDs of the clients that have one that matches."""
+    """Yield all SPIFFE IDs of every client that has a matching ID."""
     at = bisect_left(aliases, (matcher.value,))
     while at < len(aliases) and matches_id(matcher, aliases[at][0]):
         yield from aliases[at][1]
@@ -302,7 +313,7 @@ def _aliases_of(matcher: SpiffeIDMatch, aliases: Aliases) -> Iterator[str]:
 
 
 def _candidates(ctx: Context, mesh: str, zone: str, matcher: SpiffeIDMatch) -> Aliases:
-    """The clients among which are those that a denial names by an ID that they may not present."""
+    """Return the aliases of the clients that could evade a denial by presenting another of their IDs."""
     own = domain_prefix(mesh)
     if matcher.value.startswith(own) and matcher.type != "Prefix":
         return _of_service(ctx, mesh, zone, matcher.value.removeprefix(own))
@@ -324,25 +335,28 @@ def _of_service(ctx: Context, mesh: str, zone: str, service: str) -> Aliases:
 @derivation
 def _of_mesh(ctx: Context, mesh: str, zone: str) -> Aliases:
     proxies, services = (
-        (each.name for each in ctx.list(kind, mesh)) for kind in ("Dataplane", "MeshService")
+        (resource.name for resource in ctx.list(kind, mesh)) for kind in ("Dataplane", "MeshService")
     )
     return _aliases(ctx, mesh, zone, proxies, services)
 
 
 def _aliases(ctx: Context, mesh: str, zone: str, proxies: Iterable[str], services: Iterable[str]) -> Aliases:
-    """Of some Dataplanes, and of those MeshServices that stand for proxies of other zones."""
+    """Return the SPIFFE ID aliases of these Dataplanes, and of the given MeshServices that are in other zones."""
     aliases = {_of_proxy(ctx, mesh, name, zone) for name in proxies}
     for facts in (destination(ctx, "MeshService", mesh, name) for name in services):
         if facts is not None and facts.zone not in ("", zone):
             own = _domains_of(ctx, mesh, facts.zone)
             old = (service_id(mesh, value) for kind, value in facts.identities if kind == "ServiceTag")
             aliases.add((*old, *(value for _, value in facts.identities if value.startswith(own))))
-    return tuple(sorted((each, ids) for ids in aliases for each in ids))
+    return tuple(sorted((spiffe_id, ids) for ids in aliases for spiffe_id in ids))
 
 
 @derivation
 def _domains_of(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
-    """The prefixes of the IDs of another zone. It could otherwise list the ID of any proxy, and get that denied."""
+    """Return the SPIFFE ID prefixes that belong to another zone.
+
+    Without this restriction, that zone could list any proxy's ID as an alias, and get the proxy denied.
+    """
     domains = {f"{mesh}.{zone}.mesh.local"}
     for identity in MESH_IDENTITY.list(ctx, mesh):
         with contextlib.suppress(TemplateError):

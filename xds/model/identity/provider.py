@@ -16,9 +16,13 @@ from xds.types import Encoded
 class Identity(NamedTuple):
     """The certificate that a proxy needs.
 
-    identity_secret, ca_secret: names of the secrets; ca_secret is "" if the plan itself contains it. services, tags:
-    contained in the certificate. provider: name of a MeshIdentity, "" for the mesh's own CA. by_agent: Envoy gets it
-    from SPIRE, not from the control plane. instance: the ID by which it can be revoked (ADR 167).
+    Attributes:
+        identity_secret: The name of the certificate's secret.
+        ca_secret: The name of the CA secret; "" if the proxy's plan already contains that secret.
+        services, tags: The values to put into the certificate.
+        provider: The name of the issuing MeshIdentity; "" for the mesh's own CA.
+        by_agent: Whether Envoy gets the certificate from SPIRE instead of the control plane.
+        instance: The ID by which it can be revoked (ADR 167).
     """
 
     mesh: str
@@ -55,7 +59,7 @@ class Identity(NamedTuple):
 
     @property
     def issuer(self) -> str:
-        """What issues it: `<mesh>`, or `<mesh>/<MeshIdentity>`."""
+        """The issuer's name: `<mesh>`, or `<mesh>/<MeshIdentity>`."""
         return f"{self.mesh}/{self.provider}" if self.provider else self.mesh
 
 
@@ -66,14 +70,18 @@ class IdentityHandle(Protocol):
         """Return the secrets that exist now, by name; empty until they are issued."""
 
     def close(self) -> None:
-        """Release them, when the proxy has disconnected or needs another identity. Idempotent."""
+        """Release the secrets when the proxy has disconnected or needs another identity. Idempotent."""
 
 
 class IdentityProvider(Protocol):
     """Issues and renews the certificates of proxies."""
 
     def open(self, identity: Identity, on_change: Callable[[], None]) -> IdentityHandle:
-        """Start to issue and renew. `on_change` is called on the event loop, never before `open` returns."""
+        """Start issuing and renewing a proxy's certificate.
+
+        Args:
+            on_change: Called on the event loop when the secrets change, never before `open` returns.
+        """
 
 
 class _NoSecrets:

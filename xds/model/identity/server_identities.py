@@ -30,10 +30,12 @@ def answering(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> Desti
         return replace(facts, identities=identities_of(ctx, mesh, name, zone), tls_ready=ready)
     members = multi_zone_members(ctx, mesh, name)
     servers = [
-        each for each in (answering(ctx, "MeshService", mesh, m, zone) for m in members) if each is not None
+        server
+        for server in (answering(ctx, "MeshService", mesh, m, zone) for m in members)
+        if server is not None
     ]
-    identities = tuple(dict.fromkeys(identity for each in servers for identity in each.identities))
-    return replace(facts, identities=identities, tls_ready=all(each.tls_ready for each in servers))
+    identities = tuple(dict.fromkeys(identity for server in servers for identity in server.identities))
+    return replace(facts, identities=identities, tls_ready=all(server.tls_ready for server in servers))
 
 
 @derivation
@@ -58,8 +60,11 @@ def has_certificate(ctx: Context, mesh: str, name: str, zone: str) -> bool:
 
 @derivation
 def service_certified(ctx: Context, mesh: str, service: str, zone: str) -> bool:
-    """Whether clients may use TLS for a service known by tags. If there is a MeshService for it, its status decides: it
-    does not change back when a new proxy is still waiting for its certificate."""
+    """Return whether clients may use TLS for a tag-based service.
+
+    It suffices that its MeshService is ready for TLS, because that status does not revert while a new proxy waits for
+    its certificate.
+    """
     facts = destination(ctx, "MeshService", mesh, service)
     if facts is not None and facts.tls_ready:
         return True
@@ -79,7 +84,7 @@ def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, 
     The tag of a Kubernetes service contains the name and namespace of its MeshService.
     """
     proxies = ctx.lookup("dataplane_by_service", mesh, service)
-    ids = {each for key in proxies for each in spiffe_ids_of(ctx, mesh, key.name, zone)}
+    ids = {spiffe_id for key in proxies for spiffe_id in spiffe_ids_of(ctx, mesh, key.name, zone)}
     for name in mesh_services_of_tag(ctx, mesh, service):
         facts = destination(ctx, "MeshService", mesh, name)
         if facts is not None and facts.zone not in ("", zone):
@@ -89,20 +94,24 @@ def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, 
 
 @derivation
 def identities_of(ctx: Context, mesh: str, name: str, zone: str) -> Pairs:
-    """(type, value) of the identities that the proxies of a MeshService present."""
+    """Return the (type, value) of each identity that a MeshService's proxies present."""
     facts = destination(ctx, "MeshService", mesh, name)
     selector = service_selector(ctx, mesh, name)
     if facts is None or facts.identities or selector is None:
         return facts.identities if facts is not None else ()
     names = candidates(ctx, mesh, selector)
-    identities = {identity for each in names for identity in _identities_at(ctx, mesh, each, selector, zone)}
+    identities = {
+        identity for proxy in names for identity in _identities_at(ctx, mesh, proxy, selector, zone)
+    }
     return tuple(sorted(identities))
 
 
 @derivation
 def _identities_at(ctx: Context, mesh: str, name: str, selector: Selector, zone: str) -> Pairs:
-    """The identities of one proxy, if it is selected. A derivation of its own, so that other changes of the proxy do
-    not propagate."""
+    """Return one proxy's identities if the selector matches it.
+
+    This is a separate derivation, so that other changes of the proxy do not propagate.
+    """
     facts = dataplane_facts(ctx, mesh, name)
     if facts is None or not set(selector.labels) <= set(facts.labels):
         return ()
@@ -114,7 +123,9 @@ def _identities_at(ctx: Context, mesh: str, name: str, selector: Selector, zone:
         for inbound in inbounds
         for service in ([inbound.service] if inbound.service else facts.services)
     }
-    return tuple(sorted(services | {("SpiffeID", each) for each in spiffe_ids_of(ctx, mesh, name, zone)}))
+    return tuple(
+        sorted(services | {("SpiffeID", spiffe_id) for spiffe_id in spiffe_ids_of(ctx, mesh, name, zone)})
+    )
 
 
 def instance_identities(ctx: Context, mesh: str, name: str, zone: str) -> Pairs:

@@ -17,7 +17,12 @@ from xds.model.inputs.other_zones import ingresses, offering_zones
 
 
 class ServerNames(NamedTuple):
-    """default: the name for proxies of the own zone, and for most other zones. by_zone: (zone, name) of the others."""
+    """The server names (SNI) of one destination port.
+
+    Attributes:
+        default: The name for the local zone, and for most other zones.
+        by_zone: (zone, name) for the zones that need another name.
+    """
 
     default: str
     by_zone: Pairs = ()
@@ -29,8 +34,11 @@ def server_names(
 ) -> ServerNames | None:
     """Return the server names of one port of a destination for clients in a zone; None if it does not exist.
 
-    spiffe: whether the clients have SPIFFE identities. The names do not depend on the health of other zones, because
-    Envoy replaces a cluster whose server name changes.
+    The names do not depend on the health of other zones, because Envoy replaces a cluster whose server name changes.
+
+    Args:
+        own: The clients' zone.
+        spiffe: Whether the clients have SPIFFE identities.
     """
     facts = destination(ctx, kind, mesh, name)
     service_port = facts.port(port) if facts is not None else None

@@ -35,8 +35,13 @@ SPIRE_TIMEOUT = "1s"
 
 
 class Spiffe(NamedTuple):
-    """The identity of a proxy. kri, name: of its MeshIdentity. spiffe_id: "" if it cannot get a certificate.
-    spire_timeout: for connections to the SPIRE agent that issues the certificate; "" if the control plane does."""
+    """The identity that a MeshIdentity gives a proxy.
+
+    Attributes:
+        kri, name: The MeshIdentity's KRI and name.
+        spiffe_id: The proxy's ID; "" if it cannot get a certificate.
+        spire_timeout: The timeout for connections to the issuing SPIRE agent; "" if the control plane is the issuer.
+    """
 
     kri: str
     name: str
@@ -46,14 +51,17 @@ class Spiffe(NamedTuple):
 
 @derivation
 def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
-    """The identity of a Dataplane; None if `Mesh.mtls` decides. That also does until the identity is ready, if it is
-    enabled: otherwise the proxy waits for its certificate, and does not use plain text meanwhile."""
+    """Return a Dataplane's SPIFFE identity; None if `Mesh.mtls` applies instead.
+
+    Until the MeshIdentity is ready, `Mesh.mtls` applies if it is enabled. Otherwise the proxy waits for its
+    certificate, and does not use plaintext meanwhile.
+    """
     dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None:
         return None
     identity = identity_for(ctx, dataplane)
     if identity is None and (announcing := identities_selecting(ctx, dataplane)) and rollout_of(ctx, mesh):
-        identity = announcing[0]  # a zone that catches up may have only a part of a step
+        identity = announcing[0]  # a lagging zone may have only part of a rollout step
     if identity is None:
         return None
     secret = str(naming.envoy_identifier_of(identity))
@@ -75,9 +83,9 @@ def spiffe_ids_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[str, .
 
 @derivation
 def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
-    """(trust domain, PEM of its CAs) of a mesh, sorted by domain; none without a MeshTrust.
+    """Return a mesh's sorted (trust domain, CA certificates as PEM) pairs; empty without a MeshTrust.
 
-    What is no certificate is left out: Envoy would refuse the whole bundle.
+    Anything that is not a certificate is dropped, because Envoy would reject the whole bundle.
     """
     by_domain: dict[str, list[bytes]] = {}
     resources = MESH_TRUST.list(ctx, mesh)

@@ -18,12 +18,17 @@ NO_SERVER = "urn:raftmesh:no-server"
 class Security:
     """The mTLS settings of a proxy: the names of its secrets, and the identities that it trusts.
 
-    trust_prefixes: accepted identities begin with one of them. spiffe: identities come from a MeshIdentity, so
-    servers are verified by the ids that their destinations declare. permissive: whether an inbound accepts unencrypted
-    requests unless a MeshTLS says otherwise; accepts_plain: whatever it says. has_mesh_ca: peers may have certificates
-    of `Mesh.mtls`. names_servers: whether servers must have an identity of their destination. offers_h2: peers may be
-    proxyless, and gRPC needs the protocol h2 in the handshake (ALPN). revoked: the clients that servers refuse.
-    resumes_sessions: whether a connection may resume an earlier TLS session (ADR 260).
+    Attributes:
+        trust_prefixes: The prefixes of the accepted identities.
+        spiffe: Whether identities come from a MeshIdentity, so that servers are verified by the IDs that their
+            destinations declare.
+        permissive: Whether an inbound accepts plaintext unless a MeshTLS says otherwise.
+        accepts_plain: Whether an inbound accepts plaintext regardless of any MeshTLS.
+        has_mesh_ca: Whether peers may have certificates from `Mesh.mtls`.
+        names_servers: Whether servers must present one of their destination's identities.
+        offers_h2: Whether to offer h2 by ALPN, which proxyless gRPC peers require.
+        revoked: The clients that servers reject.
+        resumes_sessions: Whether a connection may resume an earlier TLS session (ADR 260).
     """
 
     identity_secret: str
@@ -66,8 +71,9 @@ def mesh_security(mesh: MeshFacts, *, unified: bool) -> Security | None:
 class UpstreamTls:
     """The TLS settings of a cluster: our secrets, the accepted identities of the server, and the server name (SNI).
 
-    sni_by_zone: (zone, server name) where endpoints of that zone need another one.
-    offers_h2, resumes_sessions: see Security.
+    Attributes:
+        sni_by_zone: (zone, server name) for the zones whose endpoints need another name.
+        offers_h2, resumes_sessions: See Security.
     """
 
     identity_secret: str
@@ -86,10 +92,12 @@ def upstream_tls(
     egress_ids: tuple[str, ...] = (),
     sni_by_zone: Pairs = (),
 ) -> UpstreamTls | None:
-    """The TLS settings for a destination with a server name. None while its proxies also accept unencrypted traffic
-    (mode PERMISSIVE) and do not have certificates yet.
+    """Return the TLS settings of a destination's cluster.
 
-    egress_ids: the identities of the servers for a destination outside the mesh.
+    The result is None in PERMISSIVE mode while the destination's proxies do not all have certificates yet.
+
+    Args:
+        egress_ids: The server identities to expect for a destination outside the mesh.
     """
     if security.permissive and not destination.tls_ready:
         return None
@@ -109,7 +117,7 @@ def upstream_tls(
 
 
 def server_ids(security: Security, mesh: str, identities: Pairs) -> tuple[str, ...]:
-    """Return the URIs of which a server must have one; none while servers may change their IDs unannounced (ADR 38).
+    """Return the accepted URI SANs of a server; empty while servers may change their IDs unannounced (ADR 38).
 
     Args:
         identities: The type and value of each identity of the destination, as a MeshService lists them.
@@ -127,7 +135,7 @@ def server_ids(security: Security, mesh: str, identities: Pairs) -> tuple[str, .
 
 
 def readable_sni(destination: Destination, port: DestinationPort) -> str:
-    """Return the server name of a port that is made from the parts of its KRI."""
+    """Return a destination port's server name in the readable format, which is built from its KRI."""
     return naming.sni(destination.sni_identifier, port.section)
 
 
@@ -137,17 +145,21 @@ def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str,
     Kuma 2.14 uses the number of a port, though it has a name, if an outbound of the client's Dataplane does.
     """
     number = str(port.number)
-    numbers = () if any(each.section == number for each in destination.ports) else (number,)
+    numbers = () if any(other_port.section == number for other_port in destination.ports) else (number,)
     return tuple(naming.sni(destination.sni_identifier, section) for section in (port.section, *numbers))
 
 
 def hashed_sni(destination: Destination, port: DestinationPort) -> str:
-    """Return the server name of a port that begins with a hash."""
+    """Return a destination port's server name in the hashed format (see server_names.py)."""
     return naming.hashed_sni(destination.identifier, port.number)
 
 
 def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tuple[str, ...]) -> UpstreamTls:
-    """Return the TLS settings for a service known by its tag. ids: the SPIFFE IDs of its proxies."""
+    """Return the TLS settings of a tag-based service's cluster.
+
+    Args:
+        ids: The SPIFFE IDs of the service's proxies.
+    """
     return UpstreamTls(
         security.identity_secret,
         security.ca_secret,

@@ -43,9 +43,11 @@ class Counting(IntFlag):
 
 
 class Stage(IntEnum):
-    """How far a proxy is from having all destinations (xds/envoy/proxies/demand.py).
+    """A proxy's stage in the switch from all destinations to on-demand loading (xds/envoy/proxies/demand.py).
 
-    HOLDING: it has all, and can ask. DRAINING: of those that it does not use, it has lost only the listeners.
+    Attributes:
+        HOLDING: It has all destinations, and can send on-demand requests.
+        DRAINING: Its unused destinations have lost their listeners, but nothing else yet.
     """
 
     ALL = 0
@@ -55,7 +57,12 @@ class Stage(IntEnum):
 
 
 class Demand(NamedTuple):
-    """What a proxy has asked for. lists_all: it only asks for listed addresses. names: None if it needs all."""
+    """A proxy's loading stage, and the destinations that it has requested on demand.
+
+    Attributes:
+        lists_all: Whether it may request only the addresses that its listener lists, instead of any virtual IP.
+        names: The requested host names; None if it needs all.
+    """
 
     stage: Stage = Stage.ALL
     addresses: tuple[OnDemandRequest, ...] = ()
@@ -68,7 +75,11 @@ NO_DEMAND = Demand()
 
 @dataclass(frozen=True, slots=True)
 class Redirect:
-    """The ports to which a host redirects traffic, as its runner reports them. outbound_port 0: no redirection."""
+    """The ports to which a host redirects traffic, as its runner reports them.
+
+    Attributes:
+        outbound_port: 0 if nothing is redirected.
+    """
 
     inbound_port: int
     outbound_port: int
@@ -77,8 +88,14 @@ class Redirect:
 
 
 class OtelSettings(NamedTuple):
-    """Which variables of OpenTelemetry a host has for a signal ("traces", "logs", "metrics"). present: any that applies
-    to it. overrides: settings that it has of its own. missing: settings that are invalid."""
+    """A summary of a host's OpenTelemetry environment variables for one signal.
+
+    Attributes:
+        signal: "traces", "logs" or "metrics".
+        present: Whether any variable applies to the signal.
+        overrides: The settings that have a signal-specific value.
+        missing: The settings that are invalid.
+    """
 
     signal: str
     present: bool
@@ -88,15 +105,20 @@ class OtelSettings(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """What a proxy's configuration depends on of the metadata that its node reports.
+    """The parts of a proxy's node metadata that affect its configuration.
 
-    features: names of supported features, e.g. "feature-reuse-port". admin_port 0: no admin listener. admin_socket:
-    the Unix socket of Envoy's admin interface, if it has no port. free_admin_port: the runner chose the admin port, so
-    no other proxy of its host has it. metrics_certificate: files of the certificate and key for the metrics listener.
-    probe_proxy: whether the runner answers probes for the application. zone: of the control plane to which it is
-    connected. redirect: how its host redirects traffic, if reported. otel: of all signals, if its runner passes
-    telemetry on, and its host has any such variable. log_dirs: in which policies may write logs. demand: the only
-    field that changes during a stream.
+    Attributes:
+        features: The names of its supported features, e.g. "feature-reuse-port".
+        admin_port: The port of Envoy's admin interface; 0 for no admin listener.
+        admin_socket: The Unix socket of the admin interface, if it has no port.
+        free_admin_port: Whether the runner chose the admin port, so that no other proxy on its host has it.
+        metrics_certificate: The certificate and key files for the metrics listener.
+        zone: The zone of the control plane to which it is connected.
+        probe_proxy: Whether the runner answers probes for the application.
+        redirect: How its host redirects traffic, if reported.
+        otel: The settings of all signals, if its runner forwards telemetry and its host has OpenTelemetry variables.
+        log_dirs: The directories in which policies may write logs.
+        demand: Its on-demand requests. This is the only field that changes during a stream.
     """
 
     features: frozenset[str] = frozenset()
@@ -124,7 +146,7 @@ class Client:
 
     @property
     def can_ask(self) -> bool:
-        """Whether Envoy can ask for a destination, and has a directory for the socket that this needs."""
+        """Whether Envoy can request destinations on demand, which needs delta xDS and a directory for a socket."""
         return DELTA_FEATURE in self.features and bool(self.work_dir)
 
     @property
@@ -134,7 +156,7 @@ class Client:
 
     @property
     def asks_for_names(self) -> bool:
-        """Whether the runner asks for the names of the mesh that it lacks."""
+        """Whether the runner requests missing DNS records on demand."""
         return "feature-names-on-demand" in self.features
 
     @property
@@ -154,8 +176,10 @@ class Client:
 
     @property
     def resolves_names(self) -> bool:
-        """Whether names of the mesh lead to this proxy: the runner answers DNS queries, or Envoy has a port for them;
-        and outbounds have virtual addresses, not some of the host's own."""
+        """Whether this proxy resolves the mesh's host names.
+
+        The runner or Envoy must answer DNS queries, and outbounds must have virtual IPs that are not bound on the host.
+        """
         return bool(self.dns_port or self.embedded_dns) and not self.binds_outbounds
 
     @property
@@ -186,10 +210,13 @@ class Client:
         return posixpath.join(self.work_dir, stem)[:SOCKET_STEM_CHARS_MAX] + ".sock"
 
     def admin_listener(self, address: str, own_port: int) -> tuple[str, int] | None:
-        """The address and port of the listener for the admin interface of the proxy at an address; None if it has none.
-        own_port: that its resource names, or 0.
+        """Return the address and port of the listener that exposes Envoy's admin interface; None if there is none.
 
-        On the address of the interface itself, another proxy of the host may have the same port.
+        On the admin interface's own address, another proxy on the host may have the same port.
+
+        Args:
+            address: The proxy's address.
+            own_port: The admin port in the proxy's resource, or 0.
         """
         port = own_port or self.admin_port
         is_free = self.free_admin_port or (bool(self.admin_socket) and own_port != 0)

@@ -33,13 +33,15 @@ from xds.model.inputs.secret_material import without_private_keys
 
 ANY_HOST = "*"
 ALL_MESHES = "all"
-"""Instead of the name of a mesh: the CA certificates of all meshes."""
+"""The pseudo mesh name that selects the CA certificates of all meshes."""
 
 
 class CrossMeshListener(NamedTuple):
     """A cross-mesh listener of a MeshGateway.
 
-    service: `kuma.io/service` of the gateway's Dataplanes. gateway: display name of the MeshGateway.
+    Attributes:
+        service: The `kuma.io/service` tag of the gateway's Dataplanes.
+        gateway: The MeshGateway's display name.
     """
 
     mesh: str
@@ -116,7 +118,10 @@ def keeps_connections(ctx: Context, mesh: str) -> bool:
 
 
 def enabled_roots(ctx: Reader, mesh: str) -> bytes:
-    """Return the CA of a mesh (PEM); b"" while it is not known. Those in files of a control plane are not."""
+    """Return the certificates (PEM) of a mesh's enabled CA; b"" while they are unknown.
+
+    Certificates in the files of a control plane count as unknown.
+    """
     resource = MESH.get(ctx, "", mesh)
     backend = resource.spec.enabled_ca if resource is not None else None
     if backend is None:
@@ -147,5 +152,5 @@ def _source(ctx: Reader, mesh: str, given: Mapping[str, Any]) -> bytes:
 
 @derivation
 def secured_meshes(ctx: Context) -> tuple[str, ...]:
-    """Return the meshes that have certificates."""
+    """Return the names of the meshes that have a CA enabled in `Mesh.mtls`."""
     return tuple(sorted(mesh.name for mesh in MESH.list(ctx, "") if mesh.spec.enabled_ca is not None))

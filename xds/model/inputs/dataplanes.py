@@ -30,10 +30,13 @@ from xds.model.limits import SHARED_FACTS_MAX
 
 @dataclass(frozen=True, slots=True)
 class InboundFacts:
-    """An inbound of a proxy: the address of Envoy's listener, the address and port of the application, and the
-    advertised address for other proxies.
+    """The addresses, protocol and tags of one Dataplane inbound.
 
-    service_address: "" if the application listens on the same address as Envoy.
+    Attributes:
+        address: The address of Envoy's listener.
+        service_address: The application's address; "" if it is the same as Envoy's.
+        service_port: The application's port.
+        advertised: The address to which other proxies connect.
     """
 
     address: str
@@ -58,7 +61,11 @@ class InboundFacts:
 
 @dataclass(frozen=True, slots=True)
 class ListenerFacts:
-    """A listener that makes a proxy a zone ingress or egress. kind: "ZoneIngress" or "ZoneEgress"."""
+    """A listener that makes a proxy a zone ingress or egress.
+
+    Attributes:
+        kind: "ZoneIngress" or "ZoneEgress".
+    """
 
     kind: str
     address: str
@@ -81,7 +88,11 @@ class OutboundFacts(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TransparentProxy:
-    """The ports to which the host redirects all traffic of the application; outbound_port 0: no redirection."""
+    """The ports to which the host redirects the application's traffic, and the destinations that it may reach.
+
+    Attributes:
+        outbound_port: 0 if nothing is redirected.
+    """
 
     inbound_port: int
     outbound_port: int
@@ -93,7 +104,11 @@ class TransparentProxy:
 
 @dataclass(frozen=True, slots=True)
 class Probes:
-    """A port for probes without mTLS. endpoints: (path on this port, port of the application, path there)."""
+    """A port that serves the application's probes without mTLS.
+
+    Attributes:
+        endpoints: (path on this port, application port, application path) for each probe.
+    """
 
     port: int
     endpoints: tuple[tuple[str, int, str], ...]
@@ -101,7 +116,11 @@ class Probes:
 
 @dataclass(frozen=True, slots=True)
 class DataplaneFacts:
-    """What the configuration of a proxy depends on of its Dataplane. caller: its name in logs and spans."""
+    """The parts of a Dataplane that affect its proxy's configuration.
+
+    Attributes:
+        caller: The proxy's name in logs and spans.
+    """
 
     mesh: str
     name: str
@@ -172,7 +191,7 @@ class DataplaneFacts:
 
     @property
     def certificate_tags(self) -> Pairs:
-        """The tags in its certificate. A pod's namespace is always among them, or it would escape a Deny of that."""
+        """The tags in its certificate. They always include a pod's namespace, so that a denial by namespace applies."""
         return tuple(sorted({*self.tags, *namespace_tag(dict(self.labels)).items()}))
 
 
@@ -205,7 +224,10 @@ def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None
 
 @derivation
 def closed_ports(ctx: Context, kind: str, mesh: str, name: str) -> ClosedPorts:
-    """The ports at which a proxy takes no traffic. They change more often than its facts, so they are apart."""
+    """Return the ports at which a proxy accepts no traffic.
+
+    They change more often than its other facts, so they are derived separately.
+    """
     insight = ctx.get(INSIGHT_OF_KIND[kind], mesh, name)
     streams = insight.spec.subscriptions[-1:] if insight is not None else ()
     # Only a stopped application makes the result depend on the Dataplane.
@@ -215,14 +237,16 @@ def closed_ports(ctx: Context, kind: str, mesh: str, name: str) -> ClosedPorts:
 
 @lru_cache(maxsize=SHARED_FACTS_MAX)
 def _shared(facts: Any) -> Any:
-    """An earlier equal value, if there is one: the instances of a service declare the same destinations."""
+    """Intern a value to save memory, because the instances of a service declare the same destinations."""
     return facts
 
 
 def _probes(probes: Any) -> Probes | None:
     if probes is None:
         return None
-    paths = tuple((each.path, each.inbound_port, each.inbound_path) for each in probes.endpoints)
+    paths = tuple(
+        (endpoint.path, endpoint.inbound_port, endpoint.inbound_path) for endpoint in probes.endpoints
+    )
     return Probes(probes.port, paths)
 
 

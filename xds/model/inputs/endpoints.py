@@ -1,4 +1,4 @@
-"""Endpoints: one frame per inbound, from which assignments are concatenated.
+"""Select the endpoints of services, and encode each as a frame from which EDS assignments are concatenated.
 
 Frames are derived per Dataplane and selector. So if one of ten thousand proxies changes, one frame is encoded again,
 and the others are only concatenated.
@@ -32,8 +32,13 @@ from xds.model.inputs.facts import DestinationPort, Pairs, destination, pairs
 class Selector:
     """Selects the inbounds of Dataplanes that serve a port.
 
-    tags: of the inbound. labels, name: of the Dataplane. target: the port or name of the inbound, None for all.
-    weight: of each endpoint, for load balancing. service: the name of the Kubernetes Service that it stands for.
+    Attributes:
+        tags: The tags that the inbound must have.
+        labels: The labels that the Dataplane must have.
+        name: The Dataplane's name, if only one is selected.
+        target: The inbound's port or name; None for all.
+        weight: The load-balancing weight of each endpoint.
+        service: The name of the Kubernetes Service that the selector represents.
     """
 
     tags: Pairs = ()
@@ -61,11 +66,15 @@ class Selector:
 
 
 class Endpoint(NamedTuple):
-    """One endpoint: its address, and its frame in an assignment. tags: for load balancing by locality.
+    """One endpoint of an EDS assignment.
 
-    unreachable: the control plane does not know whether it still runs (mesh/proxies/unreachable.py).
-    labels: those of its Dataplane. subset: set if its service has a version split (xds/model/inputs/versions.py).
-    is_last_resort: it is not ready, but may serve, so it gets requests if there is no other endpoint.
+    Attributes:
+        frame: The encoded LbEndpoint.
+        tags: The tags for locality-aware load balancing.
+        unreachable: Whether the control plane cannot tell if it still runs (mesh/proxies/unreachable.py).
+        labels: Its Dataplane's labels.
+        subset: Its version, if its service has a version split (xds/model/inputs/versions.py).
+        is_last_resort: Whether it is not ready but may serve, and so gets requests if there is no other endpoint.
     """
 
     zone: str
@@ -100,7 +109,7 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
         if unready is None or is_last_resort:
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
-            if facts.is_pod and any(each.port == port for each in endpoints):
+            if facts.is_pod and any(endpoint.port == port for endpoint in endpoints):
                 continue  # two Services have this port, which does not double its share of requests
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
             zone = dict(tags).get(ZONE_TAG, "")
@@ -111,7 +120,10 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
 
 
 def _is_revoked_pod(ctx: Reader, mesh: str, name: str) -> bool:
-    """A revocation deregisters a proxy, too. Such a pod must not even be the last resort."""
+    """Return whether a pod's instance has been revoked.
+
+    A revocation deregisters a proxy, too. Such a pod must not even be the last resort.
+    """
     dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None:
         return False
@@ -119,10 +131,10 @@ def _is_revoked_pod(ctx: Reader, mesh: str, name: str) -> bool:
 
 
 def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
-    """The ports of an unreachable proxy at whose address another proxy has registered since, whether that takes traffic
-    or not: it would pass the checks of the unreachable one, also after its deregistration.
+    """Return an unreachable proxy's ports that another proxy has since registered at the same address.
 
-    With mTLS, callers verify who answers; there, the claim of an address must not displace another service.
+    The other proxy would answer the health checks for the unreachable one, even if it takes no traffic or has
+    deregistered. With mTLS, callers verify the server, so claiming an address must not displace another service.
     """
     unreachable = DATAPLANE.get(ctx, mesh, name)
     if unreachable is None:
@@ -145,7 +157,7 @@ def _has_labels(wanted: Pairs, labels: Pairs) -> bool:
 
 
 def preferred_endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
-    """Return the endpoints without those of last resort, unless no other one is known to run, in any zone."""
+    """Drop the last-resort endpoints, unless all other endpoints, in every zone, are unreachable."""
     if all(endpoint.is_last_resort or endpoint.unreachable for endpoint in endpoints):
         return endpoints
     return tuple(endpoint for endpoint in endpoints if not endpoint.is_last_resort)

@@ -49,12 +49,17 @@ SWITCHED_OFF = "switched-off"
 
 @dataclass(frozen=True, slots=True)
 class MeshFacts:
-    """What the configuration of all proxies depends on of their Mesh.
+    """The parts of a Mesh that affect the configuration of its proxies.
 
-    ca: name of the enabled CA, "" without mTLS. accepts_plain, sends_plain: while mTLS is switched on or off, servers
-    accept unencrypted requests whatever policies say, and at first (or at last) clients send them. exclusive: only
-    resources are services, not tags of inbounds. on_request: only proxies that declare the destinations they use
-    receive them. is_3_0: the rules of Kuma 3.0 apply. proxyless: it admits proxyless workloads.
+    Attributes:
+        ca: The name of the enabled CA; "" without mTLS.
+        accepts_plain: Whether servers accept plaintext regardless of policies, because mTLS is being turned on or off.
+        sends_plain: Whether clients send plaintext, as in the first step of turning mTLS on, or the last of turning it
+            off.
+        exclusive: Whether only resources define services, and inbound tags do not.
+        on_request: Whether destination resources are sent only to the proxies that declare them.
+        is_3_0: Whether the rules of Kuma 3.0 apply.
+        proxyless: Whether the mesh admits proxyless workloads.
     """
 
     name: str
@@ -106,7 +111,11 @@ def mesh_facts(ctx: Context, name: str) -> MeshFacts | None:
 
 @dataclass(frozen=True, slots=True)
 class DestinationPort:
-    """A port of a destination. section: its name, or its number if it has none."""
+    """A port of a destination.
+
+    Attributes:
+        section: Its name, or its number if it has none.
+    """
 
     number: int
     section: str
@@ -118,9 +127,12 @@ class DestinationPort:
 class Destination:
     """The facts of a MeshService, MeshExternalService or MeshMultiZoneService that clients need.
 
-    name: the stored name. display_name, zone: of its origin. vips: its addresses for transparent proxying.
-    identities: (type, value) pairs that its proxies may present. local: whether its proxies are in this zone.
-    envoy_zone: the zone in the names of its clusters and listeners; by default `zone`.
+    Attributes:
+        name: The stored name.
+        display_name, zone: Its original name, and the zone in which it was created.
+        vips: Its addresses for transparent proxying.
+        identities: The (type, value) pairs that its proxies may present.
+        envoy_zone: The zone in the names of its clusters and listeners; by default `zone`.
     """
 
     kind: str
@@ -150,12 +162,15 @@ class Destination:
 
     @property
     def envoy_kri(self) -> str:
-        """The same as text."""
+        """`envoy_identifier` as a string."""
         return self.kri if self.envoy_zone == self.zone else str(self.envoy_identifier)
 
     @property
     def sni_identifier(self) -> Kri:
-        """The identifier in its server names. Only its own zone knows an external service, and must agree on these."""
+        """The identifier from which its server names (SNI) are built.
+
+        An external service is known only to its own zone, so only that zone must agree on them.
+        """
         return self.envoy_identifier if self.kind == "MeshExternalService" else self.identifier
 
     def port(self, number: int | None) -> DestinationPort | None:
@@ -248,5 +263,5 @@ def _tls_ready(resource: Resource) -> bool:
 
 @derivation
 def destinations(ctx: Context, mesh: str) -> tuple[tuple[str, str], ...]:
-    """(kind, stored name) of each destination of a mesh, in order."""
+    """Return the (kind, stored name) of each destination in a mesh, in order."""
     return tuple((kind, resource.name) for kind in DESTINATION_KINDS for resource in ctx.list(kind, mesh))

@@ -1,4 +1,4 @@
-"""What callers need to know of a Kubernetes Service beyond its MeshService or tags (ADR 218, ADR 220)."""
+"""Read a Kubernetes Service's session affinity, and its endpoints without a sidecar (ADR 218, ADR 220)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,12 @@ _BY_CLIENT_ADDRESS = {
 
 
 class ServicePort(NamedTuple):
-    """A port of a Service of this cluster. name: SERVICE.NAMESPACE. tags: that select a subset of its pods."""
+    """A port of a Service in this Kubernetes cluster.
+
+    Attributes:
+        name: SERVICE.NAMESPACE.
+        tags: Select a subset of its pods.
+    """
 
     mesh: str
     name: str
@@ -33,13 +38,13 @@ class ServicePort(NamedTuple):
 
 
 def of_destination(facts: Destination, port: int) -> ServicePort | None:
-    """Return the port of a Service for which a port of a destination stands; None if it stands for something else."""
+    """Return the Kubernetes Service port behind a destination's port; None if the destination is not a Service."""
     is_service = facts.kind == "MeshService" and is_of_service(dict(facts.labels))
     return ServicePort(facts.mesh, facts.name, port) if is_service else None
 
 
 def of_tags(mesh: str, tags: Pairs) -> ServicePort | None:
-    """Return the port of a Service that tags name; None if they name something else."""
+    """Return the Kubernetes Service port that a `kuma.io/service` tag names; None for any other service."""
     name, namespace, port = parse_service_tag(dict(tags).get(SERVICE_TAG, "")) or ("", "", 0)
     return ServicePort(mesh, f"{name}.{namespace}", port, tags) if port else None
 
@@ -65,7 +70,10 @@ def with_affinity(ctx: Context, service: ServicePort | None, configs: KindConfig
 
 @derivation
 def _has_affinity(ctx: Context, mesh: str, name: str) -> bool:
-    """A derivation of its own, so that changes of the pods do not propagate."""
+    """Return whether a Service has session affinity.
+
+    This is a separate derivation, so that changes of its pods do not propagate.
+    """
     return _details(ctx, mesh, name).has_affinity
 
 
@@ -102,7 +110,10 @@ def _reachable(ctx: Context, service: ServicePort) -> Iterator[tuple[UnmeshedGro
 
 @derivation
 def _accepts_plain_text(ctx: Context, mesh: str, labels: Pairs, port: UnmeshedPort) -> bool:
-    """A derivation of its own, so that policies are not matched again when pods come and go."""
+    """Return whether pods with these labels may be called in plaintext.
+
+    This is a separate derivation, so that policies are not matched again when pods come and go.
+    """
     return accepts_plain_text(ctx, mesh, labels, port)
 
 
@@ -111,7 +122,10 @@ def _accepts_plain_text(ctx: Context, mesh: str, labels: Pairs, port: UnmeshedPo
 
 @derivation
 def outside_protocol(ctx: Context, record: str) -> str:
-    """Return the protocol of a backend, or "" if it has no record. Changes of its endpoints end here."""
+    """Return the protocol of a gateway's backend outside the mesh; "" if it has no record.
+
+    Changes of the backend's endpoints do not propagate through this derivation.
+    """
     backend = OUTSIDE_BACKEND.get(ctx, record)
     return "" if backend is None else backend.protocol
 

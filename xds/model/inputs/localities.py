@@ -33,15 +33,18 @@ _UNSET = (None, LocalZone(), CrossZone())
 
 @dataclass(frozen=True, slots=True)
 class ClientLocality:
-    """The locality of a client, and its preferences.
+    """A client's locality, and the settings that determine its endpoints and their priorities.
 
-    awareness: JSON of `localityAwareness`, "" without a policy. zone_first: without a policy, use other zones only if
-    the client's zone is unavailable. cross_zone: whether the client has a certificate, without which it cannot reach
-    other zones. tags: of the client. ejects: whether it has outlier detection, and so may fail over at any time.
-    ejects_by_default: whether it has the fallback outlier detection instead, which must not cause a failover.
-    keeps_removed: whether it goes on using a removed endpoint while that passes its health checks.
-    unmeshed: the ports of Services whose pods without a sidecar it calls, too.
-    networks: its container networks, outside of which it reaches no endpoint; () for any other client.
+    Attributes:
+        awareness: The JSON of `localityAwareness`; "" without a policy.
+        zone_first: Whether, without a policy, other zones are used only if the client's zone is unavailable.
+        cross_zone: Whether the client has a certificate, without which it cannot reach other zones.
+        tags: The client's tags.
+        ejects: Whether it has outlier detection, and so may fail over at any time.
+        ejects_by_default: Whether it has the fallback outlier detection instead, which must not cause a failover.
+        keeps_removed: Whether it keeps using a removed endpoint while that passes its health checks.
+        unmeshed: The Service ports at which it also calls pods without a sidecar.
+        networks: Its container networks, outside of which it reaches no endpoint; () for any other client.
     """
 
     zone: str = ""
@@ -99,7 +102,7 @@ def _by_priority(
             sub_zone=sub_zone,
             priority=priority,
             weight=(weights[sub_zone] if priority == 0 else OTHERS_WEIGHT)
-            if tags or (priority == 0 and _says_where(config))
+            if tags or (priority == 0 and _has_locality_rules(config))
             else None,
         )
         for priority, zone, sub_zone in sorted(groups)
@@ -125,17 +128,17 @@ def _priority(zone: str, own: str, config: LocalityAwareness) -> int | None:
     if not rules:
         return 1
     for index, rule in enumerate(rules):
-        if (rule.from_ is None or own in rule.from_.zones) and _leads_to(rule.to, zone):
+        if (rule.from_ is None or own in rule.from_.zones) and _includes_zone(rule.to, zone):
             return index + 1
     return None
 
 
-def _says_where(config: LocalityAwareness) -> bool:
+def _has_locality_rules(config: LocalityAwareness) -> bool:
     """Whether a config contains more than the default preference for the own zone."""
     return config.local_zone not in _UNSET or config.cross_zone not in _UNSET
 
 
-def _leads_to(target: ToZone, zone: str) -> bool:
+def _includes_zone(target: ToZone, zone: str) -> bool:
     zones = target.zones or ()
     match target.type:
         case "Any":
@@ -151,7 +154,7 @@ def _leads_to(target: ToZone, zone: str) -> bool:
 def overprovisioning(place: ClientLocality) -> int | None:
     """Return the overprovisioning factor: Envoy fails over if less than 100/factor of the endpoints are healthy."""
     config = _awareness(place)
-    if config is None or not _says_where(config):
+    if config is None or not _has_locality_rules(config):
         return None
     given = config.cross_zone.failover_threshold if config.cross_zone else None
     threshold = number(FAILOVER_PERCENTAGE if given is None else given.percentage) or FAILOVER_PERCENTAGE

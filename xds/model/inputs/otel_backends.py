@@ -60,8 +60,10 @@ def _backend(ctx: Context, mesh: str, backend: Json) -> Json | None:
 
 @derivation
 def endpoint_of(ctx: Context, mesh: str, labels: Labels) -> str:
-    """`host:port` of the first backend, sorted by name, that has all the labels; "" if there is none. For OTLP over
-    HTTP it is a URL with the base path of the collector."""
+    """Return the `host:port` of the first backend, by name, that has all the labels; "" if there is none.
+
+    For OTLP over HTTP, the result is a URL with the collector's base path.
+    """
     for resource in ctx.list(BACKEND, mesh):
         if labels and set(labels) <= set(resource.labels.items()) and (address := address_of(resource.spec)):
             return address

@@ -43,9 +43,11 @@ T = TypeVar("T")
 
 # Envoy adds the weights of a locality up in 32 bits.
 WEIGHT_FACTOR_MAX = 5040
-# Other zones choose their numbers of instances. Envoy would reject all endpoints, also the local ones, beyond that.
+# Caps the sum of remote weights, which other zones control through their instance counts. If it overflowed, Envoy would
+# reject all endpoints, including the local ones.
 REMOTE_WEIGHTS_MAX = 1 << 30
-# Of one service in the ZoneServices of one zone, which chooses both factors: sets of tags, and addresses.
+# Caps one service's endpoints from one zone's ZoneServices. Their number is tag sets times addresses, and that zone
+# controls both.
 APART_ENDPOINTS_MAX = 10_000
 
 
@@ -57,7 +59,7 @@ def zone_enabled(ctx: Context, zone: str) -> bool:
 
 
 def _advertised_ip(ctx: Context, address: str) -> str:
-    """The IP address for one that a zone advertises; "" without one.
+    """Resolve an address that another zone advertises to an IP address; "" if there is no usable one.
 
     Global checks addresses (kds/rules/sharing.py), but cannot know what a name means here. So a name that does not look
     local must not lead to this host.
@@ -83,12 +85,14 @@ def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int],
 
 @derivation
 def _open_addresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
-    """The distinct (address, port) pairs of a zone's ZoneIngresses behind which one of them takes traffic."""
+    """Return the distinct (address, port) pairs at which at least one of a zone's ZoneIngresses is serving."""
     addresses = (
         (address, port, ZONE_INGRESS.get(ctx, "", name)) for address, port, name, _ in ingresses(ctx, zone)
     )
     return tuple(
-        dict.fromkeys((address, port) for address, port, each in addresses if each and is_serving(each))
+        dict.fromkeys(
+            (address, port) for address, port, ingress in addresses if ingress and is_serving(ingress)
+        )
     )
 
 
@@ -96,10 +100,10 @@ def _open_addresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
 def ingresses(
     ctx: Context, zone: str
 ) -> tuple[tuple[str, int, str, tuple[tuple[str, Pairs, int], ...]], ...]:
-    """(address, port, name, services) of the ZoneIngresses of a zone that have an advertised address.
+    """Return (address, port, name, services) for each of a zone's ZoneIngresses that has an advertised address.
 
-    services: (mesh, tags, instances) of each service that it offers. Several ingresses may share an address. The last
-    one that was updated knows what is behind it: that of a proxy that has ended no longer changes.
+    Each service is (mesh, tags, instance count). If several ingresses share an address, only the most recently updated
+    one lists services, because the resource of a terminated proxy is no longer updated.
     """
     listed = []
     updated_ms: dict[tuple[str, int], int] = {}
@@ -124,16 +128,16 @@ def ingresses(
 
 @derivation
 def _unreachable_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
-    """The (address, port) pairs of a zone's ZoneIngresses behind which all are unreachable."""
-    stored = ((each[:2], ZONE_INGRESS.get(ctx, "", each[2])) for each in ingresses(ctx, zone))
+    """Return the (address, port) pairs at which all of a zone's serving ZoneIngresses are unreachable."""
+    stored = ((entry[:2], ZONE_INGRESS.get(ctx, "", entry[2])) for entry in ingresses(ctx, zone))
     return _all_unreachable(
-        (at, UNREACHABLE_LABEL in each.labels) for at, each in stored if each and is_serving(each)
+        (at, UNREACHABLE_LABEL in ingress.labels) for at, ingress in stored if ingress and is_serving(ingress)
     )
 
 
 @derivation
 def unreachable_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, int]]:
-    """Return the (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are unreachable."""
+    """Return the (address, port) pairs at which all egresses, of the mesh or of the zone, are unreachable."""
     unreachable = []
     for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
@@ -148,7 +152,7 @@ def unreachable_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[
 
 
 def _all_unreachable(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
-    """The places at which everything is unreachable. proxies: (place, whether it is unreachable)."""
+    """Return the keys whose entries are all unreachable, given (key, is unreachable) pairs."""
     remaining = set(proxies)
     return frozenset(at for at, _ in remaining if (at, False) not in remaining)
 
@@ -161,9 +165,12 @@ def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
 
 
 class RemoteEndpoint(NamedTuple):
-    """An address that forwards to endpoints of another zone. tags: of those endpoints; weight: their number.
+    """An ingress or egress address that forwards to instances in another zone.
 
-    unreachable: the proxy at this address is, or all those endpoints are.
+    Attributes:
+        tags: The tags of those instances.
+        weight: Their number.
+        unreachable: Whether the proxy at this address, or every one of those instances, is unreachable.
     """
 
     zone: str
@@ -180,8 +187,10 @@ class RemoteEndpoint(NamedTuple):
 
 @derivation
 def ingress_endpoints(ctx: Context, mesh: str, zone: str) -> tuple[Endpoint, ...]:
-    """Return the endpoints through which the external services that are assigned to another zone are reached. Only a
-    ZoneIngress forwards such calls; one may also be behind a MeshZoneAddress."""
+    """Return the ingress endpoints for the external services that are assigned to another zone.
+
+    Only a ZoneIngress forwards such calls; one may also be behind a MeshZoneAddress.
+    """
     shared = _open_addresses(ctx, zone) if zone_enabled(ctx, zone) else ()
     unreachable = _unreachable_ingresses(ctx, zone)
     return tuple(
@@ -193,7 +202,11 @@ def ingress_endpoints(ctx: Context, mesh: str, zone: str) -> tuple[Endpoint, ...
 def _at_ingresses(
     ctx: Context, mesh: str, zone: str, *, unreachable: bool = False
 ) -> Iterator[RemoteEndpoint]:
-    """The ingresses of a mesh in another zone. unreachable: whether the endpoints behind them are."""
+    """Yield an endpoint for each of a mesh's ingress addresses in another zone.
+
+    Args:
+        unreachable: Whether all instances behind the ingresses are unreachable.
+    """
     tags = ((ZONE_TAG, zone),)
     for at in zone_ingresses(ctx, mesh, zone):
         yield RemoteEndpoint(
@@ -203,19 +216,19 @@ def _at_ingresses(
 
 @derivation
 def egress_addresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int], ...]:
-    """(address, port) of the ZoneEgresses through which a mesh wants its traffic to other zones to leave, if any."""
+    """Return the (address, port) of the ZoneEgresses for a mesh's cross-zone traffic; empty if it uses none."""
     settings = mesh_facts(ctx, mesh)
     return zone_egresses(ctx, zone) if settings is not None and settings.zone_egress else ()
 
 
 @derivation
 def zone_egresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
-    """(address, port) of the ZoneEgresses of a zone, which all its meshes use for external services."""
+    """Return the (address, port) of a zone's ZoneEgresses, which all its meshes use for external services."""
     egresses = []
     for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
         if zone_of_proxy(resource) in ("", zone) and networking is not None:
-            # One whose address is not known yet still counts: traffic must not pass it by.
+            # An egress whose address is not resolved yet still counts, because traffic must not bypass it.
             egresses.append(
                 (resource.name, ip_of(ctx, networking.address) or networking.address, networking.port)
             )
@@ -225,9 +238,14 @@ def zone_egresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
 def open_egresses(
     ctx: Context, kind: str, mesh: str, egresses: Sequence[tuple[str, str, int]]
 ) -> tuple[tuple[str, int], ...]:
-    """The distinct (address, port) pairs of those egresses, each (name, address, port), that take traffic. If none
-    does, of all: traffic must not pass them by."""
-    serving = [each for each in egresses if each[2] not in closed_ports(ctx, kind, mesh, each[0])]
+    """Return the distinct (address, port) pairs of the egresses that are serving.
+
+    If none is, all are returned, because traffic must not bypass them.
+
+    Args:
+        egresses: The (name, address, port) of each egress.
+    """
+    serving = [egress for egress in egresses if egress[2] not in closed_ports(ctx, kind, mesh, egress[0])]
     return tuple(dict.fromkeys((address, port) for _, address, port in serving or egresses))
 
 
@@ -240,7 +258,9 @@ def _through_egresses(
         return remote
     weights: dict[tuple[str, Pairs], int] = {}
     remote = list(remote)
-    unreachable = _all_unreachable(((each.zone, each.tags), each.unreachable) for each in remote)
+    unreachable = _all_unreachable(
+        ((endpoint.zone, endpoint.tags), endpoint.unreachable) for endpoint in remote
+    )
     unreachable_exits = unreachable_egresses(ctx, mesh, zone)
     for offer in remote:
         group = (offer.zone, offer.tags)
@@ -263,7 +283,8 @@ def endpoints_for_zone(
 ) -> tuple[Endpoint, ...]:
     """Return the endpoints of one port of a destination for clients in a zone: local ones, then those of other zones.
 
-    cross_zone: whether the clients have certificates, without which they cannot reach other zones.
+    Args:
+        cross_zone: Whether the clients have certificates, without which they cannot reach other zones.
     """
     if kind == "MeshService" and _is_local(ctx, mesh, name, zone):
         return _local_endpoints(ctx, mesh, name, port)
@@ -274,7 +295,7 @@ def endpoints_for_zone(
     endpoints = list(itertools.chain.from_iterable(local))
     if cross_zone and zone:
         remote = _through_egresses(ctx, mesh, zone, _remote(ctx, kind, mesh, name, port, zone))
-        endpoints.extend(each.endpoint() for each in remote)
+        endpoints.extend(remote_endpoint.endpoint() for remote_endpoint in remote)
     return _distinct(endpoints)
 
 
@@ -283,7 +304,7 @@ def _local_endpoints(ctx: Context, mesh: str, name: str, port: int) -> tuple[End
 
 
 def _distinct(endpoints: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
-    """Each address of a zone once: its last endpoint, unless only that one is unreachable."""
+    """Deduplicate endpoints by zone, address and port. The last one wins, but reachable ones take precedence."""
     by_address: dict[tuple[str, str, int], Endpoint] = {}
     for endpoint in endpoints:
         at = endpoint.zone, endpoint.address, endpoint.port
@@ -315,9 +336,9 @@ def _members(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:
 def _remote(ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str) -> Iterator[RemoteEndpoint]:
     members = _remote_members(ctx, kind, mesh, name, port, zone) if kind == "MeshMultiZoneService" else ()
     unreachable = _all_unreachable(
-        (other, _is_unreachable_service(ctx, mesh, each))
-        for other, each in members
-        if _is_available(ctx, mesh, each)
+        (other, _is_unreachable_service(ctx, mesh, member))
+        for other, member in members
+        if _is_available(ctx, mesh, member)
     )
     for other in serving_zones(ctx, kind, mesh, name, port, zone):
         yield from _at_ingresses(ctx, mesh, other, unreachable=other in unreachable)
@@ -344,7 +365,7 @@ def serving_zones(ctx: Context, kind: str, mesh: str, name: str, port: int, own:
 
 @derivation
 def offering_zones(ctx: Context, kind: str, mesh: str, name: str, port: int, own: str) -> tuple[str, ...]:
-    """As `serving_zones`, whether their proxies are healthy or not."""
+    """Return the other zones that have one port of a destination, whether or not their proxies are healthy."""
     return tuple({zone: None for zone, _ in _remote_members(ctx, kind, mesh, name, port, own)})
 
 
@@ -382,13 +403,15 @@ def service_endpoints_for_zone(
     if not cross_zone or not zone:
         return in_subsets(selected_endpoints(ctx, mesh, Selector(tags=tags)), split)
     remote = tuple(_through_egresses(ctx, mesh, zone, _remote_service(ctx, mesh, tags, zone)))
-    addresses = Counter(zone for zone, _, _ in {(each.zone, each.address, each.port) for each in remote})
+    addresses = Counter(zone for zone, _, _ in {(offer.zone, offer.address, offer.port) for offer in remote})
     factor = min(math.lcm(*addresses.values()), WEIGHT_FACTOR_MAX)
     local = selected_endpoints(ctx, mesh, Selector(tags=tags, weight=factor))
     weight_max = REMOTE_WEIGHTS_MAX // max(len(remote), 1)
     weighted = (
-        each._replace(weight=min(max(each.weight * factor // addresses[each.zone], 1), weight_max)).endpoint()
-        for each in remote
+        offer._replace(
+            weight=min(max(offer.weight * factor // addresses[offer.zone], 1), weight_max)
+        ).endpoint()
+        for offer in remote
     )
     return in_subsets(local, split) + in_subsets(tuple(weighted), global_split(ctx, mesh, service))
 
@@ -398,7 +421,7 @@ def remote_service_endpoints(ctx: Context, mesh: str, tags: Pairs, zone: str) ->
     """Return the zone ingresses through which an egress reaches inbounds with the given tags in other zones."""
     remote = tuple(_remote_service(ctx, mesh, tags, zone))
     weight_max = REMOTE_WEIGHTS_MAX // max(len(remote), 1)
-    endpoints = tuple(each._replace(weight=min(each.weight, weight_max)).endpoint() for each in remote)
+    endpoints = tuple(offer._replace(weight=min(offer.weight, weight_max)).endpoint() for offer in remote)
     return in_subsets(endpoints, global_split(ctx, mesh, dict(tags).get(SERVICE_TAG, "")))
 
 
@@ -416,7 +439,7 @@ def is_in_other_zones(ctx: Context, mesh: str, service: str, own: str) -> bool:
 
 @derivation
 def remote_protocols(ctx: Context, mesh: str, service: str) -> tuple[tuple[str, bool], ...]:
-    """(protocol, whether only unreachable proxies have it) of a service, as the ingresses of all zones report them."""
+    """Return a service's protocols as zone ingresses report them: (protocol, only unreachable proxies have it)."""
     protocols = {
         (protocol_of(dict(tags).get(PROTOCOL_TAG, "tcp")), not instances)
         for *_, tags, instances in _offers_of(ctx, mesh, "", service)
@@ -440,14 +463,14 @@ def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[
 
 
 _Offer = tuple[str, str, int, Pairs, int]
-"""(zone, address, port, tags, instances)"""
+"""A service that a zone ingress advertises: (zone, address, port, tags, instance count)."""
 
 
 @derivation
 def _offers_of(ctx: Context, mesh: str, own: str, service: str) -> tuple[_Offer, ...]:
     found = list(_offers(ctx, mesh, own).get(service, ()))
     for zone, offers in _offers_apart(ctx, mesh, own).get(service, {}).items():
-        addresses = list(dict.fromkeys(each[:2] for each in ingresses(ctx, zone)))
+        addresses = list(dict.fromkeys(ingress[:2] for ingress in ingresses(ctx, zone)))
         product = ((zone, *at, *offer) for offer in offers for at in addresses)
         found += itertools.islice(product, APART_ENDPOINTS_MAX)
     return tuple(found)
@@ -455,7 +478,7 @@ def _offers_of(ctx: Context, mesh: str, own: str, service: str) -> tuple[_Offer,
 
 @derivation
 def _offers_apart(ctx: Context, mesh: str, own: str) -> dict[str, dict[str, list[tuple[Pairs, int]]]]:
-    """(tags, instances) in the ZoneServices of other zones, by service and zone."""
+    """Return the (tags, instance count) entries in other zones' ZoneServices, by service and zone."""
     by_service: dict[str, dict[str, list[tuple[Pairs, int]]]] = {}
     zones = {zone for zone in other_zones(ctx, own) if zone_enabled(ctx, zone)}
     for part in ZONE_SERVICES.list(ctx, mesh):
@@ -466,7 +489,7 @@ def _offers_apart(ctx: Context, mesh: str, own: str) -> dict[str, dict[str, list
 
 @derivation
 def _offers(ctx: Context, mesh: str, own: str) -> dict[str, list[_Offer]]:
-    """What the ingresses of other zones offer in a mesh, by service."""
+    """Return a mesh's `availableServices` entries in other zones' ZoneIngresses, by service."""
     by_service: dict[str, list[_Offer]] = {}
     for zone in other_zones(ctx, own):
         if not zone_enabled(ctx, zone):
@@ -484,5 +507,5 @@ def _offers_in(ctx: Context, mesh: str, name: str) -> tuple[tuple[str, tuple[Pai
     part = ZONE_SERVICES.get(ctx, mesh, name)
     offers = part.spec.available_services if part is not None else ()
     return tuple(
-        (each.service, (tuple(sorted((each.tags or {}).items())), each.instances)) for each in offers
+        (offer.service, (tuple(sorted((offer.tags or {}).items())), offer.instances)) for offer in offers
     )

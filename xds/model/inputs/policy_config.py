@@ -39,7 +39,7 @@ from xds.model.inputs.otel_backends import resolve_backends
 
 Names = tuple[str, ...]
 KindConfigs = tuple[tuple[str, str], ...]
-"""(kind, canonical JSON) in the order of application, only for kinds with a config."""
+"""Merged policy configs as (kind, canonical JSON), in the order of application. Kinds without one are omitted."""
 
 _encode = msgspec.json.Encoder(order="deterministic").encode
 
@@ -85,7 +85,7 @@ def _decode(kind: PolicyKind, text: str) -> Any:
 
 
 def raw_config(kind: str, configs: KindConfigs) -> Any:
-    """As `config_of`, but as plain JSON: for configs with more fields than their type."""
+    """Return a kind's config as untyped JSON, which keeps the fields that its type does not declare; or None."""
     return next((msgspec.json.decode(text) for name, text in configs if name == kind), None)
 
 
@@ -117,8 +117,10 @@ def selectors_of(ctx: Context, kind: str, mesh: str) -> tuple[Selector, ...]:
 
 @derivation
 def matched_policies(ctx: Context, mesh: str, name: str, shadow: bool) -> Matched | None:
-    """The policies that select a Dataplane and each of its listeners, for gateways and zone proxies. It runs again
-    for each new policy of the mesh, which `policy_sets.proxy_sets` does not."""
+    """Return the policies that select a Dataplane and each of its listeners, for gateways and zone proxies.
+
+    Unlike `policy_sets.proxy_sets`, this runs again for each new policy in the mesh.
+    """
     resource = DATAPLANE.get(ctx, mesh, name)
     # Listeners are looked up by IP address, also if the Dataplane has a host name.
     networking = at_ips(ctx, resource.spec.networking) if resource is not None else None
@@ -147,7 +149,7 @@ def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:
 
 @derivation
 def policy_of(ctx: Context, kind: str, mesh: str, name: str) -> Item | None:
-    """Return one policy."""
+    """Return a policy prepared for merging, with its OpenTelemetry backends resolved; None if it does not exist."""
     resource = ctx.get(kind, mesh, name)
     if resource is None:
         return None
@@ -172,20 +174,25 @@ def to_rules(ctx: Context, kind: str, mesh: str, names: Names) -> OutboundRules:
 
 @derivation
 def to_keys(ctx: Context, kind: str, mesh: str, names: Names) -> frozenset[str]:
-    """The destinations with their own rule. A derivation of its own, so that a change of a config does not propagate
-    to the other destinations."""
+    """Return the keys of the destinations that have their own `to` rule.
+
+    This is a separate derivation, so that a change of one config does not propagate to the other destinations.
+    """
     return frozenset(to_rules(ctx, kind, mesh, names).rules)
 
 
 @derivation
 def to_text(ctx: Context, kind: str, mesh: str, names: Names, key: str) -> str:
-    """Return the config of one rule, which all destinations without their own rule share. For routes: a list of all."""
+    """Return one `to` rule's config as JSON; for a MeshHTTPRoute, all its configs.
+
+    All destinations without their own rule share one result.
+    """
     return _text_of_rule(kind, to_rules(ctx, kind, mesh, names).rules[key])
 
 
 @derivation
 def to_config(ctx: Context, kind: str, mesh: str, names: Names, destination: str, section: str) -> str:
-    """The config of a kind for one port of a destination; "" if there is none. For routes: a list of all configs."""
+    """Return a policy kind's JSON config for a destination port, or ""; for a MeshHTTPRoute, all its configs."""
     keys = to_keys(ctx, kind, mesh, names)
     for key in lookup_keys(mesh, destination, section):
         if key in keys:
@@ -201,8 +208,12 @@ def route_config(ctx: Context, kind: str, mesh: str, names: Names, route: str) -
 
 
 def config_of_route(ctx: Context, kind: str, mesh: str, names: Names, route: str, base: str) -> str:
-    """The config of a kind for one MeshHTTPRoute (its KRI), based on `base`, the config for the destination (JSON, ""
-    for none); "" if no policy is for the route itself."""
+    """Return a policy kind's effective JSON config for one MeshHTTPRoute; "" if no policy targets the route itself.
+
+    Args:
+        route: The route's KRI.
+        base: The destination's config as JSON; "" for none.
+    """
     if POLICY_KINDS[kind].routes_inherit:
         return by_route_config(ctx, kind, mesh, names, route, base)
     own = route_config(ctx, kind, mesh, names, route)
@@ -211,8 +222,14 @@ def config_of_route(ctx: Context, kind: str, mesh: str, names: Names, route: str
 
 @derivation
 def by_route_config(ctx: Context, kind: str, mesh: str, names: Names, route: str, base: str) -> str:
-    """The config of a kind for one MeshHTTPRoute (its KRI) from policies that select this route at the top, and with
-    `routes_inherit` from `to` elements for it, merged over `base` (JSON, "" for none); "" if there are none."""
+    """Merge the policies that target one MeshHTTPRoute over a base config; "" if there are none.
+
+    A policy targets the route with its top-level targetRef or, if its kind has `routes_inherit`, with a `to` entry.
+
+    Args:
+        route: The route's KRI.
+        base: The base config as JSON; "" for none.
+    """
     found = _entries_for_routes(ctx, kind, mesh, names)
     entries = [entry for entry in found if _is_for_route(ctx, kind, entry, with_section(route, ""))]
     if not entries:
@@ -226,7 +243,9 @@ def _entries_for_routes(ctx: Context, kind: str, mesh: str, names: Names) -> tup
     """The `to` elements that may be for a MeshHTTPRoute, sorted. Otherwise each route would go through all policies."""
     entries = outbound_entries(_items(ctx, kind, mesh, names))
     return tuple(
-        sort_outbound(each for each in entries if "MeshHTTPRoute" in (each.top["kind"], each.target["kind"]))
+        sort_outbound(
+            entry for entry in entries if "MeshHTTPRoute" in (entry.top["kind"], entry.target["kind"])
+        )
     )
 
 
@@ -237,7 +256,7 @@ def _is_for_route(ctx: Context, kind: str, entry: Entry, route: str) -> bool:
         return found is not None and found.meta.kri == route
     if not POLICY_KINDS[kind].routes_inherit or entry.target["kind"] != "MeshHTTPRoute":
         return False
-    return any(each.kri == route for each in resolve(ctx, meta, entry.target))
+    return any(target.kri == route for target in resolve(ctx, meta, entry.target))
 
 
 def _text_of_rule(kind: str, rule: Rule, config_index: int = 0) -> str:
@@ -252,8 +271,10 @@ def _text_of_rule(kind: str, rule: Rule, config_index: int = 0) -> str:
 
 
 def _origins(rule: Rule, config: Mapping[str, Any]) -> dict[str, str]:
-    """The most important MeshHTTPRoute (its KRI) for each match of a config, by the hash of the match. Routes for other
-    hostnames may have the same matches."""
+    """Return the KRI of the highest-priority MeshHTTPRoute for each match in a config, by the match's hash.
+
+    Routes for other host names are ignored, because they may have the same matches.
+    """
     hostname = config.get("hostnames") or [""]
     return {
         hash_matches(found.get("matches") or []): entry.source.meta.kri
@@ -277,7 +298,7 @@ def mesh_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) 
 
 
 def all_to_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], kind: str) -> KindConfigs:
-    """Each config of one kind, for any destination, as (kind, text) pairs."""
+    """Return all distinct outbound configs of one policy kind, across all destinations."""
     names = dict(matched).get(kind)
     if not names:
         return ()
@@ -296,7 +317,10 @@ def service_rules(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[Sub
 
 @derivation
 def service_subsets(ctx: Context, kind: str, mesh: str, names: Names) -> Mapping[Subset, int]:
-    """Return the position of each selector among the `service_rules`; as `to_keys`."""
+    """Return the position of each selector in `service_rules`.
+
+    Like `to_keys`, this keeps a change of one config from propagating.
+    """
     rules = service_rules(ctx, kind, mesh, names)
     return {rule.subset: position for position, rule in enumerate(rules) if rule.config_index == 0}
 
@@ -310,7 +334,7 @@ def service_text(ctx: Context, kind: str, mesh: str, names: Names, position: int
 
 @derivation
 def service_config(ctx: Context, kind: str, mesh: str, names: Names, service: str) -> str:
-    """As `to_config`, for a service known by tags."""
+    """Return a policy kind's JSON config for a tag-based service; "" if there is none."""
     positions = service_subsets(ctx, kind, mesh, names)
     position = positions.get((Tag(SERVICE_TAG, service),), positions.get(()))
     return "" if position is None else service_text(ctx, kind, mesh, names, position)
@@ -325,8 +349,10 @@ def service_configs(
 
 
 def listener_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
-    """Return the configs of all kinds for what a listener of a gateway sends. Policies that select it by more tags take
-    precedence, except for routes."""
+    """Return the configs of all policy kinds for a gateway listener's outgoing traffic.
+
+    Policies that select the listener by more tags take precedence, except for routes.
+    """
     selected = tuple(matched)
     of_mesh = dict(mesh_configs(ctx, mesh, selected))
     by_tags = dict(service_configs(ctx, mesh, selected, ""))
@@ -365,14 +391,20 @@ def inbound_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]
 
 @derivation
 def caller_rules(ctx: Context, kind: str, mesh: str, names: Names) -> str:
-    """The configs of a kind for traffic into one inbound that depend on the client, as JSON. The first matching rule
-    applies; a rule without a match is for all other clients. "" if the config does not depend on the client."""
+    """Return a policy kind's client-specific rules for one inbound as JSON; "" if no rule depends on the client.
+
+    The first matching rule applies. A rule without a match is for all other clients.
+    """
     rules = _ordered(from_rules(ctx, kind, mesh, names))
     return text_of({"rules": rules}) if any("match" in rule for rule in rules) else ""
 
 
 def _ordered(rules: InboundRules, sni: str | None = None) -> list[dict[str, Any]]:
-    """sni: leave out the rules for other server names."""
+    """Return inbound rules in matching order, with the catch-all rule last.
+
+    Args:
+        sni: If set, the rules for other server names are omitted.
+    """
     ordered = [
         {"kri": rule.origins[-1].meta.kri, "match": match, "conf": rule.config}
         for match, rule in rules.matched()
@@ -385,7 +417,7 @@ def _ordered(rules: InboundRules, sni: str | None = None) -> list[dict[str, Any]
 
 
 def configs_by_caller(ctx: Context, kind: str, mesh: str, names: Names) -> KindConfigs:
-    """Each config of a kind that is for certain clients only, as (kind, text) pairs."""
+    """Return the config of each rule in `caller_rules`, as (kind, JSON) pairs."""
     text = caller_rules(ctx, kind, mesh, names)
     rules = msgspec.json.decode(text)["rules"] if text else ()
     return tuple((kind, text_of(rule["conf"])) for rule in rules)
@@ -393,8 +425,11 @@ def configs_by_caller(ctx: Context, kind: str, mesh: str, names: Names) -> KindC
 
 @derivation
 def fault_rules(ctx: Context, mesh: str, names: Names) -> str:
-    """The faults of one inbound as JSON: "rules" as in `caller_rules`, and those by tags as pairs of a subset and its
-    faults. These are "disjoint" if a client matches at most one, otherwise "ordered": the first match applies."""
+    """Return one inbound's MeshFaultInjection rules as JSON.
+
+    The key "rules" is as in `caller_rules`. Tag-based rules are (subset, faults) pairs: under "disjoint" if a client
+    matches at most one, and otherwise under "ordered", where the first match applies.
+    """
     document = {"rules": _ordered(from_rules(ctx, "MeshFaultInjection", mesh, names))}
     entries = list(from_entries(_items(ctx, "MeshFaultInjection", mesh, names)))
     selectors = [subset_of(entry.target) for entry in entries]
@@ -441,8 +476,10 @@ def sni_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], s
 
 @derivation
 def sni_rules(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> str:
-    """As `caller_rules`, for traffic with a certain server name (SNI); also if the config does not depend on the
-    client."""
+    """Return a policy kind's inbound rules for one server name (SNI) as JSON; "" if there are none.
+
+    The format is that of `caller_rules`, but rules are returned even if none depends on the client.
+    """
     rules = []
     for rule in _ordered(from_rules(ctx, kind, mesh, names), sni):
         match = dict(rule.pop("match", {}))
@@ -456,7 +493,7 @@ def sni_rules(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> str
 def sni_rules_by_client(
     ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], sni: str
 ) -> KindConfigs:
-    """As `inbound_rules_by_client`, for traffic into a listener with a certain server name (SNI)."""
+    """Return the inbound rules for one server name (SNI), for each policy kind that can depend on the client."""
     rules = (
         (kind, sni_rules(ctx, kind, mesh, names, sni))
         for kind, names in matched

@@ -37,7 +37,11 @@ ByKind = tuple[tuple[str, Names], ...]
 
 
 class Scope(NamedTuple):
-    """All that general policies can tell of a proxy. shadow: whether shadow policies apply."""
+    """The properties by which general policies select a proxy.
+
+    Attributes:
+        shadow: Whether shadow policies apply.
+    """
 
     direction: Direction
     zone: str
@@ -47,7 +51,12 @@ class Scope(NamedTuple):
 
 
 class PolicySet(msgspec.Struct, frozen=True, cache_hash=True):
-    """The general policies of a scope (None: none of them), and those in `named`, as (kind, name)."""
+    """A set of policies: all general ones of a scope, plus some that are listed by name.
+
+    Attributes:
+        scope: None if no general policies are implied.
+        named: The (kind, name) of each listed policy.
+    """
 
     mesh: str
     scope: Scope | None
@@ -55,7 +64,11 @@ class PolicySet(msgspec.Struct, frozen=True, cache_hash=True):
 
 
 class ProxySets(NamedTuple):
-    """The policies of a proxy. endpoints: for each inbound in the order of the Dataplane, then for each listener."""
+    """The policy sets that select one proxy.
+
+    Attributes:
+        endpoints: One set for each inbound, in the Dataplane's order, and then one for each listener.
+    """
 
     outbound: PolicySet
     proxy: PolicySet
@@ -106,7 +119,7 @@ def _terms(proxy: Proxy) -> Iterable[tuple[str, str]]:
 
 @derivation
 def selector_of(ctx: Context, kind: str, mesh: str, name: str) -> Selector | None:
-    """Return the targetRef of a policy, and for each Direction whether the policy is for it."""
+    """Return a policy's targetRef and the directions that it configures; None if it does not exist."""
     policy = policy_config.policy_of(ctx, kind, mesh, name)
     if policy is None:
         return None
@@ -222,8 +235,11 @@ def _is_of_namespace(policy: Resource) -> bool:
 
 
 def _may_exist(ctx: Context, mesh: str, key: str, value: str) -> bool:
-    """Whether a proxy has a label or tag. A MeshService that is named like the value counts too: it outlasts the
-    restart of its only proxy, which would otherwise change all outbounds of the mesh twice."""
+    """Return whether any proxy may have a label or tag.
+
+    A MeshService named like the value counts, too. It outlasts the restart of its only proxy, which would otherwise
+    change all outbounds in the mesh twice.
+    """
     return (key, value) == ANY_PROXY or bool(
         ctx.lookup("by_display_name", "MeshService", mesh, value)
         or ctx.lookup("dataplane_by_tag", mesh, key, value)

@@ -18,7 +18,7 @@ def service_protocol(ctx: Context, mesh: str, service: str) -> str:
     """
     offered = list(_protocols(ctx, mesh, service))
     heard = [protocol for protocol, unreachable in offered if not unreachable]
-    stacks = [_STACKS[each] for each in heard or (protocol for protocol, _ in offered)]
+    stacks = [_STACKS[name] for name in heard or (protocol for protocol, _ in offered)]
     return (
         next((found for found in stacks[0] if all(found in stack for stack in stacks)), "tcp")
         if stacks
@@ -44,7 +44,7 @@ _STACKS: Mapping[str, tuple[str, ...]] = {
 
 
 def _protocols(ctx: Context, mesh: str, service: str) -> Iterator[tuple[str, bool]]:
-    """(protocol, whether its proxy is unreachable)"""
+    """Yield (protocol, whether the proxy is unreachable) for a service's inbounds in all zones."""
     for key in ctx.lookup("dataplane_by_service", mesh, service):
         yield from _protocols_at(ctx, mesh, key.name, service)
     yield from remote_protocols(ctx, mesh, service)

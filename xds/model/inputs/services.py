@@ -13,7 +13,11 @@ from xds.engine import Context, derivation
 
 @derivation
 def services_of(ctx: Context, mesh: str, gateways: bool) -> tuple[str, ...]:
-    """Return the services of a mesh's Dataplanes. gateways: include those of gateways."""
+    """Return the sorted service tags of a mesh's Dataplanes.
+
+    Args:
+        gateways: Whether to include gateways.
+    """
     shards = (_of_shard(ctx, mesh, shard, gateways) for shard in SERVICE_SHARDS)
     return tuple(sorted({service for shard in shards for service in shard}))
 

@@ -23,7 +23,7 @@ _WORK_PER_ENDPOINT = 10
 
 
 def version_split(reader: Reader, mesh: str, service: str) -> VersionSplit | None:
-    """Return the split of a service's instances in this zone: the later one of the zone's own and Global's."""
+    """Return a service's version split in this zone: the zone's own or Global's, whichever is newer."""
     suffix = split_suffix(mesh, service)
     record = max((VERSION_SPLIT, GLOBAL_VERSION_SPLIT), key=lambda record: record.version(reader, suffix))
     return record.get(reader, suffix)
@@ -46,7 +46,7 @@ def tagged_split(reader: Reader, mesh: str, tag: str) -> VersionSplit | None:
 
 
 def in_subsets(endpoints: tuple[Endpoint, ...], split: VersionSplit | None) -> tuple[Endpoint, ...]:
-    """Return the endpoints of a service, each with its subset."""
+    """Assign each of a service's endpoints to its subset in a version split."""
     if split is None:
         return endpoints
     spend(len(endpoints))

@@ -30,9 +30,11 @@ _POD_NAME = "statefulset.kubernetes.io/pod-name"
 
 
 class Reach(NamedTuple):
-    """The destinations of a proxy.
+    """The destinations that a proxy may reach.
 
-    services: those that are known by tags, None for all. resources: (kind, stored name, port or 0), None for all.
+    Attributes:
+        services: The tag-based services; None for all.
+        resources: The (kind, stored name, port or 0 for all ports) of each destination resource; None for all.
     """
 
     services: tuple[str, ...] | None = None
@@ -40,9 +42,11 @@ class Reach(NamedTuple):
 
 
 class Tagged(NamedTuple):
-    """Where applications call a service that is known by tags. instance: the pod with that address, if it is one.
+    """An address and port at which applications call a tag-based service.
 
-    is_primary: false for the second cluster IP of a dual-stack Service.
+    Attributes:
+        instance: The pod that has this address, if it is a pod's.
+        is_primary: False for the second cluster IP of a dual-stack Service.
     """
 
     service: str
@@ -60,7 +64,7 @@ def has_pods(ctx: Context, mesh: str) -> bool:
 
 @derivation
 def is_headless_address(ctx: Context, mesh: str, address: str) -> bool:
-    """Return whether a headless Service leads to an address; with "", whether the mesh has any such address."""
+    """Return whether an address belongs to a headless Service; for "", whether the mesh has any such address."""
     return bool(ctx.lookup("by_headless_address", mesh, address))
 
 
@@ -79,7 +83,7 @@ def _superseded(ctx: Context, mesh: str, address: str) -> tuple[ResourceKey, ...
         found = DATAPLANE.get(ctx, mesh, name)
         if found is None or found.spec.networking is None:
             return False, -1, name
-        return any(each.is_ready for each in found.spec.networking.inbound), found.created_ms, name
+        return any(inbound.is_ready for inbound in found.spec.networking.inbound), found.created_ms, name
 
     holder = max(sorted(names), key=rank)
     return tuple(key for key in keys if pods[key] != holder)
@@ -100,7 +104,11 @@ def is_instance(facts: Destination) -> bool:
 @derivation
 def tagged_cluster_ips(ctx: Context, mesh: str, zone: str) -> tuple[Tagged, ...]:
     """Return the cluster IPs of the services that are known by tags."""
-    return tuple(each for service, _ in service_vips(ctx, mesh, zone) for each in _cluster_ips(ctx, service))
+    return tuple(
+        cluster_ip
+        for service, _ in service_vips(ctx, mesh, zone)
+        for cluster_ip in _cluster_ips(ctx, service)
+    )
 
 
 @derivation
@@ -120,7 +128,7 @@ def tagged_instances(ctx: Context, mesh: str) -> tuple[Tagged, ...]:
     if settings is None or settings.exclusive:
         return ()
     keys = (key for key in ctx.lookup("by_headless_address", mesh, "") if key.kind == "Dataplane")
-    return tuple(each for key in keys for each in _instances(ctx, mesh, key.name))
+    return tuple(instance for key in keys for instance in _instances(ctx, mesh, key.name))
 
 
 @derivation
@@ -132,9 +140,9 @@ def _instances(ctx: Context, mesh: str, name: str) -> tuple[Tagged, ...]:
     ):
         return ()
     return tuple(
-        Tagged(each.service, networking.address, each.port, each.tags[INSTANCE_TAG])
-        for each in networking.inbound
-        if each.tags and is_headless_inbound(each.tags) and each.state != "Ignored"
+        Tagged(inbound.service, networking.address, inbound.port, inbound.tags[INSTANCE_TAG])
+        for inbound in networking.inbound
+        if inbound.tags and is_headless_inbound(inbound.tags) and inbound.state != "Ignored"
     )
 
 
@@ -148,7 +156,7 @@ def mesh_service_instances(ctx: Context, mesh: str) -> tuple[str, ...]:
 @derivation
 def _has_its_address(ctx: Context, mesh: str, service: str) -> bool:
     facts, key = destination(ctx, "MeshService", mesh, service), ResourceKey("MeshService", mesh, service)
-    return facts is not None and not any(key in _superseded(ctx, mesh, each) for each in facts.vips)
+    return facts is not None and not any(key in _superseded(ctx, mesh, vip) for vip in facts.vips)
 
 
 @derivation
@@ -156,7 +164,9 @@ def named_port(ctx: Context, mesh: str, service: str, name: str) -> int:
     """Return the number of a named port at the pod of a headless Service's MeshService; 0 if it has none."""
     dataplane = DATAPLANE.get(ctx, mesh, pod) if (pod := _pod_of(ctx, mesh, service)) else None
     networking = dataplane.spec.networking if dataplane is not None else None
-    return next((each.port for each in (networking.inbound if networking else ()) if each.name == name), 0)
+    return next(
+        (inbound.port for inbound in (networking.inbound if networking else ()) if inbound.name == name), 0
+    )
 
 
 def instance_ports(ctx: Context, mesh: str, name: str, port: DestinationPort) -> tuple[int, ...]:
@@ -177,21 +187,23 @@ def headless_ports(ctx: Context, mesh: str, address: str, reach: Reach) -> set[i
         elif key.kind == "Dataplane" and settings is not None and not settings.exclusive:
             instances = _instances(ctx, mesh, key.name)
             ports.update(
-                each.port for each in instances if reach.services is None or each.service in reach.services
+                instance.port
+                for instance in instances
+                if reach.services is None or instance.service in reach.services
             )
     return ports
 
 
 def reaches(reach: Reach, name: str, port: int = 0) -> bool:
-    """Return whether a proxy reaches a MeshService at a port, or at any."""
+    """Return whether a proxy may reach a MeshService's port. Port 0 means any port."""
     return reach.resources is None or any(
-        (kind, each) == ("MeshService", name) and (not port or only in (0, port))
-        for kind, each, only in reach.resources
+        (kind, stored_name) == ("MeshService", name) and (not port or only in (0, port))
+        for kind, stored_name, only in reach.resources
     )
 
 
 def cluster_names(ctx: Context, mesh: str, zone: str, reach: Reach) -> dict[str, tuple[str, ...]]:
-    """Return the addresses of the Services that a proxy reaches, by the names that they have in the cluster."""
+    """Return the addresses of the Services that a proxy may reach, by their Kubernetes DNS names."""
     found: dict[str, dict[str, None]] = {}
     for service, pod, address in _addresses(ctx, mesh, zone, reach):
         for name in (service, f"{pod}.{service}") if pod else (service,):
@@ -200,13 +212,16 @@ def cluster_names(ctx: Context, mesh: str, zone: str, reach: Reach) -> dict[str,
 
 
 def _addresses(ctx: Context, mesh: str, zone: str, reach: Reach) -> Iterator[tuple[str, str, str]]:
-    """(SERVICE.NAMESPACE, the name of a pod or "", address). A machine may lack the second IP family of a cluster."""
+    """Yield (SERVICE.NAMESPACE, pod name or "", address) for each reachable Service.
+
+    Only the primary IP family is included, because a host outside the cluster may not have the second.
+    """
     if reach.services != ():
-        for each in (*tagged_cluster_ips(ctx, mesh, zone), *tagged_instances(ctx, mesh)):
-            parts = parse_service_tag(each.service)
-            is_reached = reach.services is None or each.service in reach.services
-            if parts is not None and each.is_primary and is_reached:
-                yield f"{parts[0]}.{parts[1]}", each.instance, each.address
+        for tagged in (*tagged_cluster_ips(ctx, mesh, zone), *tagged_instances(ctx, mesh)):
+            parts = parse_service_tag(tagged.service)
+            is_reached = reach.services is None or tagged.service in reach.services
+            if parts is not None and tagged.is_primary and is_reached:
+                yield f"{parts[0]}.{parts[1]}", tagged.instance, tagged.address
     for kind, name in destinations(ctx, mesh):
         facts = destination(ctx, kind, mesh, name) if kind == "MeshService" and reaches(reach, name) else None
         if facts is not None and is_of_service(labels := dict(facts.labels)):

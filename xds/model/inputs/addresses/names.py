@@ -1,4 +1,4 @@
-"""The host names of destinations, for proxies through which all traffic of their host passes.
+"""Compute the DNS records that a transparent proxy serves for its destinations.
 
 A name is only resolved for proxies that have a listener for the destination.
 """
@@ -16,14 +16,20 @@ from xds.model.inputs.facts import destination, destinations
 
 NOTHING = Reach((), ())
 DOMAINS_ON_DEMAND = ("mesh", "mesh.local")
-"""Where a runner asks for names. No other server knows them, so no look-up of anything else waits for a replica."""
+"""The DNS domains whose names a runner requests on demand.
+
+Only the mesh serves them, so no other look-up waits for a replica.
+"""
 
 
 class Names(NamedTuple):
-    """Whose host names a proxy in a zone resolves.
+    """The inputs that determine a proxy's DNS records.
 
-    other_meshes: also those of listeners of other meshes. declared: addresses of outbounds that its Dataplane lists.
-    ipv6: whether IPv6 traffic of its host is redirected, too. is_pod: its cluster's name server knows the Services.
+    Attributes:
+        other_meshes: Whether to include the cross-mesh listeners of other meshes.
+        declared: The addresses of the outbounds that its Dataplane lists.
+        ipv6: Whether its host's IPv6 traffic is redirected, too.
+        is_pod: Whether it runs in a pod, where the cluster's DNS already resolves Services.
     """
 
     mesh: str
@@ -36,7 +42,12 @@ class Names(NamedTuple):
 
 
 class Asking(NamedTuple):
-    """Which names a runner gets that asks for the others: those of these addresses, and those that it has asked for."""
+    """Selects the DNS records for a runner that requests the others on demand.
+
+    Attributes:
+        addresses: The addresses whose host names it gets.
+        names: The host names that it has requested.
+    """
 
     addresses: tuple[str, ...]
     names: tuple[str, ...]
@@ -50,8 +61,11 @@ class _Table(NamedTuple):
 
 @derivation
 def _table(ctx: Context, names: Names) -> _Table:
-    """`addresses_by_name` in both directions, and the names outside DOMAINS_ON_DEMAND."""
-    addresses, suffixes = dict(addresses_by_name(ctx, names)), tuple(f".{each}" for each in DOMAINS_ON_DEMAND)
+    """Index a proxy's DNS records by name and by address, and list the names outside DOMAINS_ON_DEMAND."""
+    addresses, suffixes = (
+        dict(addresses_by_name(ctx, names)),
+        tuple(f".{domain}" for domain in DOMAINS_ON_DEMAND),
+    )
     table = _Table(addresses, {}, tuple(name for name in addresses if not name.endswith(suffixes)))
     for name, known in addresses.items():
         for address in known:
@@ -61,7 +75,7 @@ def _table(ctx: Context, names: Names) -> _Table:
 
 @derivation
 def loaded_names(ctx: Context, names: Names, asking: Asking) -> tuple[tuple[str, tuple[str, ...]], ...]:
-    """Return the part of `addresses_by_name` for a runner that asks for the rest."""
+    """Return the DNS records to send to a runner that requests the remaining ones on demand."""
     table = _table(ctx, names)
     loaded = (
         name for address in (*asking.addresses, *names.declared) for name in table.names.get(address, ())
@@ -72,8 +86,11 @@ def loaded_names(ctx: Context, names: Names, asking: Asking) -> tuple[tuple[str,
 
 @derivation
 def addresses_by_name(ctx: Context, names: Names) -> tuple[tuple[str, tuple[str, ...]], ...]:
-    """(host name, virtual addresses), sorted. With IPv6, IPv4 addresses also have their IPv6 form, for applications
-    that only ask for that; without, there are no IPv6 addresses."""
+    """Return a proxy's DNS records as sorted (host name, virtual IPs) pairs.
+
+    With IPv6, each IPv4 address is also listed in its IPv4-mapped form, for applications that only query IPv6. Without
+    it, IPv6 addresses are omitted.
+    """
     found: dict[str, tuple[str, ...]] = {}
     for name, addresses, reached in _known(ctx, names):
         listening = [
@@ -87,7 +104,7 @@ def addresses_by_name(ctx: Context, names: Names) -> tuple[tuple[str, tuple[str,
 
 
 def _known(ctx: Context, names: Names) -> Iterator[tuple[str, tuple[str, ...], bool]]:
-    """(host name, virtual addresses, whether the proxy reaches it) of everything in the mesh."""
+    """Yield (host name, virtual IPs, whether the proxy may reach it) for the mesh's destinations."""
     mesh, zone, (services, resources) = names.mesh, names.zone, names.reach
     if services != () or names.declared:
         for service, address in service_vips(ctx, mesh, zone):

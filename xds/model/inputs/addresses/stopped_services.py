@@ -28,7 +28,7 @@ class StoppedService(NamedTuple):
 
 @derivation
 def stopped_services(ctx: Context, names: Names, asking: Asking | None) -> tuple[StoppedService, ...]:
-    """Return the stopped MeshServices of a proxy's own zone whose host names it has."""
+    """Return the stopped MeshServices in a proxy's zone for which it has DNS records."""
     stopped = _stopped_in_zone(ctx, names.mesh, names.zone)
     if not stopped:
         return ()

@@ -32,14 +32,16 @@ _CROSS_MESH = "door/"
 
 @derivation
 def service_vips(ctx: Context, mesh: str, zone: str) -> Pairs:
-    """(service, virtual address) of all services of a mesh, those that other zones offer to `zone` among them;
-    none where only resources are destinations."""
+    """Return (service, virtual IP) for a mesh's tag-based services, including those that other zones offer.
+
+    The result is empty if `meshServices.mode` is Exclusive.
+    """
     return tuple(pair for pair in _vips(ctx, mesh, zone) if not pair[0].startswith(_CROSS_MESH))
 
 
 @derivation
 def cross_mesh_vips(ctx: Context, mesh: str, zone: str) -> Pairs:
-    """(host name, virtual address) of all cross-mesh listeners of other meshes."""
+    """Return (host name, virtual IP) for the cross-mesh listeners of all other meshes."""
     vips = (pair for pair in _vips(ctx, mesh, zone) if pair[0].startswith(_CROSS_MESH))
     return tuple((name.removeprefix(_CROSS_MESH), address) for name, address in vips)
 
@@ -58,7 +60,7 @@ def _vips(ctx: Context, mesh: str, zone: str) -> Pairs:
 
 
 def numbers_of(services: Iterable[str], count: int) -> dict[str, int]:
-    """A number below `count` for each service, no two the same, as long as there are fewer than `count`."""
+    """Hash each service to a distinct number below `count`, which must exceed the number of services."""
     owners: dict[int, str] = {}
     for service in sorted(services):
         number = int.from_bytes(hashlib.sha256(service.encode()).digest()[:8]) % count
@@ -74,7 +76,10 @@ def _address(number: int) -> str:
 
 
 def service_of(ctx: Context, facts: Destination, zone: str) -> str:
-    """The tag for which a MeshExternalService stands; "" if there is none. It has that service's names and port."""
+    """Return the tag-based service that a MeshExternalService replaces, or "".
+
+    It takes over that service's host names and port.
+    """
     service = dict(facts.labels).get(STANDS_FOR, "") if facts.kind == "MeshExternalService" else ""
     return service if service and stand_in(ctx, facts.mesh, zone, service) == facts.name else ""
 
