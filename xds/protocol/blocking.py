@@ -17,11 +17,15 @@ from xds.types import Encoded
 
 
 class Blocked:
-    """Decides for each resource whether it has to wait.
+    """A predicate that tells whether a resource must be held back.
 
-    until: the names that must not be referred to yet, each with the time when the wait ends; infinity: when the named
-    resource is available. `retry_at` is the earliest time at which one of the waits so far ends.
-    also: returns until when a resource waits for another reason; None if it does not.
+    Args:
+        until: The names that must not be referred to yet, each with the time at which the wait expires. Infinity means
+            waiting until the named resource is available.
+        also: Returns until when a resource waits for another reason; None if it does not.
+
+    Attributes:
+        retry_at: The earliest expiry among the waits found so far.
     """
 
     def __init__(

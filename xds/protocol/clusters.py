@@ -1,4 +1,4 @@
-"""What the order of responses depends on of a cluster, from its encoded form."""
+"""Read the properties that affect the order of responses from an encoded cluster."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ class DeltaSession(Session):
             request.resource_names_subscribe or request.resource_names_unsubscribe
         ):
             return  # only an ACK or NACK
-        # Before anything is made of them: to copy a million names takes a second.
+        # Check the counts first, because copying a million names takes a second.
         counts = {
             "resource_names_subscribe": len(subscription.names) + len(request.resource_names_subscribe),
             "resource_names_unsubscribe": len(request.resource_names_unsubscribe),
@@ -64,7 +64,7 @@ class DeltaSession(Session):
         subscribed = request.resource_names_subscribe
         if subscription.type_url == CLUSTER:
             subscribed = self._without_on_demand_requests(subscribed)
-        # The strings of the resources, which all streams share.
+        # Reuse the resources' own name strings, which all streams share.
         names = {found.name if (found := known.get(name)) else name for name in subscribed}
         dropped = set(request.resource_names_unsubscribe)
         first = not subscription.started
@@ -89,13 +89,16 @@ class DeltaSession(Session):
             self._discovery.unsubscribed(dropped)
 
     def _without_on_demand_requests(self, names: Sequence[str]) -> list[str]:
-        """Record the on-demand requests, and return the other names. Their answers come with the wildcard; to
-        say that there is none yet would close the connections that wait for one."""
+        """Record the on-demand requests among the subscribed names, and return the other names.
+
+        Answers are sent through the wildcard subscription. Reporting one as missing would close the connections that
+        wait for it.
+        """
         self.on_demand_requests += filter(None, map(parse_on_demand_request, names))
         return [name for name in names if not name.startswith(PREFIX)]
 
     def _unmarked(self, versions: Mapping[str, str]) -> dict[str, str]:
-        """The versions of clusters without their epochs, which are recorded."""
+        """Strip the restore epochs from cluster versions, and record them in `presented_epochs`."""
         unmarked = dict(versions)
         for name, version in unmarked.items():
             if EPOCH_MARK in version:
@@ -115,7 +118,9 @@ class DeltaSession(Session):
         if subscription.type_url == CLUSTER and self._epoch:
             mark = EPOCH_MARK + self._epoch
             upserts = [
-                with_version(CLUSTER, each, each.version + mark) if each.name == self._marked else each
-                for each in upserts
+                with_version(CLUSTER, cluster, cluster.version + mark)
+                if cluster.name == self._marked
+                else cluster
+                for cluster in upserts
             ]
         return delta_response(subscription.type_url, nonce, upserts, content.removed, self._control_plane)

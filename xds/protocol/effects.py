@@ -11,7 +11,8 @@ from xds.config_source import NodeInfo
 class Opened:
     """The first request named its node: admit it, and connect the source of its configuration.
 
-    resumed: the client has resources from an earlier stream, here or at another replica.
+    Attributes:
+        resumed: Whether the client has resources from an earlier stream, to this or another replica.
     """
 
     node: NodeInfo
@@ -20,7 +21,11 @@ class Opened:
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Write `data`, a response of type `type_url`; `names` and `removed` list its content."""
+    """Write a serialized response to the stream.
+
+    Attributes:
+        names: The names of the resources that it adds or updates.
+    """
 
     type_url: str
     nonce: str
@@ -31,7 +36,11 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Acked:
-    """The client accepted a response. `elapsed` is seconds since it was sent."""
+    """The client accepted a response.
+
+    Attributes:
+        elapsed: The seconds since the response was sent.
+    """
 
     type_url: str
     names: tuple[str, ...]
@@ -41,7 +50,11 @@ class Acked:
 
 @dataclass(frozen=True, slots=True)
 class Nacked:
-    """The client rejected a response. `names`: the resources it rejects; empty while they are being isolated."""
+    """The client rejected a response.
+
+    Attributes:
+        names: The invalid resources; empty until they have been identified.
+    """
 
     type_url: str
     names: tuple[str, ...]

@@ -34,13 +34,13 @@ class LingeringClusters:
     def of(
         cls, subscriptions: Mapping[str, Subscription], metadata: Mapping[str, Any]
     ) -> LingeringClusters | None:
-        """Return those of a node; None unless its metadata asks for them."""
+        """Create the tracker for a stream; None unless the node metadata enables the feature."""
         features = metadata.get("features")
         is_wanted = isinstance(features, list | tuple) and FEATURE in features
         return cls(subscriptions, drain_time_in(metadata)) if is_wanted else None
 
     def note(self, deltas: Iterable[Delta]) -> None:
-        """Take note of changes of the snapshot, for the next `hold`."""
+        """Record the removed listeners and clusters for the next `hold`."""
         for delta in deltas:
             if delta.type_url == LISTENER and delta.removed:
                 self._has_lost_listener = True
@@ -48,7 +48,7 @@ class LingeringClusters:
                 self._removed += delta.removed
 
     def hold(self, snapshot: Snapshot, now: float) -> None:
-        """Treat the lingering clusters as unchanged, and those whose time is over, or that are back, as changed."""
+        """Withhold the removal of lingering clusters, until they expire or are in the snapshot again."""
         if self._has_lost_listener:
             self._drains_until = now + self._drain_time_s + MARGIN_S
         if now < self._drains_until:
@@ -71,7 +71,7 @@ class LingeringClusters:
         return min(self._until.values(), default=math.inf)
 
     def _has_endpoints(self, cluster: str) -> bool:
-        """Whether the client has a cluster of the mesh by this name. Those that lead outside end at once."""
+        """Return whether the client has this cluster with EDS endpoints. External clusters are removed immediately."""
         clusters, endpoints = self._subscriptions.get(CLUSTER), self._subscriptions.get(ENDPOINT)
         if clusters is None or endpoints is None:
             return False

@@ -1,4 +1,4 @@
-"""What the first request of a stream says about its client."""
+"""Extract the client's description from the first request of a stream."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from xds.limits import NODE_METADATA_BYTES_MAX
 
 
 def node_info(node: Any) -> NodeInfo:
-    """The parts of an envoy.config.core.v3.Node that matter to a control plane. Raises ValueError if they are too
-    large to be converted on the event loop."""
+    """Convert an envoy.config.core.v3.Node to a NodeInfo.
+
+    Raises:
+        ValueError: The metadata is too large to be converted on the event loop.
+    """
     fields = node.metadata.fields
     resource = fields["dataplane.resource"].string_value if "dataplane.resource" in fields else ""
     if node.metadata.ByteSize() - len(resource.encode()) > NODE_METADATA_BYTES_MAX:

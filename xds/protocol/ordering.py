@@ -104,7 +104,7 @@ def is_serving(
 
 
 def removal_wait(type_url: str, subscriptions: Mapping[str, Subscription], snapshot: Snapshot) -> float:
-    """For how long, at most, removals of this type wait for what may still refer to them; 0: not at all."""
+    """Return the maximum seconds for which removals of this type wait for resources that may refer to them."""
     wait = 0.0
     for other in REMOVED_AFTER.get(type_url, ()):
         if other == FILTER and FILTER not in snapshot:  # this client gets its listeners whole

@@ -25,7 +25,7 @@ from xds.types import Encoded
 
 
 class Rejections:
-    """By name of the resource: `entries`."""
+    """The rejected resources of one subscription, by name, with their retry times."""
 
     __slots__ = ("entries",)
 
@@ -41,7 +41,11 @@ class Rejections:
         return entry is not None and entry.version == version
 
     def add(self, name: str, version: str, message: str, now: float, *, kept: bool) -> None:
-        """The client rejected this version. kept: it still has an earlier one."""
+        """Record that the client rejected a version, and schedule its retry.
+
+        Args:
+            kept: Whether the client still has an earlier version.
+        """
         before = self.entries.get(name)
         if before is not None and before.version == version:
             tries, kept = before.tries + 1, kept or before.kept
@@ -51,12 +55,12 @@ class Rejections:
         self.entries[name] = Rejection(version, message, tries, now, now + pause_s, kept)
 
     def drop(self, names: Iterable[str]) -> None:
-        """The client accepted these resources, or should no longer have them."""
+        """Forget the rejections of resources that the client has accepted, or should no longer have."""
         for name in names:
             self.entries.pop(name, None)
 
     def related_accepted(self, now: float) -> None:
-        """The client accepted a resource that may have been the reason."""
+        """Bring the retries forward, because the client accepted a resource that may have caused the rejections."""
         for name, entry in self.entries.items():
             is_first = entry.tries == 1 and _has_taken_address(name, entry)
             pause_s = 0.0 if is_first else RETRY_RELATED_S * 2 ** min(entry.tries - 1, 16)
@@ -77,7 +81,7 @@ class Rejections:
         return due
 
     def take_exchanged(self) -> list[str]:
-        """Listeners that wait for each other's addresses; each is returned once."""
+        """Return the listeners that were rejected because they swap addresses; each is returned once."""
         exchanged = [
             name for name, entry in self.entries.items() if entry.kept and _has_taken_address(name, entry)
         ]

@@ -76,10 +76,14 @@ class ProtocolError(Exception):
 
 
 class Session(ABC):
-    """The state of one stream. `control_plane` names this replica in each response.
+    """The protocol state of one ADS stream.
 
-    only_certificates: the client's configuration may be newer than the snapshot, so it is only sent its own
-    certificates, and only if it trusts the same CAs as the snapshot.
+    Args:
+        control_plane: The identifier of this replica in each response.
+
+    Attributes:
+        only_certificates: Set while the client's configuration may be newer than the snapshot. The client is then only
+            sent its own certificates, and only if it trusts the same CAs as the snapshot.
     """
 
     def __init__(self, control_plane: str = "") -> None:
@@ -112,7 +116,7 @@ class Session(ABC):
         return self.record(data, now) + self._flush(now)
 
     def record(self, data: bytes, now: float) -> list[Effect]:
-        """Process a request. What it makes due is sent with the next event."""
+        """Process a request without responding. Any responses are sent with the next event."""
         if self._closed:
             return []
         try:
@@ -137,18 +141,21 @@ class Session(ABC):
     def update(
         self, snapshot: Snapshot, deltas: Sequence[Delta], now: float, pending_secrets: Collection[str] = ()
     ) -> list[Effect]:
-        """Take over what the proxy should have now, and send what may be sent: `note`, then `tick`."""
+        """Record a new snapshot and return the responses that are due: `note`, then `tick`."""
         self.note(snapshot, deltas, pending_secrets)
         return self._flush(now)
 
     def note(
         self, snapshot: Snapshot, deltas: Sequence[Delta], pending_secrets: Collection[str] = ()
     ) -> None:
-        """Take over what the proxy should have now; `deltas` name what changed since the last call. The changes are
-        sent with the next event. Must be called as soon as a live snapshot has changed; otherwise a resource could
-        be sent before what it refers to.
+        """Record a new snapshot. Its changes are sent with the next event.
 
-        pending_secrets: the certificates that are being issued and not yet in the snapshot.
+        Call this as soon as a live snapshot has changed; otherwise a resource could be sent before one that it refers
+        to.
+
+        Args:
+            deltas: The changes since the last call.
+            pending_secrets: The certificates that are being issued and not yet in the snapshot.
         """
         first = self._snapshot is None
         if self._discovery is not None:
@@ -180,19 +187,27 @@ class Session(ABC):
         return snapshot if self._discovery is None else self._snapshot
 
     def mark_unconfirmed(self, names: Mapping[str, Collection[str]]) -> None:
-        """Distrust the client's versions of these resources, by type: `unconfirmed` of its last stream. Call before the
-        first snapshot is noted."""
+        """Distrust the versions that the client presents for some resources. Call this before the first `note`.
+
+        Args:
+            names: The result of `unconfirmed` on the client's previous stream.
+        """
         self._unconfirmed = names
         for subscription in self._subscriptions.values():
             subscription.mark_unconfirmed(names.get(subscription.type_url, ()))
 
     def unconfirmed(self) -> dict[str, Collection[str]]:
-        """Return the resources, by type, about which the client will not tell the truth on its next stream."""
-        by_type = {type_url: each.unconfirmed() for type_url, each in self._subscriptions.items()}
+        """Return the resources, by type, whose versions the client may misreport on its next stream."""
+        by_type = {
+            type_url: subscription.unconfirmed() for type_url, subscription in self._subscriptions.items()
+        }
         return {type_url: names for type_url, names in by_type.items() if names}
 
     def set_epoch(self, epoch: str) -> None:
-        """Mark the client's configuration with an epoch. If it lacks the mark, one cluster is sent again."""
+        """Set the restore epoch, which one cluster's version carries.
+
+        If the client has none with it, one is sent again.
+        """
         self._epoch, self._marked = epoch, self.presented_epochs.get(epoch, "")
 
     def withhold(self, is_withheld: IsWithheld | None) -> None:
@@ -202,7 +217,7 @@ class Session(ABC):
             subscription.changed(self._concerned(subscription))
 
     def differences(self, type_url: str) -> dict[str, Change] | None:
-        """What would happen to the client's resources of a type, by name; None if it has not subscribed to the type."""
+        """Return how the snapshot differs from the client's resources of a type, by name; None if not subscribed."""
         subscription = self._subscriptions.get(type_url)
         if subscription is None or not subscription.started:
             return None
@@ -223,19 +238,27 @@ class Session(ABC):
     def quiet(self) -> bool:
         """Return whether the client has acknowledged everything that it should have."""
         is_served = self._snapshot is not None and self._is_withheld is None
-        return is_served and all(each.quiet() for each in self._ordered if each.started)
+        return is_served and all(
+            subscription.quiet() for subscription in self._ordered if subscription.started
+        )
 
     def has_responded(self, type_url: str, *others: str) -> bool:
-        """Whether the client has subscribed to a type, and has accepted or rejected all that it should have of that
-        type and of the others."""
+        """Return whether the client has ACKed or NACKed all its resources of these types.
+
+        It must have subscribed to the first type; the others count only if it has subscribed to them.
+        """
         first = self._subscriptions.get(type_url)
         if self._snapshot is None or first is None or not first.started or first.owed:
             return False
-        subscriptions = (self._subscriptions.get(each) for each in (type_url, *others))
-        return all(each.quiet() for each in subscriptions if each is not None and each.started)
+        subscriptions = (self._subscriptions.get(url) for url in (type_url, *others))
+        return all(
+            subscription.quiet()
+            for subscription in subscriptions
+            if subscription is not None and subscription.started
+        )
 
     def had_some(self, type_url: str) -> bool:
-        """Return whether the client came with resources of a type."""
+        """Return whether the client already had resources of a type when it connected."""
         subscription = self._subscriptions.get(type_url)
         return subscription is not None and (subscription.resumed or subscription.has_unnamed)
 
@@ -245,8 +268,7 @@ class Session(ABC):
         return name in subscription.has if subscription is not None and subscription.started else None
 
     def lacking(self, type_url: str) -> tuple[Collection[str], Collection[str]]:
-        """Return the names of the rejected resources of which the client has no version, and of those of which that is
-        unknown."""
+        """Return two sets of rejected resources: those that the client is missing, and those that it may be missing."""
         subscription = self._subscriptions.get(type_url)
         if subscription is None or not subscription.rejected.entries:
             return (), ()
@@ -419,16 +441,16 @@ class Session(ABC):
             resources[name] for name in sorted(secrets.dirty) if name in resources and name in secrets.names
         )
         upserts = [
-            each
-            for each in due
-            if each.name.startswith(IDENTITY_SECRETS)
-            and secrets.has.get(each.name) != each.version
-            and not secrets.rejected.refuses(each.name, each.version)
+            secret
+            for secret in due
+            if secret.name.startswith(IDENTITY_SECRETS)
+            and secrets.has.get(secret.name) != secret.version
+            and not secrets.rejected.refuses(secret.name, secret.version)
         ]
         return self._respond(secrets, ResponseContent(upserts, []), now) if upserts else []
 
     def _keep_marked(self) -> None:
-        """Have a cluster sent again if none has the epoch in its version, or will have after the next response."""
+        """Ensure that a cluster that the client keeps has the restore epoch in its version, resending one if needed."""
         clusters, resources = self._subscriptions.get(CLUSTER), self._resources(CLUSTER)
         if not self._epoch or clusters is None or not clusters.started:
             return
@@ -457,7 +479,7 @@ class Session(ABC):
         waits.look_again(type_url, blocked.retry_at)
         subscription.lacks_secret = blocked.found and math.isinf(blocked.retry_at)
         if held and not subscription.dirty.difference(
-            (each.name for each in content.upserts), content.removed
+            (resource.name for resource in content.upserts), content.removed
         ):
             waits.no_removals(type_url)
         if waits.first_response(subscription, blocked, now) or not (content or subscription.owed):
@@ -489,7 +511,7 @@ class Session(ABC):
     def _with_new_attempts(
         self, filters: Subscription, content: ResponseContent, attempt: str
     ) -> ResponseContent:
-        """Vary the filters that the client may have rejected, on this stream or on its previous one."""
+        """Make Envoy validate again the filters that it may have rejected, on this stream or the previous one."""
         is_catching_up = filters.resumed and not self._filters_have_caught_up
         upserts = []
         for resource in content.upserts:
@@ -498,7 +520,7 @@ class Session(ABC):
         return ResponseContent(upserts, content.removed)
 
     def _follow_up(self, changed: Sequence[Encoded], added: Sequence[Encoded]) -> None:
-        """Send the endpoints of changed clusters with them, and those of new clusters that have them already."""
+        """Schedule EDS responses for changed clusters, and for new ones whose endpoints the client subscribes to."""
         subscription = self._subscriptions.get(ENDPOINT) or self._add(ENDPOINT)
         names = {endpoints_of(cluster.body) for cluster in changed}
         names |= {endpoints_of(cluster.body) for cluster in added} & subscription.names

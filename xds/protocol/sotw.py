@@ -37,7 +37,7 @@ COMPLETE_TYPES = frozenset((CLUSTER, LISTENER))
 # Envoy repeats `version_info` in each request, and stores it with each resource. Secrets are always listed: one of them
 # is new on each stream.
 LISTED_MAX, LISTED_CHARS = 64, 8
-# In the differences of a complete type, of which only the hash of the whole is known.
+# The placeholder name in `differences` for clusters or listeners, when only the hash of the whole set is known.
 SOME = "*"
 # How Envoy begins the message about a response of which it has applied the valid resources.
 _PARTLY_REJECTED = "Error adding/updating"
@@ -108,13 +108,17 @@ class SotwSession(Session):
     def _recognise(
         self, type_url: str, names: Iterable[str], wildcard: bool, version_info: str
     ) -> Mapping[str, str]:
-        """The versions that the client has, as far as its version_info shows them to be the current ones."""
+        """Return the current resource versions that the client's `version_info` shows it to have."""
         resources = self._resources(type_url)
         wanted = dict(resources) if wildcard else {n: resources[n] for n in names if n in resources}
         state, _, listed = version_info.partition(EPOCH_MARK)
         if state != state_version(wanted):
             parts = set() if type_url in COMPLETE_TYPES else set(listed.split("."))
-            wanted = {name: each for name, each in wanted.items() if each.version[:LISTED_CHARS] in parts}
+            wanted = {
+                name: resource
+                for name, resource in wanted.items()
+                if resource.version[:LISTED_CHARS] in parts
+            }
         self._accepted[type_url] = self._accepted.get(type_url, {}) | wanted
         return {name: resource.version for name, resource in wanted.items()}
 
@@ -140,13 +144,16 @@ class SotwSession(Session):
         if self._epoch and type_url == CLUSTER:
             return version + EPOCH_MARK + self._epoch
         if self._epoch and type_url != LISTENER and (type_url == SECRET or len(state) <= LISTED_MAX):
-            parts = (each.version[:LISTED_CHARS] for each in state.values())
+            parts = (resource.version[:LISTED_CHARS] for resource in state.values())
             return version + EPOCH_MARK + ".".join(parts)
         return version
 
     def _carried(self, subscription: Subscription) -> dict[str, Encoded]:
-        """The rejected resources that responses repeat. The client may run a version from an earlier stream, which this
-        one cannot send, and it would remove that if the name were left out."""
+        """Return the rejected resources that responses must still include.
+
+        The client may be running a version from an earlier stream, which this stream cannot send. Omitting the name
+        would remove that version.
+        """
         if not subscription.has_unnamed or subscription.type_url not in COMPLETE_TYPES:
             return {}
         resources = self._resources(subscription.type_url)
@@ -180,5 +187,7 @@ def state_version(resources: Mapping[str, Encoded]) -> str:
     text = "\n".join(f"{name} {resource.version}" for name, resource in sorted(resources.items()))
     if not any(VARIANT_MARK in resource.version for resource in resources.values()):
         return version_of(text.encode())
-    plain = "\n".join(f"{name} {without_variant(each.version)}" for name, each in sorted(resources.items()))
+    plain = "\n".join(
+        f"{name} {without_variant(resource.version)}" for name, resource in sorted(resources.items())
+    )
     return version_of(plain.encode()) + VARIANT_MARK + version_of(text.encode())

@@ -12,8 +12,10 @@ from xds.config_source import NodeInfo
 class Rejection:
     """A resource version that the client rejected, with its reason. Dropped once it accepts some version.
 
-    tries: how often it was sent. rejected_at, retry_at: the session's clock. kept: whether the client still has an
-    earlier version.
+    Attributes:
+        tries: How often the version was sent.
+        rejected_at, retry_at: Seconds on the session's clock.
+        kept: Whether the client still has an earlier version.
     """
 
     version: str
@@ -26,9 +28,11 @@ class Rejection:
 
 @dataclass(slots=True)
 class TypeStatus:
-    """One resource type on one stream. rejections: the resources it currently rejects, by name.
+    """The response counters and errors of one resource type on one stream.
 
-    presented: resources that the client already had when it subscribed, after a reconnect.
+    Attributes:
+        presented: The number of resources that a reconnecting client already had when it subscribed.
+        rejections: The resources that the client currently rejects, by name.
     """
 
     presented: int = 0
@@ -42,7 +46,7 @@ class TypeStatus:
 
 @dataclass(slots=True)
 class StreamStatus:
-    """One stream. Times are the session's clock (monotonic seconds)."""
+    """A stream's node, and its status by resource type. Times are on the session's clock (monotonic seconds)."""
 
     node: NodeInfo | None = None
     types: dict[str, TypeStatus] = field(default_factory=dict)

@@ -47,7 +47,7 @@ def without_variant(version: str) -> str:
 
 
 def change_of(before: str, after: str) -> Change:
-    """Return what happens to a resource that gets another version."""
+    """Classify a version change: "switched" if only the variant differs (see VARIANT_MARK), else "replaced"."""
     return "switched" if without_variant(before) == without_variant(after) else "replaced"
 
 
@@ -67,8 +67,12 @@ class ResponseContent(NamedTuple):
 
 
 class InFlight(NamedTuple):
-    """A response that awaits its ACK. `before` has the versions it replaced; `answers` is greater than 1 for several
-    responses that the client answers with one request."""
+    """A response that awaits its ACK.
+
+    Attributes:
+        before: The versions that it replaced, by name.
+        answers: The number of responses merged into this one, because the client answered them with one request.
+    """
 
     nonce: str
     upserts: dict[str, str]
@@ -83,7 +87,7 @@ class InFlight(NamedTuple):
         return self.upserts.keys() - self.before.keys()
 
     def followed_by(self, later: InFlight) -> InFlight:
-        """Both responses as one."""
+        """Merge a later response into this one."""
         upserts = {name: version for name, version in self.upserts.items() if name not in later.removed}
         removed = [name for name in self.removed if name not in later.upserts]
         return InFlight(
@@ -128,7 +132,7 @@ class Subscription:
         return self.wildcard or name in self.names
 
     def start(self, has: Mapping[str, str]) -> None:
-        """Process the first request of this type on this stream. has: the versions that the client presents."""
+        """Start the subscription with the resource versions that the client presents in its first request."""
         self.started = True
         self.resumed = bool(has)
         self.has = dict(has)
@@ -150,7 +154,11 @@ class Subscription:
                 self.forced.add(name)
 
     def subscribe_wildcard(self, known: Iterable[str]) -> None:
-        """The client subscribes to everything. `known`: the names of all that exists now."""
+        """Subscribe the client to all resources of this type.
+
+        Args:
+            known: The names of all existing resources.
+        """
         self.wildcard = True
         self.owed = not self.has
         self.dirty.update(known)
@@ -192,14 +200,14 @@ class Subscription:
             self.dirty.update(name for name, alias in aliases.items() if self.has.get(name) != alias.version)
 
     def follow(self, names: Iterable[str]) -> None:
-        """The client waits for these although they did not change (their cluster did)."""
+        """Force unchanged resources to be sent again, such as the endpoints of a changed cluster."""
         for name in names:
             if self.wants(name) or not self.started:
                 self.forced.add(name)
                 self.dirty.add(name)
 
     def mark_unconfirmed(self, names: Iterable[str]) -> None:
-        """The client may have another version of these than it said, or have them although it did not list them."""
+        """Mark the client's versions of these resources as unknown, whether or not it has presented any."""
         for name in names:
             if name not in self.has:
                 self.never_accepted |= {name}
@@ -225,7 +233,7 @@ class Subscription:
         return self.owed or bool(self.dirty or self.exchanged)
 
     def differences(self, resources: Mapping[str, Encoded]) -> dict[str, Change]:
-        """Return what would happen to the client's resources if it got these, by name."""
+        """Return how each of these resources differs from the client's, by name, including removals."""
         changes: dict[str, Change] = {name: "removed" for name in self.has if name not in resources}
         for name, resource in resources.items():
             if self.wants(name) and self.has.get(name) != resource.version:
@@ -237,8 +245,10 @@ class Subscription:
         return not self.in_flight and not self.dirty
 
     def is_outdated(self, resources: Mapping[str, Encoded]) -> bool:
-        """Whether the client keeps an older version of a resource, because it rejected the new one or the new one waits
-        for a certificate."""
+        """Return whether the client is stuck on an older version of any resource.
+
+        It has either rejected the new version, or that version waits for a certificate.
+        """
         if self.lacks_secret and self.dirty:
             return True
         return any(entry.kept and name in resources for name, entry in self.rejected.entries.items())
@@ -281,9 +291,10 @@ class Subscription:
     ) -> ResponseContent:
         """Return what to send now. Clears the dirty names for which nothing is to be sent.
 
-        removals: whether deleted resources may be removed now; otherwise they stay dirty.
-        blocked: which resources must not be sent yet; they stay dirty.
-        is_switching: whether a replaced assignment must stay as it is for now, and dirty.
+        Args:
+            removals: Whether deleted resources may be removed now; otherwise they stay dirty.
+            blocked: Selects the resources that must not be sent yet; they stay dirty.
+            is_switching: Returns whether a replaced assignment must stay unchanged, and dirty, for now.
         """
         if self.exchanged:
             return ResponseContent([], sorted(self.exchanged))
@@ -333,11 +344,11 @@ class Subscription:
             self._add_removal(content, name)
 
     def _skip(self, name: str) -> None:
-        """A resource that does not exist is not mentioned.
+        """Omit a nonexistent resource from the response, instead of reporting it as removed.
 
-        Secrets never are: after `removed_resources`, Envoy 1.40 replaces a working cluster or listener by one without
-        a certificate. Without a response, it keeps the old one for 15 s, while the certificate may still be issued. It
-        drops a secret by itself when nothing refers to it.
+        Secrets are never removed. After `removed_resources`, Envoy 1.40 replaces a working cluster or listener by one
+        without a certificate. Without a response, it keeps the old one for 15 s, while the certificate may still be
+        issued. It drops a secret automatically when nothing refers to it.
 
         Neither are filters: their removal would fail the requests of a draining chain at once.
         """
@@ -366,7 +377,7 @@ class Subscription:
             self.dirty.discard(name)
 
     def sent(self, content: ResponseContent, nonce: str, now: float) -> None:
-        """The content was put into a response with this nonce."""
+        """Record that a response was sent, and now awaits its ACK."""
         upserts = {resource.name: resource.version for resource in content.upserts}
         before = {name: self.has[name] for name in upserts if self._known(name)}
         self.in_flight.append(InFlight(nonce, upserts, before, tuple(content.removed), now))
@@ -405,13 +416,13 @@ class Subscription:
         for position, response in enumerate(self.in_flight):
             if response.nonce == nonce:
                 earlier, self.in_flight = self.in_flight[:position], self.in_flight[position + 1 :]
-                for each in reversed(earlier):
-                    response = each.followed_by(response)
+                for previous in reversed(earlier):
+                    response = previous.followed_by(response)
                 return response
         return None
 
     def acked(self, response: InFlight) -> None:
-        """The response was accepted."""
+        """Record an ACK, which clears the rejections of the response's resources."""
         if self.never_accepted:
             self.never_accepted = self.never_accepted.difference(response.upserts, response.removed) or _NONE
         if self.rejected.entries:
@@ -420,7 +431,7 @@ class Subscription:
     def nacked(
         self, response: InFlight, message: str, now: float, known: tuple[str, ...] = ()
     ) -> tuple[str, ...]:
-        """The response was rejected. Returns the invalid resources, if the message or `known` has them.
+        """Record a NACK. Returns the invalid resources if they are already known, or the error message names them.
 
         Envoy applies the valid resources of a rejected response, but does not count their versions
         as received. So the valid ones are sent again without the invalid one, and until then nothing is
@@ -439,7 +450,7 @@ class Subscription:
         return invalid
 
     def retry(self, now: float) -> None:
-        """Send the rejected resources again whose time has come, in a response of their own."""
+        """Queue the rejected resources whose retry is due, for a separate response."""
         names = self.rejected.take_due(now)
         if names:
             self._try_again(names)

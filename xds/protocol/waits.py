@@ -1,4 +1,4 @@
-"""What has to wait on one stream, since when, and when to look at it again.
+"""Track which updates a stream holds back to keep their order, and when each wait expires.
 
 The rules are those of xds/protocol/ordering.py; this adds the time.
 """
@@ -22,7 +22,7 @@ _NOTHING: Mapping[str, Encoded] = {}
 
 
 class Waits:
-    """The waits of a stream with these subscriptions.
+    """The timers of the updates that one stream holds back.
 
     Attributes:
         pending_secrets: The certificates that are being issued.
@@ -45,7 +45,7 @@ class Waits:
         self._retry_at: dict[str, float] = {}
 
     def begin(self, snapshot: Snapshot) -> None:
-        """Forget what waits no longer, before everything is looked at again."""
+        """Start a round of sending: reset the retry times, and forget the waits that are over."""
         self._snapshot = snapshot
         self._retry_at = {}
         if self._since:
@@ -62,8 +62,11 @@ class Waits:
             }
 
     def is_switching(self, assignment: str, now: float) -> bool:
-        """Whether the cluster of a replaced assignment keeps its endpoints, so that no request reaches an unchecked one
-        while its next version becomes warm. One that the client rejects will not."""
+        """Return whether to hold back a replaced assignment while its cluster turns health checks on or off.
+
+        The old cluster keeps its endpoints while the new version warms, so that no request reaches an unchecked
+        endpoint. There is no wait if the client has rejected the new version.
+        """
         clusters = self._subscriptions.get(CLUSTER)
         if clusters is not None and assignment.removesuffix(CHECKED) in clusters.rejected:
             return False
@@ -78,11 +81,14 @@ class Waits:
         return self._holds(type_url, "remove", wait, now)
 
     def no_removals(self, type_url: str) -> None:
-        """There was nothing to remove."""
+        """Reset the removal timer of a type, because no removal is pending."""
         self._since.pop((type_url, "remove"), None)
 
     def generations(self, now: float) -> bool:
-        """Return whether listeners wait for a reconnected client to present the versions with their generations."""
+        """Return whether to hold back listeners until a reconnected client has presented its generations.
+
+        These are in the versions of its filters, routes and secrets (xds/ecds/stream.py).
+        """
         if not self._subscriptions[LISTENER].resumed or FILTER not in self._snapshot:
             return False
         self._presents_until = min(self._presents_until, now + ORDER_WAIT_S)
@@ -104,7 +110,7 @@ class Waits:
         return has_trust_generations(self._subscriptions[LISTENER].has.values())
 
     def first_response(self, subscription: Subscription, blocked: Blocked, now: float) -> bool:
-        """Whether the first response of a type has to wait because a part of it does: Envoy is ready when it has it."""
+        """Return whether to hold back a type's first response while it is incomplete, as it would make Envoy ready."""
         if subscription.type_url == SECRET and subscription.owed:
             # A proxyless runner subscribes to all secrets, and takes a response without a certificate for "no mTLS".
             issued = self._snapshot.get(SECRET, _NOTHING)
@@ -116,7 +122,7 @@ class Waits:
         return self._holds(subscription.type_url, "first", wait, now)
 
     def blocked(self, type_url: str, now: float) -> Blocked:
-        """Return what resources of a type must not refer to now."""
+        """Return a predicate for the resources of a type that must wait for a secret, cluster or listener."""
         secrets = {name: math.inf for name in self.pending_secrets if not self._has_secret(name)}
         until = dict(secrets) if type_url in SECURED else {}
         if type_url in ROUTING and (unusable := unusable_clusters(self._subscriptions, self._snapshot)):
@@ -142,7 +148,7 @@ class Waits:
         return ends_at if now < ends_at else None
 
     def look_again(self, type_url: str, at: float) -> None:
-        """Something of this type cannot be sent before this time; infinity: before another event."""
+        """Schedule another attempt to send a type. With infinity, only another event triggers one."""
         self._retry_at[type_url] = min(at, self._retry_at.get(type_url, math.inf))
 
     def deadline(self) -> float:
@@ -161,7 +167,7 @@ class Waits:
         return secrets is not None and secrets.has_accepted(name)
 
     def _holds(self, type_url: str, what: str, wait: float, now: float) -> bool:
-        """Whether something that may wait for so many seconds has to wait now."""
+        """Start or continue a wait of at most `wait` seconds, and return whether it is still running."""
         if not wait:
             self._since.pop((type_url, what), None)
             return False
