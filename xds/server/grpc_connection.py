@@ -190,12 +190,12 @@ class GrpcConnection(asyncio.Protocol):
         return self._budgets.addresses, self._network
 
     def _is_fresh(self) -> bool:
-        """Whether the turn of its TLS handshake still covers this connection's work."""
+        """Return whether this new TLS connection is still in the grace period in which it may overdraw its budget."""
         is_cheap = not self._proxies and self._owed_s < limits.FRESH_CONNECTION_CPU_S
         return is_cheap and not self._is_heavy() and self._loop.time() < self._fresh_until
 
     def _is_heavy(self) -> bool:
-        """Whether this connection has had its chance, and so waits behind the others of its address."""
+        """Return whether this connection gets low priority, because its call was rejected or it used much CPU time."""
         was_refused = self._has_called and not self.calls
         return was_refused or self._owed_s > limits.CONNECTION_HEAVY_CPU_S
 
