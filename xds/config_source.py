@@ -30,16 +30,17 @@ from xds.types import Delta, Snapshot
 
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
-    """What a client says about itself in the first request of a stream.
+    """The client's description of itself, from the first request of a stream.
 
-    id: "<mesh>.<name>" for a dataplane, ".<name>" for a zone proxy.
-    cluster: the service name of the node, as set in the bootstrap.
-    metadata: Node.metadata as JSON values, e.g. {"dataplane.proxyType": "ingress", ...}.
-    version: Envoy's version, "1.40.0", or "" if the client does not send it.
-    address: IP address that the stream came from, as the connection shows it; "" if unknown.
-    resumed: the client has resources from an earlier stream.
-    on_demand_requests: those that it has sent on earlier streams.
-    is_on_demand: whether it has only the destinations that it uses; None if that is unknown.
+    Attributes:
+        id: "<mesh>.<name>" for a dataplane, ".<name>" for a zone proxy.
+        cluster: The node's service name, as set in the bootstrap.
+        metadata: Node.metadata as JSON values, e.g. {"dataplane.proxyType": "ingress", ...}.
+        version: Envoy's version, e.g. "1.40.0"; "" if the client does not send it.
+        address: The connection's source IP address; "" if unknown.
+        resumed: Whether the client has resources from an earlier stream.
+        on_demand_requests: The on-demand requests that it sent on earlier streams.
+        is_on_demand: Whether it has loaded only the destinations that it uses; None if unknown.
     """
 
     id: str
@@ -56,30 +57,35 @@ OnChange = Callable[[Sequence[Delta]], None]
 
 
 class ProxyHandle(Protocol):
-    """One connected proxy, as its source sees it."""
+    """A stream's handle on the configuration of its proxy."""
 
     def snapshot(self) -> Snapshot | None:
-        """Everything the proxy should have now; None while that is not known yet."""
+        """Return the proxy's desired resources; None until they are known."""
 
     def pending_secrets(self) -> Collection[str]:
         """Return the names of the secrets that are being issued and not yet in the snapshot."""
 
     def ask(self, requests: Sequence[OnDemandRequest]) -> None:
-        """The proxy asks for destinations. Those that it may reach are added to the snapshot."""
+        """Handle on-demand requests: add the destinations that the proxy may reach to its snapshot."""
 
     def close(self) -> None:
-        """The stream ended: `on_change` is not called again. Idempotent."""
+        """Release the handle when the stream closes. `on_change` is not called again. Idempotent."""
 
 
 class ConfigSource(Protocol):
-    """Derives what each proxy should have."""
+    """Derives each proxy's desired configuration."""
 
     def connect(self, node: NodeInfo, on_change: OnChange) -> ProxyHandle:
         """Start to follow the configuration of `node`. Must not call `on_change` before it returns."""
 
 
 class StreamRefused(Exception):
-    """A stream is not admitted. `code` is a gRPC status name, `detail` is sent to the client."""
+    """The server rejects a stream.
+
+    Attributes:
+        code: The name of a gRPC status.
+        detail: The status message, which is sent to the client.
+    """
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(f"{code}: {detail}")
@@ -88,17 +94,18 @@ class StreamRefused(Exception):
 
 
 class AdmittedHeaders(dict[str, str]):
-    """The headers of an open stream, for a later check: its token may have expired since it was admitted."""
+    """Headers that are checked again for an open stream, whose token may have expired since its admission."""
 
 
 class Authenticator(Protocol):
     """Checks the credentials of a proxy. Has no side effects, so it may be asked any number of times."""
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
-        """Return to admit; raise StreamRefused("UNAUTHENTICATED", "...") otherwise.
+        """Authenticate a stream, or raise StreamRefused("UNAUTHENTICATED", "...").
 
-        headers: the call's initial metadata, lower-case names; the token is in "authorization".
-        Checks of a stream that is already open have AdmittedHeaders.
+        Args:
+            headers: The call's initial metadata, with lower-case names; the token is in "authorization". They are
+                AdmittedHeaders if the stream is already open.
         """
 
 
@@ -106,10 +113,14 @@ class Freshness(Protocol):
     """Delays a stream while its client may have a newer configuration than the source."""
 
     async def wait(self, resumed: bool, node_id: str) -> bool:
-        """Return to continue; raise StreamRefused to end the stream. Called before `Authenticator.admit`.
+        """Wait until the stream may proceed to `Authenticator.admit`, or raise StreamRefused to close it.
 
-        resumed: the client has resources from an earlier stream, here or at another replica.
-        Returns whether those may still be newer; then the client only gets its certificate, until `catch_up` returns.
+        Args:
+            resumed: Whether the client has resources from an earlier stream, to this or another replica.
+
+        Returns:
+            Whether those resources may still be newer than the source. If so, the client only gets its certificate
+            until `catch_up` returns.
         """
 
     async def catch_up(self, node_id: str) -> None:
@@ -120,6 +131,6 @@ class Freshness(Protocol):
 
 
 EndStream = Callable[[str, str], None]
-"""Ends a stream with the name of a gRPC status and its detail."""
+"""A callback that closes a stream, given a gRPC status name and a message."""
 WatchToken = Callable[[NodeInfo, Mapping[str, str], EndStream], AbstractContextManager[None]]
-"""During the block, ends an admitted stream as soon as the token in its headers is no longer valid."""
+"""Returns a context manager that closes an admitted stream as soon as its token is no longer valid."""

@@ -1,4 +1,4 @@
-"""Checks messages by the rules of Envoy's API, so that what Envoy would refuse is known before it is sent.
+"""Check messages against the validation rules of Envoy's API, to find invalid ones before they are sent.
 
 constraints.json has the rules (scripts/make_constraints.py). Envoy applies them to a resource and to every message
 that it packs into an Any.
@@ -48,9 +48,10 @@ def _constraints() -> Mapping[str, Mapping[str, Any]]:
 
 
 def violations(message: Message, *, partial: bool = False, path: str = "") -> Iterator[str]:
-    """Yield what Envoy would say of a message, as `field: must …`.
+    """Yield the validation errors that Envoy would report for a message, as `field: must …`.
 
-    partial: the message is merged into another one, so what it lacks may be there.
+    Args:
+        partial: The message will be merged into another one, so required fields may be missing.
     """
     descriptor = message.DESCRIPTOR
     rules = _constraints().get(descriptor.full_name, {})

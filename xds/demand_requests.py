@@ -22,9 +22,15 @@ RANGE, LISTED, NAME = "range", "listed", "name"
 MINUTE = "%Y%m%d%H%M"
 STATS = "system_on_demand"
 MARKER = f"{STATS}/marker"
-"""A cluster that a proxy has while it lacks listeners of the mesh, so that every replica knows that on a new stream."""
+"""The cluster that marks a proxy as having only some of the mesh's listeners.
+
+The proxy presents it on a new stream, so every replica can tell.
+"""
 LISTENERS_METADATA = "io.raftmesh.on_demand"
-"""In the cluster that answers a request: its keys are the listeners that must serve before the cluster is sent."""
+"""The metadata namespace of an on-demand answer.
+
+Its keys name the listeners that must be serving before that cluster is sent.
+"""
 
 _REQUEST = re.compile(
     rf"{PREFIX}(?:({RANGE}|{LISTED}):([0-9]{{12}}):([0-9a-f.:]{{2,45}})|{NAME}:([a-z0-9_.-]{{1,253}}))"
@@ -32,7 +38,13 @@ _REQUEST = re.compile(
 
 
 class OnDemandRequest(NamedTuple):
-    """subject: an IP address or a host name. minute: by the proxy's clock; "" for a host name."""
+    """A proxy's request for a destination that it has not loaded.
+
+    Attributes:
+        kind: RANGE, LISTED or NAME.
+        minute: The time of the request by the proxy's clock, in the format MINUTE; "" for a host name.
+        subject: An IP address or a host name.
+    """
 
     kind: str
     minute: str
@@ -45,7 +57,7 @@ class OnDemandRequest(NamedTuple):
 
     @property
     def asked_s(self) -> float:
-        """The end of its minute in Unix seconds; 0 if that is no time."""
+        """The end of the request's minute in Unix seconds; 0 if the minute is missing or invalid."""
         try:
             return datetime.strptime(self.minute, MINUTE).replace(tzinfo=UTC).timestamp() + 60
         except ValueError:
@@ -53,7 +65,7 @@ class OnDemandRequest(NamedTuple):
 
 
 def parse_on_demand_request(cluster: str) -> OnDemandRequest | None:
-    """Return the request in the name of a cluster; None if it is malformed, or no request."""
+    """Parse a cluster name as an on-demand request; None if it is not a well-formed one."""
     match = _REQUEST.fullmatch(cluster)
     if match is None:
         return None

@@ -1,4 +1,4 @@
-"""Envoy resources as bytes, made once and spliced from then on.
+"""Serialize each Envoy resource once, and build responses by concatenating the bytes.
 
 Protobuf's repeated fields concatenate: the bytes of a message are the bytes of its fields, one
 after the other. So a response is the concatenation of `resources` entries that were framed when
@@ -26,7 +26,7 @@ LB_METADATA = "envoy.lb"
 SOCKET_METADATA = "envoy.transport_socket_match"
 LABELS_METADATA = "io.kuma.labels"
 UNMESHED = {"raftmesh.io/unmeshed": True}
-"""In SOCKET_METADATA of an endpoint without a proxy. Its value is no string, so that no tag can imitate it."""
+"""The SOCKET_METADATA of an endpoint without a proxy. The value is not a string, so no tag can imitate it."""
 _Pairs = tuple[tuple[str, str], ...]
 _WORK_PER_TAG = 4
 _VERSION_BYTES = 8
@@ -74,7 +74,7 @@ def _framed(type_url: str, name: str, body: bytes, version: str) -> Encoded:
 
 @lru_cache(maxsize=4096)
 def _any_head(type_url: str, length: int) -> bytes:
-    """The bytes of the field `resource` before a body of this length."""
+    """Return the bytes of the field `Resource.resource` that precede a body of this length."""
     packed = field(2, any_bytes(type_url, bytes(length)))
     return packed[: len(packed) - length]
 
@@ -92,14 +92,14 @@ def with_version_suffix(type_url: str, resource: Encoded, suffix: str) -> Encode
 
 
 def as_variant(type_url: str, resource: Encoded, plain: Encoded) -> Encoded:
-    """Return a resource under a version that begins with the one of its plain form (see VARIANT_MARK)."""
+    """Return the resource with the version of its plain form prepended to its own (see VARIANT_MARK)."""
     if resource.version == plain.version:
         return resource
     return _framed(type_url, resource.name, resource.body, plain.version + VARIANT_MARK + resource.version)
 
 
 def with_head(shared: Encoded, head: Encoded, split: SplitListener | None = None) -> Encoded:
-    """Return the merger of two messages under the name of `head`, without copying or hashing the shared one."""
+    """Merge one proxy's own fields and name into a shared resource, without copying or hashing the latter."""
     version = head.version + shared.version
     return Encoded(
         head.name, version, shared.frame, shared.body_start, shared.body_end, split=split, head=head.body
@@ -120,8 +120,10 @@ def delta_response(
 ) -> bytes:
     """Return the bytes of a DeltaDiscoveryResponse."""
     parts = [
-        _framed(type_url, each.name, each.body, each.version).frame if each.head else each.frame
-        for each in resources
+        _framed(type_url, resource.name, resource.body, resource.version).frame
+        if resource.head
+        else resource.frame
+        for resource in resources
     ]
     parts.append(field(4, type_url.encode()))
     parts.append(field(5, nonce.encode()))
@@ -152,8 +154,9 @@ def socket_endpoint_frame(address: str, port: int, rest: bytes = b"") -> bytes:
 
     Hand-encoded: 0.7 us where objects take 11.
 
-    rest: the bytes of an LbEndpoint with only the fields after `endpoint` (health_status,
-    metadata, load_balancing_weight), typically shared by all endpoints with the same tags.
+    Args:
+        rest: A serialized LbEndpoint with only the fields after `endpoint` (health_status, metadata,
+            load_balancing_weight), typically shared by all endpoints with the same tags.
     """
     socket = field(2, address.encode()) + b"\x18" + varint(port)
     # LbEndpoint.endpoint = 1, Endpoint.address = 1, Address.socket_address = 1.
@@ -173,24 +176,24 @@ def endpoint_rest(tags: _Pairs, labels: _Pairs, weight: int = 1, *, is_unmeshed:
 
 
 def merged_frame(frames: Sequence[bytes]) -> bytes:
-    """Return the first of several frames of endpoints, with the sum of their weights."""
+    """Merge several encoded endpoints into the first one, which gets the sum of their weights."""
     return reweighted_frame(frames[0], sum(map(frame_weight, frames)))
 
 
 def frame_weight(frame: bytes) -> int:
-    """Return the load-balancing weight in the frame of an endpoint."""
+    """Return the load-balancing weight of an encoded endpoint."""
     return int(_lb_endpoint(frame).load_balancing_weight.value or 1)
 
 
 def reweighted_frame(frame: bytes, weight: int) -> bytes:
-    """Return the frame of an endpoint with another load-balancing weight."""
+    """Return an encoded endpoint with its load-balancing weight replaced."""
     endpoint = _lb_endpoint(frame)
     endpoint.load_balancing_weight.value = weight
     return field(2, serialize(endpoint))
 
 
 def draining_frame(frame: bytes) -> bytes:
-    """Return the frame of an endpoint that gets no new calls, and does not count towards the panic threshold."""
+    """Mark an encoded endpoint as DRAINING: it gets no new calls, and does not count towards the panic threshold."""
     endpoint = _lb_endpoint(frame)
     endpoint.health_status = "DRAINING"
     return field(2, serialize(endpoint))
@@ -204,8 +207,9 @@ def _lb_endpoint(frame: bytes) -> Any:
 class LocalityEndpoints:
     """The endpoints of one locality and priority, joined once: unchanged localities cost nothing.
 
-    endpoints: frames made by `socket_endpoint_frame`.
-    weight: load_balancing_weight of the locality; None leaves it out.
+    Attributes:
+        endpoints: Results of `socket_endpoint_frame`.
+        weight: The locality's load_balancing_weight; None omits it.
     """
 
     endpoints: tuple[bytes, ...]
@@ -244,7 +248,8 @@ def encode_assignment(
 ) -> Encoded:
     """Return the ClusterLoadAssignment of a cluster, spliced from the frames of its localities.
 
-    rest: bytes of the fields after `endpoints` (policy), usually none.
+    Args:
+        rest: The serialized fields after `endpoints` (policy), usually none.
     """
     body = b"".join((field(1, cluster_name.encode()), *(part.frame for part in localities), rest))
     return encode(ENDPOINT, cluster_name, body)
@@ -258,5 +263,5 @@ def renamed_assignment(assignment: Encoded, cluster_name: str) -> Encoded:
 
 @lru_cache(maxsize=4096)
 def empty_assignment(cluster_name: str) -> Encoded:
-    """Return a service without endpoints. Sent in place of a removal, which Envoy acknowledges and ignores."""
+    """Return an assignment without endpoints. It replaces a removal, which Envoy acknowledges and ignores."""
     return encode_assignment(cluster_name, ())

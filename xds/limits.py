@@ -6,39 +6,40 @@ from __future__ import annotations
 # with names of 80 bytes are about 11 MB. Envoy's node with all its extensions is about 70 KB.
 REQUEST_BYTES_MAX = 16 << 20
 
-# The same before a stream's token is known to be valid: to process a message takes a tenth of a second per MiB, in
-# which the event loop is blocked. A node with the largest Dataplane (1 MiB) fits.
+# The request size before a stream's token is verified. Processing a message blocks the event loop for a tenth of a
+# second per MiB. A node with the largest Dataplane (1 MiB) fits.
 UNVERIFIED_REQUEST_BYTES_MAX = (1 << 20) + (256 << 10)
-# What the calls of a server hold whose tokens were not verified: of one address, and of all.
+# Memory held by a server's calls with unverified tokens: per client address, and in total.
 UNVERIFIED_BYTES_PER_ADDRESS_MAX = 16 << 20
 UNVERIFIED_BYTES_MAX = 64 << 20
-# The same with valid tokens, for unfinished requests and streams that wait for admission: of one token, and of all.
+# Memory held by incomplete requests and streams awaiting admission, if their tokens are valid: per token, and in total.
 # That is some hundred ordinary proxies with one token, or two seconds of admissions.
 VERIFIED_BYTES_PER_TOKEN_MAX = 64 << 20
 VERIFIED_BYTES_MAX = 256 << 20
-# What a call that is not admitted counts for, besides its headers and requests: its task, session and timers.
+# The memory charged to a call that is not admitted yet, besides headers and requests: its task, session and timers.
 CALL_BYTES = 16 << 10
 
-# Processor time for the clients of one address that are not authenticated: a share of one core, and a burst that pays
-# for a hundred proxies at once. What a client has cost is refunded when it is authenticated.
+# CPU time for the unauthenticated clients of one address: a share of one core, and a burst that covers a hundred
+# simultaneous proxies. A client's CPU time is refunded when it authenticates.
 UNAUTHENTICATED_CPU_SHARE = 0.1
 UNAUTHENTICATED_CPU_BURST_S = 2.0
-# Paid in advance when such a connection starts a call, so that it need not wait again in the middle of its request.
+# Charged in advance when an unauthenticated connection starts a call, so that it is not throttled in mid-request.
 CALL_DEPOSIT_CPU_S = 0.02
-# A connection that has had its turn for a TLS handshake does not wait again until it is this old, or has cost this
-# much. In a flood from its address, it would otherwise have to be lucky once more for each of its packets.
+# Once a connection was allowed its TLS handshake, it is not throttled until it reaches this age or CPU time. During a
+# flood from its address, each of its packets would otherwise have to compete for the budget again.
 FRESH_CONNECTION_S = 2.0
 FRESH_CONNECTION_CPU_S = 0.01
 # By how much all such connections of an address may overdraw its budget.
 FRESH_CONNECTIONS_CREDIT_S = 0.1
-# Memory of the connections without an authenticated call: each without its input, those of one address, and all.
+# Memory of connections without an authenticated call: the estimate for one, excluding its input; the limit per address;
+# and the total limit.
 CONNECTION_BYTES = 32 << 10
 UNAUTHENTICATED_CONNECTION_BYTES_PER_ADDRESS_MAX = 64 << 20
 UNAUTHENTICATED_CONNECTION_BYTES_MAX = 256 << 20
-# The same for reading the requests of one admitted proxy. It takes less than a thousandth of a core.
+# The CPU budget for reading the requests of one admitted proxy, which needs less than a thousandth of a core.
 PROXY_CPU_SHARE = 0.25
 PROXY_CPU_BURST_S = 5.0
-# A connection that has cost this much without authentication waits behind the others of its address, or is closed.
+# The CPU time after which an unauthenticated connection gets low priority within its address, or is closed.
 # Envoy's takes some milliseconds, and two seconds with the longest request.
 CONNECTION_HEAVY_CPU_S = 0.05
 CONNECTION_UNADMITTED_CPU_S_MAX = 3.0
@@ -46,7 +47,7 @@ CONNECTION_UNADMITTED_CPU_S_MAX = 3.0
 HANDSHAKE_CPU_S = 0.002
 CALL_CPU_S = 0.0005
 PARSED_BYTE_CPU_S = 0.1 / (1 << 20)
-# Accounts of one budget, at some 1 KB each; and connections and requests that wait for one account.
+# The accounts in one CPU budget, about 1 KB each; and the connections and requests queued for one account.
 CPU_ACCOUNTS_MAX = 20_000
 DEFERRED_PER_ACCOUNT_MAX = 5_000
 
@@ -68,9 +69,8 @@ ORDER_WAIT_S = 5.0
 # holds a connection: an answer that comes before them closes it.
 ANSWER_WAIT_S = 14.0
 
-# How long a cluster keeps its endpoints while the version with, or without, checks of unreachable endpoints becomes
-# warm:
-# longer than the first check. A client that needs longer then gets updates again.
+# How long a cluster's endpoints stay unchanged while Envoy warms the cluster version that turns health checks of
+# unreachable endpoints on or off. This is longer than the first check. After it, a slower client gets updates again.
 SWITCH_WAIT_S = 3.0
 
 # On a new stream, a client that had resources subscribes to its types one after the other, without
@@ -79,15 +79,15 @@ RESUME_WAIT_S = 1.0
 
 # A proxy has three streams; a load balancer may put those of many proxies on one connection.
 STREAMS_PER_CONNECTION_MAX = 2_000
-# What a client may send on a stream beyond what has been read: some load reports.
+# The HTTP/2 flow-control window of a stream: enough for a few load reports.
 STREAM_WINDOW_BYTES = 512 << 10
-# The frames that every client of HTTP/2 accepts, and the size of a record of TLS.
+# The frame size that every HTTP/2 client accepts, which is also the size of a TLS record.
 FRAME_BYTES = 16 << 10
 # Requests of one stream that are processed in one event-loop iteration: Envoy sends one or two for each type.
 REQUESTS_AT_ONCE = 8
-# The text of a status: escaped, it fits the 8 KiB of trailers that clients of gRPC accept.
+# The length of a gRPC status message. Once escaped, it fits the 8 KiB of trailers that gRPC clients accept.
 STATUS_BYTES_MAX = 2_500
-# Of a connection: bytes that are unsent although its streams wait, and received bytes that have had no effect.
+# Per connection: the output that is buffered despite back-pressure on its streams, and input that has had no effect.
 CONNECTION_BUFFER_BYTES_MAX = 4 << 20
 # How long the frames of one connection are processed without a pause.
 CONNECTION_SLICE_S = 0.005
@@ -127,7 +127,7 @@ UNADMITTED_PER_ADDRESS_MAX = 2_000
 # during which a proxy with an unreliable link may reconnect a few times.
 STREAMS_PER_PROXY_MAX = 8
 
-# How often a health stream is admitted again: its Dataplane may have got tags that its token does not cover.
+# How often an HDS stream is authenticated again: its Dataplane may have gained tags that its token does not cover.
 HEALTH_ADMISSION_S = 20.0
 
 # The minimum pause between two reports on a health stream. Envoy is told to report every few seconds.
@@ -148,15 +148,15 @@ UNACKNOWLEDGED_MAX = 120
 # milliseconds: so Envoy is ready when all of them work. Then those that need no certificate are sent.
 FIRST_SECRET_WAIT_S = 2.0
 
-# Proxies of which a replica remembers, after the end of their streams, which versions they may misreport: those that
-# rejected something in the last moment. If all proxies of a large mesh do, the oldest are forgotten.
+# A proxy that rejects something just before its stream closes may misreport those versions on the next one. A replica
+# tracks this many such proxies, and forgets the oldest if all proxies of a large mesh do so.
 UNCONFIRMED_PROXIES_MAX = 10_000
 
-# Names that are searched for in each resource that may refer to one of them. With more, all resources wait.
+# How many unavailable names a resource is searched for before it is sent. With more, all resources are held back.
 NAMES_SEARCHED_MAX = 32
 
-# A rejected resource is tried again after these pauses, which double each time: from time to time, and after a
-# related resource was accepted.
+# Exponential back-off for resending a rejected resource: the initial and maximum delay of periodic retries, and the
+# initial delay if the client has accepted a related resource.
 RETRY_S = 10.0
 RETRY_S_MAX = 600.0
 RETRY_RELATED_S = 1.0
@@ -174,18 +174,18 @@ PATCH_CHARS_MAX = 256 << 10
 LOAD_REPORT_BYTES_MAX = 2 << 20
 # The least time between load reports; shorter than any interval that proxies are told.
 LOAD_REPORT_PAUSE_S = 0.25
-# For proxies whose reports are not wanted: Envoy cannot be told to stop.
+# The reporting interval for proxies whose load reports are not needed: Envoy cannot be told to stop.
 LOAD_UNWANTED_INTERVAL_S = 3600.0
 
 # A report of statistics: 700 bytes per histogram, 200 per counter. Series beyond the limit are counted as capped.
 STAT_REPORT_BYTES_MAX = 4 << 20
 STAT_SERIES_MAX = 2_000
-# Beyond this the report is refused: more than the caps of Envoy allow, and a gauge for each cluster.
+# A report with more names is rejected. This exceeds Envoy's own caps plus one gauge per cluster.
 STAT_NAMES_MAX = 50_000
 
 # Comparing two sets of permissions takes a few steps for each client that they name. Beyond this number, which takes
 # some tens of milliseconds, a change counts as taking access away.
 IMPLICATION_STEPS_MAX = 200_000
-# A proxy remembers whom a filter admits in that filter's version. These suffice for a few hundred callers.
+# The size of the access condition stored in a filter's version (xds/ecds/stream.py): enough for a few hundred callers.
 ACCESS_TOKEN_CHARS_MAX = 4096
 ACCESS_JSON_BYTES_MAX = 32 << 10

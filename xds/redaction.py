@@ -1,4 +1,4 @@
-"""Envoy's configuration as it may be shown: without what Envoy itself calls sensitive.
+"""Redact the fields that Envoy's API marks as sensitive, so that configuration can be shown to users.
 
 The descriptors say which fields these are (`debug_redact`, see scripts/make_descriptors.py). Beside them, bytes
 in a DataSource come from Secrets of a mesh: of these only certificates are shown.
@@ -54,7 +54,7 @@ def _field(field: Any, value: Any) -> Any:
         if declared is None:
             return value
         return {key: _message(declared.full_name, inner) for key, inner in value.items()}
-    if not _may_hold(declared.full_name):
+    if not _may_be_sensitive(declared.full_name):
         return value
     if isinstance(value, list):
         return [_message(declared.full_name, inner) for inner in value]
@@ -62,7 +62,7 @@ def _field(field: Any, value: Any) -> Any:
 
 
 def _hidden(value: Any, *, is_bytes: bool = False) -> Any:
-    """Texts replaced, the rest of the form kept: it tells that something is there."""
+    """Redact all strings in a JSON value, but keep its structure to show which fields are set."""
     if isinstance(value, dict):
         return {name: _hidden(inner, is_bytes=name == "inlineBytes") for name, inner in value.items()}
     if isinstance(value, list):
@@ -82,8 +82,8 @@ def _fields(full_name: str) -> Mapping[str, Any]:
 
 
 @cache
-def _may_hold(full_name: str) -> bool:
-    """Whether something sensitive can be anywhere below a message of that type."""
+def _may_be_sensitive(full_name: str) -> bool:
+    """Return whether this message type can contain a sensitive field at any depth."""
     waiting, seen = [full_name], {full_name}
     while waiting:
         name = waiting.pop()

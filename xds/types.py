@@ -1,4 +1,4 @@
-"""What passes between derivation, delta stream and server: encoded resources and deltas."""
+"""The types shared by derivations, sessions and the server: encoded resources and deltas."""
 
 from __future__ import annotations
 
@@ -21,25 +21,30 @@ RUNTIME = _PREFIX + "envoy.service.runtime.v3.Runtime"
 SEND_ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, FILTER, ROUTE)
 
 CHECKED = "#checked"
-"""Ends the name of an assignment in which unreachable endpoints get traffic: only a health-checked cluster may use it.
-It takes the place of the assignment without this suffix (xds/envoy/messages/load_assignment.py)."""
+"""The name suffix of an assignment that includes unreachable endpoints. Only a health-checked cluster may use it.
+
+It replaces the assignment without this suffix (xds/envoy/messages/load_assignment.py).
+"""
 VARIANT_MARK = "+"
-"""In the version of a resource that depends on which instances run, it follows the version of the plain resource: a
-cluster without such checks, or a listener that has a whole MeshGlobalRateLimit to itself. A restore compares only that.
+"""The separator in the version of a variant, which is a resource that depends on which instances are running.
+
+The part before it is the version of the plain resource: a cluster without health checks of unreachable endpoints, or a
+listener with the undivided limit of a MeshGlobalRateLimit. After a restore, only that part is compared.
 """
 
 
 class Encoded(NamedTuple):
     """One Envoy resource, encoded once and shared by every stream that subscribes to it.
 
-    version: hash of the content, so equal on all replicas for equal content.
-    frame: the bytes of one `resources` entry of a DeltaDiscoveryResponse (tag, length and
-    a `Resource{name, version, Any}`), ready to be concatenated into a response.
-    body_start, body_end: where `body` is in the frame.
-    fallback: of an assignment with the suffix CHECKED, the one for a client that cannot begin the checks.
-    split: of a listener for application traffic, its form for a client with filter discovery.
-    head: of a listener that equal proxies share, the fields of one proxy. `body` begins with them; `frame` lacks them.
-    trust: of a secret with CAs, the clients that these admit.
+    Attributes:
+        version: A hash of the content, so all replicas agree on it.
+        frame: One serialized `resources` entry of a DeltaDiscoveryResponse (tag, length and a `Resource{name, version,
+            Any}`), ready to be concatenated into a response.
+        body_start, body_end: The offsets of `body` in the frame.
+        fallback: For an assignment with the suffix CHECKED, the one to send if the client cannot start the checks.
+        split: For a listener with application traffic, the parts to send to a client with filter discovery.
+        head: For a shared listener, one proxy's own fields. `body` begins with them; `frame` omits them.
+        trust: For a CA secret, the clients that its CAs admit.
     """
 
     name: str
@@ -59,7 +64,7 @@ class Encoded(NamedTuple):
 
 
 class OwnFields(NamedTuple):
-    """The fields in which the listeners of equal proxies differ: a name, an address, and tags."""
+    """The per-proxy fields of an otherwise shared listener: name and address, with and without the tags."""
 
     tagged: Encoded
     untagged: Encoded
@@ -72,7 +77,7 @@ class HttpDiscovery(Enum):
     FILTERS = auto()
     """Its HTTP filters and its routes."""
     MANAGER = auto()
-    """All of it. All chains of such a listener drain together, so it does not suit independent ones."""
+    """The whole manager. All chains of such a listener drain together, so this does not suit independent chains."""
 
 
 class SplitOptions(NamedTuple):
@@ -154,7 +159,7 @@ class SplitListener:
 
 
 class Delta(NamedTuple):
-    """A change of what one proxy should have, of one type."""
+    """A change to one proxy's desired resources of one type."""
 
     type_url: str
     upserts: tuple[Encoded, ...]
@@ -171,4 +176,4 @@ LATENCY_BOUNDS_MS = (
     0.5, 1, 2, 3, 5, 7.5, 10, 15, 20, 30, 50, 75, 100, 150, 200, 300, 500, 750, 1_000, 1_500, 2_000, 3_000, 5_000,
     10_000, 15_000, 30_000, 60_000,
 )  # fmt: skip
-"""The buckets of their histograms. Running proxies have these in their bootstrap, so they cannot change."""
+"""The bucket bounds of the latency histograms. They cannot change: running proxies have them in their bootstrap."""
