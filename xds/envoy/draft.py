@@ -1,4 +1,4 @@
-"""Drafts: Envoy's messages as plain dicts while they are being built.
+"""Represent Envoy's protobuf messages as plain dicts, called drafts, while they are being built.
 
 A derivation writes a draft, policies edit it in the order of their kinds, then `message` builds the protobuf message
 in one step (nested dicts as constructor arguments are the fastest way in upb). Keys are the field names of the proto
@@ -45,7 +45,7 @@ class Fields(dict[str, Any]):
 
 
 def message(name: str, draft: Mapping[str, Any]) -> Any:
-    """Return the message `name` that a draft describes. Raises ValueError for an unknown field."""
+    """Build the protobuf message with the given full name from a draft. Raises ValueError for an unknown field."""
     return msg(name)(**_members(draft))
 
 
@@ -80,7 +80,7 @@ def _built(value: Any) -> Any:
 
 
 def copy_draft(draft: Draft) -> Draft:
-    """Return a draft that can be edited without changing this one."""
+    """Return a deep copy of a draft."""
     return copy.deepcopy(draft)
 
 

@@ -4,14 +4,14 @@
 # sets of subscribers (about 100 KB per proxy in a mesh of a thousand services).
 PROXIES_MAX = 10_000
 
-# The encoded resources that one plan or group may add. Every listener and route has its own copy of the policies that
-# apply to it, so a Dataplane and a policy that are valid apart can need gigabytes together. A proxy that reaches 20,000
-# services has a quarter of this.
+# The maximum size of the encoded resources that one plan or group may add. Every listener and route has its own copy of
+# the policies that apply to it, so a Dataplane and a policy that are each valid can need gigabytes together. A proxy
+# that reaches 20,000 services uses a quarter of this.
 PLAN_BYTES_MAX = 128 * 2**20
 
 
-# Derivations per slice, after which the event loop runs other tasks: at 0.1 to 0.5 ms each some milliseconds.
-# With half as many, a slice serves two proxies, and switching between tasks takes a tenth of the time.
+# Derivations per time slice, after which the event loop runs other tasks. At 0.1 to 0.5 ms each, a slice takes a few
+# milliseconds. With half as many, a slice serves two proxies, and task switching takes a tenth of the time.
 SLICE = 32
 
 # In every n-th slice, proxies that just connected or changed have no priority: there may always be more of them, and a
@@ -26,11 +26,11 @@ APPLY_COST = 4
 # reconnects (30 s, after a few shorter ones).
 LINGER_S = 30.0
 
-# Resources that an explanation names: each endpoint of a large service is a cause of its assignment, and
-# finding each one takes a few derivations.
+# The maximum number of causes in an explanation. Each endpoint of a large service is a cause of its load assignment,
+# and finding each one takes a few derivations.
 CAUSES_MAX = 100
 
-# In a resource of more than 2 KB fewer are listed: at least 3, and at most this divided by its size.
+# For a resource above 2 KB, the limit of causes is EXPLAINED_BYTES_MAX divided by its size, but at least CAUSES_MIN.
 EXPLAINED_BYTES_MAX = 200_000
 CAUSES_MIN = 3
 
@@ -38,7 +38,7 @@ CAUSES_MIN = 3
 # step, so this bounds memory more than time.
 CANDIDATES_MAX = 20_000
 
-# Policies without effect that an explanation lists with their reasons; people read it.
+# The maximum number of policies without effect that an explanation lists, to keep it readable.
 PASSED_OVER_MAX = 500
 
 # Commits that are reverted, one after the other, to find the one that set a value.
@@ -59,18 +59,18 @@ CONDITIONS_PER_EXPRESSION = 32
 # the most important ones of each kind.
 OVERRIDES_CHECKED_MAX = 20
 
-# How long a proxy holds a connection while it asks for the destination: longer than it takes to find another replica.
+# How long a proxy holds a connection while it requests the destination. It outlasts a failover to another replica.
 HOLD_S = 15
 
-# Requests for virtual addresses in the life of one Envoy, which keeps each of them for ever. One that asks more often
-# is scanning, or keeps calling what does not exist: it gets a list of the addresses for which it may ask.
+# On-demand requests for virtual IPs during one Envoy's lifetime; Envoy never frees them. A proxy that exceeds this is
+# scanning or calling nonexistent addresses, so it is sent the list of addresses that it may request.
 RANGE_ASKED_MAX = 512
 
-# All on-demand requests in the life of one Envoy. It presents them on each new stream, whose names are limited.
-# Beyond this, it gets all destinations and holds no connection any more.
+# All on-demand requests during one Envoy's lifetime. Envoy repeats them on each new stream, and a stream's resource
+# names are limited. Beyond this, the proxy gets all destinations and stops holding connections.
 ON_DEMAND_REQUESTS_MAX = 20_000
 
-# Requests for host names; beyond it, the proxy gets all names.
+# On-demand requests for host names per proxy. Beyond this, the proxy gets all DNS names.
 NAMES_ASKED_MAX = 512
 
 # Requests for addresses that are in effect for one proxy. Each further one derives its plan again, at a cost that
@@ -80,9 +80,9 @@ ADDRESSES_ASKED_MAX = 1_500
 # Connections wait for the on-demand requests of this minute and of the last one, at each of the two holding chains.
 REQUESTS_PER_ADDRESS_MAX = 3
 
-# A timer keeps a proxy in memory after it has gone, so none is set for longer.
+# The longest timer for a proxy. A pending timer keeps the proxy in memory after it has disconnected.
 WAKE_S_MAX = 300.0
 
-# A proxy earns a plan for new requests in this time, and some more for each request in effect: far more than
-# that takes. It may be ahead by the burst, which is enough for 200 first calls one after the other.
+# The rate limit for recomputing a proxy's plan after on-demand requests. Each recomputation is charged a base time plus
+# a time per active request, far more than it really takes. The burst allows 200 consecutive first calls.
 REPLANNING_S, REPLANNING_S_PER_REQUEST, REPLANNING_BURST_S = 0.05, 0.001, 30.0

@@ -1,4 +1,4 @@
-"""Finds the policies, rules and other resources that determine a value of a proxy's configuration, by removing them.
+"""Find the policies, rules and other resources that determine a value in a proxy's configuration, by removing them.
 
 The question "which policy sets this value?" has an exact answer without any tracking inside the derivations: remove
 the policy, derive again, and check whether the value has changed. The engine makes this cheap, because only what read
@@ -50,7 +50,7 @@ class Part:
 
 
 def parts_of(resource: Resource) -> list[Part]:
-    """Return the elements of a policy in order. A resource without lists has one part."""
+    """Return one part for each entry in a policy's `to`, `from` and `rules`, or else one for the whole resource."""
     if resource.kind not in POLICY_KINDS:
         return [Part(resource.key)]
     parts = [
@@ -62,7 +62,7 @@ def parts_of(resource: Resource) -> list[Part]:
 
 
 def ordered_parts(view: View, policies: Iterable[Item]) -> list[Part]:
-    """Return the parts of policies, least important first; elements of `to` are also ordered by their targets."""
+    """Return the entries of policies by ascending priority. `to` entries are also ordered by their targets."""
     ordered: list[Part] = []
     outbound: list[Item] = []
     for policy in policies:
@@ -77,7 +77,7 @@ def ordered_parts(view: View, policies: Iterable[Item]) -> list[Part]:
 
 
 def without(view: View, parts: Iterable[Part]) -> list[Change]:
-    """Return the changes of a view that remove these parts."""
+    """Return the view changes that delete the given resources and policy entries."""
     by_key: dict[ResourceKey, list[Part]] = {}
     for part in parts:
         by_key.setdefault(part.key, []).append(part)
@@ -97,10 +97,14 @@ def _reduced(view: View, key: ResourceKey, gone: Sequence[Part]) -> Resource | N
 
 
 class Probe:
-    """One place in the configuration of a proxy, and its value with and without certain resources.
+    """Evaluates one value in a proxy's Envoy configuration, with and without certain mesh resources.
 
-    view, plan: the state, and the proxy's plan. path: a place in the resource `name`, or all of it. It derives in a
-    separate engine, so that these experiments do not affect others.
+    It uses its own engine, so these experiments do not affect connected proxies.
+
+    Args:
+        plan: The query for the proxy's plan.
+        name: The name of the Envoy resource.
+        path: The value's location in that resource's JSON; empty for the whole resource.
     """
 
     def __init__(self, view: View, plan: Query, type_url: str, name: str, path: Path = ()) -> None:
@@ -127,7 +131,7 @@ class Probe:
         return max(CAUSES_MIN, min(CAUSES_MAX, EXPLAINED_BYTES_MAX // size))
 
     def without(self, parts: Iterable[Part]) -> Any:
-        """Return the value without these parts; ABSENT if there is none."""
+        """Return the probed value as it would be without these resources and policy entries; ABSENT if it is unset."""
         self.restore()
         changes = without(self._view, parts)
         self._undo = {key: self._view.get(*key) for key, _ in changes}
@@ -140,13 +144,13 @@ class Probe:
         self._move(list(undo.items()))
 
     def step_back(self, changes: Sequence[Change]) -> bool:
-        """Restore the values of resources before a commit. Returns whether the probed value is the same."""
+        """Revert one commit by applying the previous resources, and return whether the probed value is unchanged."""
         self.restore()
         self._move(changes)
         return bool(self._now() == self.value)
 
     def whole(self, parts: Iterable[Part]) -> Any:
-        """Return the whole resource without these parts."""
+        """Return the Envoy resource's JSON as it would be without these resources and policy entries, or ABSENT."""
         self.without(parts)
         return self._json(self._derive())
 
@@ -162,7 +166,7 @@ class Probe:
         return counterpart(self.document, self._json(encoded), self.path)
 
     def _find(self) -> PlanItem | None:
-        """Search for the resource where it was before, then everywhere."""
+        """Find the probed resource's plan item, first in its original part of a group, then in the whole plan."""
         query = None
         if self._within is not None:
             query = find_within(self.engine, self.plan, self._within, self.type_url, self.name)
@@ -185,7 +189,11 @@ class Probe:
 
 
 class Needed(NamedTuple):
-    """parts: those that determine the value. complete: False if there are more of them."""
+    """The resources and policy entries that determine a configuration value.
+
+    Attributes:
+        complete: False if the search stopped at its limit, so there may be more.
+    """
 
     parts: tuple[Part, ...]
     complete: bool
@@ -194,9 +202,12 @@ class Needed(NamedTuple):
 def find_needed(
     value_without: Callable[[list[Part]], Any], value: Any, parts: Sequence[Part], limit: int = CAUSES_MAX
 ) -> Needed:
-    """Return the parts that determine the value, in the given order: least important first.
+    """Find a minimal set of resources and policy entries that determines a value, by delta debugging.
 
-    value_without: returns the value without some parts. limit: the most parts to return.
+    Args:
+        value_without: Evaluates the value with some parts removed.
+        parts: The candidates by ascending priority. The result keeps this order.
+        limit: The maximum number of parts to return.
     """
     gone: list[Part] = []
     needed: list[Part] = []

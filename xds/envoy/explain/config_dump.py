@@ -1,4 +1,4 @@
-"""The configuration of a proxy for users: `_config` of the API, also with shadow policies."""
+"""Render a proxy's Envoy configuration for the API's `_config` endpoint, optionally with shadow policies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ IDENTITY_PREFIX = "kri_mid_"
 
 
 def render(snapshot: Snapshot) -> Json:
-    """Type URL -> resource name -> resource as JSON, sorted by name; keys and certificates are hidden."""
+    """Return a snapshot as JSON, keyed and sorted by type URL and name. Keys and certificates are redacted."""
     result: Json = {}
     for type_url in sorted(snapshot):
         resources = snapshot[type_url]
@@ -58,7 +58,7 @@ def _hide_admin(value: Any) -> None:
 
 
 def _hidden(secret: Json) -> Json:
-    """The secret with placeholders instead of its bytes."""
+    """Replace a secret's certificates and private key with placeholders in place, and return it."""
     for path, text in _HIDDEN.items():
         inner: Any = secret
         for key in path:
@@ -79,10 +79,15 @@ _HIDDEN = {
 def derive_snapshot(
     engine: Engine, mesh: str, name: str, client: Client, secrets: Mapping[str, Encoded] | None = None
 ) -> Snapshot | None:
-    """Derive the configuration of a proxy once; None if its Dataplane or Mesh does not exist.
+    """Derive a proxy's configuration once; None if its Dataplane or Mesh does not exist.
 
-    secrets: from its identity provider. Resources whose derivation fails are omitted. Raises DerivationFailed if the
-    plan itself fails.
+    Resources whose derivation fails are omitted.
+
+    Args:
+        secrets: The secrets from the proxy's identity provider, which are added to the result.
+
+    Raises:
+        DerivationFailed: The plan or one of its groups cannot be derived.
     """
     plan = engine.get(sidecar_plan, mesh, name, client)
     if plan is None:

@@ -1,8 +1,8 @@
-"""Why a proxy has a resource as it is: the resources and indexes that were read to derive it.
+"""Find the mesh resources and indexes that were read to derive one of a proxy's Envoy resources.
 
-The resource itself often reads nothing, since all that it depends on is in its arguments. So the walk
-starts at the plan and goes down as long as a result still holds the resource: the deepest such
-derivation is the one that decided about it, and what it and everything below it read is the explanation.
+The Envoy resource's own derivation often reads nothing, because its arguments contain all its inputs. So the search
+descends from the plan to the deepest derivation whose result still lists the resource. That derivation has chosen the
+arguments, so its direct and transitive reads are the resource's dependencies.
 """
 
 from __future__ import annotations
@@ -17,9 +17,12 @@ from xds.envoy.resources.backends import Item
 
 
 class Explanation(NamedTuple):
-    """keys: resources that were read, in order of reading. index_keys: lists and indexes that were.
+    """The dependencies of one Envoy resource.
 
-    derivations: names of the derivations from the plan down to the resource.
+    Attributes:
+        keys: The mesh resources that were read, in the order of reading.
+        index_keys: The lists and index entries that were read.
+        derivations: The names of the derivations from the plan down to the resource.
     """
 
     keys: tuple[Key, ...]
@@ -28,7 +31,7 @@ class Explanation(NamedTuple):
 
 
 def explain(engine: Engine, plan: Query, type_url: str, name: str) -> Explanation | None:
-    """Return why the proxy with that plan has the resource; None when it does not have it."""
+    """Return the dependencies of an Envoy resource in a proxy's plan; None if the plan does not contain it."""
     path = path_to(engine, plan, type_url, name)
     if path is None:
         return None
@@ -41,16 +44,17 @@ def explain(engine: Engine, plan: Query, type_url: str, name: str) -> Explanatio
 
 
 def find_item(engine: Engine, plan: Query, type_url: str, name: str) -> Item | None:
-    """Return what the plan has under that type and name."""
+    """Look up an Envoy resource in a proxy's plan and its shared groups; None if it is missing."""
     candidates = (_item(engine, start, type_url, name) for start in (plan, *_groups(engine, plan)))
     return next((item for item in candidates if item is not None), None)
 
 
 class Within(NamedTuple):
-    """The part of a group in which a resource is, e.g. the outbound of its destination.
+    """The part of a shared group that contains an Envoy resource, such as the outbound for one destination.
 
-    group: the derivation behind the group; part: the derivation that the group reads, whose first argument is
-    the group's own: what all parts depend on.
+    Attributes:
+        group: The group's derivation.
+        part: A query that the group reads. Both have the same first argument, on which all parts depend.
     """
 
     group: Derivation[Any, Any]
@@ -58,7 +62,10 @@ class Within(NamedTuple):
 
 
 def within(engine: Engine, plan: Query, type_url: str, name: str) -> Within | None:
-    """Where to look for a resource without deriving all its group; None when there is no such place."""
+    """Locate a resource within its group, so that it can be found again without deriving the whole group.
+
+    Returns None if the resource is not in a part that can be derived separately.
+    """
     path = path_to(engine, plan, type_url, name) or []
     if len(path) < 4 or path[1] not in _groups(engine, plan):
         return None
@@ -67,7 +74,7 @@ def within(engine: Engine, plan: Query, type_url: str, name: str) -> Within | No
 
 
 def find_within(engine: Engine, plan: Query, place: Within, type_url: str, name: str) -> Item | None:
-    """As `find_item`, but in that part of the group only, whatever the plan's groups depend on now."""
+    """Look up an Envoy resource in one part of a group, using the group's current first argument; None if missing."""
     for group in _groups(engine, plan):
         if group.derivation is place.group and group.args:
             part = Query(place.part.derivation, (group.args[0], *place.part.args[1:]))
@@ -77,7 +84,7 @@ def find_within(engine: Engine, plan: Query, place: Within, type_url: str, name:
 
 
 def item_names(engine: Engine, plan: Query) -> set[tuple[str, str]]:
-    """(type URL, name) of all that a plan has. Raises DerivationFailed."""
+    """Return (type URL, name) for every resource in a plan and its groups. Raises DerivationFailed."""
     engine.get(plan.derivation, *plan.args)
     names: set[tuple[str, str]] = set()
     for start in (plan, *_groups(engine, plan)):
@@ -87,7 +94,7 @@ def item_names(engine: Engine, plan: Query) -> set[tuple[str, str]]:
 
 
 def queries_below(engine: Engine, queries: Iterable[Query]) -> set[Query]:
-    """These derivations and all that they read, directly or through others."""
+    """Return the given queries and their transitive dependencies."""
     keys: dict[Key, None] = {}
     index_keys: dict[IndexKey, None] = {}
     seen: set[Query] = set()
@@ -97,7 +104,7 @@ def queries_below(engine: Engine, queries: Iterable[Query]) -> set[Query]:
 
 
 def path_to(engine: Engine, plan: Query, type_url: str, name: str) -> list[Query] | None:
-    """Return the plan, what it was made from, down to the resource's own derivation; None: it has no such."""
+    """Return the chain of queries from a plan down to one of its Envoy resources; None if the resource is missing."""
     for start in (plan, *_groups(engine, plan)):
         item = _item(engine, start, type_url, name)
         if item is None:
@@ -105,7 +112,7 @@ def path_to(engine: Engine, plan: Query, type_url: str, name: str) -> list[Query
         path = [plan] if start == plan else [plan, start]
         query: Query | None = start
         while query is not None:
-            query = _below(engine, query, item)
+            query = _dependency_listing(engine, query, item)
             if query is not None:
                 path.append(query)
         return [*path, item.query]
@@ -139,8 +146,8 @@ def _item(engine: Engine, query: Query, type_url: str, name: str) -> Item | None
     return None
 
 
-def _below(engine: Engine, query: Query, item: Item) -> Query | None:
-    """A derivation that `query` reads and whose result holds the item, too."""
+def _dependency_listing(engine: Engine, query: Query, item: Item) -> Query | None:
+    """Return a direct dependency of the query whose result also lists the item, or None."""
     for used in engine.reads_of(query).queries:
         if item in _items(engine, used):
             return used

@@ -1,4 +1,4 @@
-"""The complete explanation of a value: what it is, since which commit, its causes, and the policies without effect.
+"""Explain a configuration value: its causes, the commit that set it, and the policies that have no effect on it.
 
 Pure, but slow (it derives the configuration repeatedly): the API calls it in a separate thread.
 """
@@ -26,7 +26,7 @@ PATHS_SHOWN_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class Undone:
-    """An earlier commit: its index, and the previous values of its keys."""
+    """A past commit's log index, and the changes that revert it."""
 
     index: int
     changes: Sequence[Change]
@@ -34,8 +34,11 @@ class Undone:
 
 @dataclass(frozen=True, slots=True)
 class Since:
-    """The commit that set a value. exact: False if it is older than the retained history; then the value was the same
-    before `index`, too."""
+    """The commit that set a configuration value.
+
+    Attributes:
+        exact: False if that commit is older than the examined history. The value was then already set before `index`.
+    """
 
     index: int
     exact: bool
@@ -43,10 +46,12 @@ class Since:
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """A resource that determines the value. rules: elements of a policy, e.g. "to[0]".
+    """A mesh resource that determines an explained configuration value.
 
-    without: the value in the absence of this resource (ABSENT: none). paths: for a whole resource, JSON pointers to
-    the values that would differ.
+    Attributes:
+        rules: The responsible policy entries, such as "to[0]".
+        without: The value without this cause; ABSENT if it would be unset.
+        paths: If a whole Envoy resource is explained, JSON pointers to the values that would differ.
     """
 
     resource: Resource
@@ -57,7 +62,13 @@ class Cause:
 
 @dataclass(frozen=True, slots=True)
 class Why:
-    """The explanation. value: at `path` (ABSENT: none). complete: False if there are more causes than listed."""
+    """The explanation of one value in a proxy's Envoy configuration.
+
+    Attributes:
+        value: The value at `path`; ABSENT if it is unset.
+        not_selected: The policies that have no effect on the value, with the reasons.
+        complete: False if there may be more causes than are listed.
+    """
 
     path: Path
     value: Any
@@ -69,12 +80,19 @@ class Why:
 
 
 def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shadow: bool = False) -> Why:
-    """Explain the value of a probe, which must exist. past: commits, newest first."""
+    """Explain a configuration value by its causes, the commit that set it, and the policies without effect.
+
+    Args:
+        probe: Identifies the value. The proxy must have the probed Envoy resource.
+        past: The retained commits, newest first.
+    """
     decided = verdicts(view, proxy, shadow=shadow)
     explanation = explain(probe.engine, probe.plan, probe.type_url, probe.name)
     assert explanation is not None, "the resource exists"
     policies = _policy_causes(view, probe, [policy for policy, _ in decided.chosen])
-    others = find_needed(probe.without, probe.value, _others(view, explanation.keys, explanation.index_keys))
+    others = find_needed(
+        probe.without, probe.value, _non_policy_candidates(view, explanation.keys, explanation.index_keys)
+    )
     parts = (*reversed(policies.parts), *others.parts)
     causes = tuple(_cause(view, probe, key, parts) for key in dict.fromkeys(part.key for part in parts))
     passed = (
@@ -87,14 +105,14 @@ def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shado
         probe.value,
         _since(view, probe, past),
         causes,
-        tuple(each for each in passed if each.rule or each.policy.key not in used),
+        tuple(unused for unused in passed if unused.rule or unused.policy.key not in used),
         explanation.derivations,
         policies.complete and others.complete,
     )
 
 
 def _policy_causes(view: View, probe: Probe, selected: Sequence[Item]) -> Needed:
-    """The policies among the causes. Those for other proxies are excluded first, because they rarely matter."""
+    """Find the policies that determine the value. Those for other proxies rarely do, so they are removed first."""
     mine = {policy.meta.key for policy in selected}
     mesh = str(probe.plan.args[0])
     parts = [
@@ -106,12 +124,14 @@ def _policy_causes(view: View, probe: Probe, selected: Sequence[Item]) -> Needed
     return find_needed(probe.without, probe.value, parts + ordered_parts(view, selected), probe.causes_max)
 
 
-def _others(view: View, keys: Iterable[tuple[str, str, str]], index_keys: Iterable[Any]) -> list[Part]:
-    """The resources other than policies that were read, individually or in a list."""
+def _non_policy_candidates(
+    view: View, keys: Iterable[tuple[str, str, str]], index_keys: Iterable[Any]
+) -> list[Part]:
+    """Return the candidate causes other than policies: the resources that were read, individually or in a list."""
     distinct = dict.fromkeys(ResourceKey(*key) for key in keys)
     for index, *rest in index_keys:
         if index == "kind":
-            distinct.update(dict.fromkeys(each.key for each in view.list(*rest)))
+            distinct.update(dict.fromkeys(resource.key for resource in view.list(*rest)))
     present = [key for key in distinct if key.kind not in POLICY_KINDS and view.get(*key) is not None]
     return [Part(key) for key in present[:CANDIDATES_MAX]]
 
@@ -124,7 +144,7 @@ def _cause(view: View, probe: Probe, key: ResourceKey, parts: Sequence[Part]) ->
     if probe.path:
         return Cause(resource, rules, probe.without(own))
     there = probe.whole(own)
-    paths = [] if there is ABSENT else [each["path"] for each in diff(probe.document, there)]
+    paths = [] if there is ABSENT else [operation["path"] for operation in diff(probe.document, there)]
     return Cause(resource, rules, there, tuple(dict.fromkeys(paths))[:PATHS_SHOWN_MAX])
 
 

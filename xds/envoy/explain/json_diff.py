@@ -20,10 +20,11 @@ ALIGNED_MAX = 250_000
 def diff(before: Any, after: Any, *, tested: bool = False) -> list[Operation]:
     """Return the operations that turn `before` into `after`, sorted by path, removals first.
 
-    tested: add a `test` before each removal, as Kuma does.
+    Args:
+        tested: Whether to add a `test` before each removal, as Kuma does.
     """
     ordered = sorted(operations(before, after), key=lambda found: (found["path"], found["op"] == "add"))
-    return ordered if not tested else [each for operation in ordered for each in _with_test(operation)]
+    return ordered if not tested else [step for operation in ordered for step in _with_test(operation)]
 
 
 def _with_test(operation: Operation) -> Iterator[Operation]:
@@ -33,7 +34,7 @@ def _with_test(operation: Operation) -> Iterator[Operation]:
 
 
 def operations(before: Any, after: Any) -> list[Operation]:
-    """The same operations in the order in which they have to be applied."""
+    """Return the JSON Patch operations that turn `before` into `after`, in the order in which they must be applied."""
     return list(_compare(before, after, ""))
 
 
@@ -59,7 +60,7 @@ def _compare_objects(before: dict[str, Any], after: dict[str, Any], path: str) -
 
 
 def escape_key(key: str) -> str:
-    """Return a key as part of a JSON pointer."""
+    """Escape an object key for use in a JSON pointer (RFC 6901)."""
     return key.replace("~", "~0").replace("/", "~1")
 
 

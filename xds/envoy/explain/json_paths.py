@@ -26,7 +26,7 @@ _SNAKE = re.compile(r"_([a-z0-9])")
 
 
 class _Absent:
-    """The result for a place without a value, which is different from null."""
+    """The sentinel for a missing JSON value, as distinct from null."""
 
     def __repr__(self) -> str:
         return "ABSENT"
@@ -36,7 +36,7 @@ ABSENT: Final = _Absent()
 
 
 def parse(text: str) -> Path:
-    """Return a path as steps: keys and indexes. Raises ValueError."""
+    """Parse a JSON pointer or a dotted path into keys and list indexes. Raises ValueError."""
     if len(text) > PATH_CHARS_MAX:
         raise ValueError(f"longer than {PATH_CHARS_MAX} characters")
     if not text or text == "/":
@@ -70,7 +70,7 @@ def pointer(path: Path) -> str:
 
 
 def normalize_path(path: Path, document: Any) -> Path:
-    """Return the path with the field names of the document; unknown names are kept."""
+    """Convert a path's snake_case field names to camelCase, unless the document contains them as written."""
     steps: list[Step] = []
     for step in path:
         if isinstance(document, dict) and str(step) not in document:
@@ -98,7 +98,10 @@ def _inner(document: Any, step: Step) -> Any:
 
 
 def counterpart(before: Any, after: Any, path: Path) -> Any:
-    """The value in `after` at the place of `path` in `before`; ABSENT if the place or value does not exist any more."""
+    """Return the value in `after` that corresponds to `path` in `before`; ABSENT if it no longer exists.
+
+    List elements are followed even if their index has changed.
+    """
     for step in path:
         if isinstance(before, list) and isinstance(after, list) and isinstance(step, int):
             other = _same_element(before, after, step)
@@ -126,7 +129,9 @@ def _same_element(before: Sequence[Any], after: Sequence[Any], index: int) -> in
 
 def _paired(before: Sequence[Any], after: Sequence[Any], index: int, offset: int) -> int | None:
     """As `_same_element`, for lists without common beginnings and ends."""
-    matcher = SequenceMatcher(None, [repr(each) for each in before], [repr(each) for each in after], False)
+    matcher = SequenceMatcher(
+        None, [repr(element) for element in before], [repr(element) for element in after], False
+    )
     for _, i1, i2, j1, j2 in matcher.get_opcodes():
         if i1 <= index < i2:
             return offset + j1 + index - i1 if j1 + index - i1 < j2 else None

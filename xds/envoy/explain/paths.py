@@ -1,7 +1,7 @@
-"""The paths of calls through derived configuration: listener -> clusters -> endpoints -> inbounds and permissions.
+"""Trace calls through the derived configuration: listener -> clusters -> endpoints -> inbounds and permissions.
 
-They are read from the plans of proxies, so they follow the same rules as what Envoy is sent. MeshProxyPatch is not
-applied, and what other zones, zone proxies and gateways do with a call that they receive is unknown.
+The paths are read from the proxies' plans, so they follow the same rules as the configuration that Envoy receives.
+MeshProxyPatch is not applied, and a call is not traced beyond another zone, a zone proxy or a gateway.
 """
 
 from __future__ import annotations
@@ -29,12 +29,16 @@ from xds.types import CLUSTER, ENDPOINT, LISTENER
 
 Socket = tuple[str, int]
 GATEWAY: Socket = ("", 0)
-"""Stands for all listeners of a builtin gateway."""
+"""The placeholder address that represents all listeners of a builtin gateway."""
 DENIED, NO_ENDPOINTS = "denied", "no-endpoints"
 
 
 class Upstream(NamedTuple):
-    """A cluster. assignment: its encoded endpoints; None if they are outside the mesh."""
+    """A cluster to which a listener routes.
+
+    Attributes:
+        assignment: The serialized ClusterLoadAssignment; None if the endpoints are outside the mesh.
+    """
 
     cluster: str
     sni: str
@@ -42,14 +46,24 @@ class Upstream(NamedTuple):
 
 
 class Path(NamedTuple):
-    """A listener. addressed: the KRI or the service that it stands for. upstreams: where its routes lead."""
+    """An outbound listener's destination, and the clusters to which it routes.
+
+    Attributes:
+        addressed: The destination's Kuma resource identifier (KRI) or service name.
+    """
 
     addressed: str
     upstreams: tuple[Upstream, ...]
 
 
 class Caller(NamedTuple):
-    """A proxy as a client. uris: in its certificate, () without one."""
+    """A proxy's client identity and outbound listeners.
+
+    Attributes:
+        uris: The URI SANs in its certificate; empty without a certificate.
+        transparent: Whether it uses transparent proxying.
+        paths: Its listeners by address and port.
+    """
 
     uris: tuple[str, ...]
     transparent: bool
@@ -57,14 +71,17 @@ class Caller(NamedTuple):
 
 
 class Server(NamedTuple):
-    """An inbound of the Dataplane `key`."""
+    """An inbound, with the key of its Dataplane."""
 
     key: Key
     inbound: Inbound
 
 
 class Paths:
-    """The paths of some sidecars and gateways at the engine's present view. It stays valid when the engine moves on."""
+    """A snapshot of where some sidecars and gateways route their calls, and which inbounds accept them.
+
+    It reflects the engine's current view, and remains usable after the engine has advanced.
+    """
 
     def __init__(self, engine: Engine, plans: Iterable[Query]) -> None:
         self.callers: dict[Key, Caller] = {}
@@ -95,20 +112,22 @@ class Paths:
 
     def servers(self, upstream: Upstream) -> list[Server]:
         """Return the endpoints that are inbounds of known proxies."""
-        return [self.inbounds[each] for each in self._sockets(upstream.assignment) if each in self.inbounds]
+        return [
+            self.inbounds[socket] for socket in self._sockets(upstream.assignment) if socket in self.inbounds
+        ]
 
     def denying(self, caller: Caller, upstream: Upstream) -> set[Key]:
-        """Return the proxies behind a cluster that refuse a caller, once a rollout of mTLS is complete."""
+        """Return the proxies behind a cluster that deny a caller, assuming that any mTLS rollout has completed."""
         return {key for key, inbound in self.servers(upstream) if not self.admits(inbound, caller, upstream)}
 
     def arrives(self, caller: Caller, upstream: Upstream) -> bool:
-        """Return whether at least one endpoint of a cluster is not known to refuse a caller."""
-        servers = (self.inbounds.get(each) for each in self._sockets(upstream.assignment))
-        admitting = (each is None or self.admits(each.inbound, caller, upstream) for each in servers)
+        """Return whether a call may succeed: at least one endpoint is not known to deny the caller."""
+        servers = (self.inbounds.get(socket) for socket in self._sockets(upstream.assignment))
+        admitting = (server is None or self.admits(server.inbound, caller, upstream) for server in servers)
         return upstream.assignment is None or any(admitting)
 
     def admits(self, inbound: Inbound, caller: Caller, upstream: Upstream) -> bool:
-        """Return whether the permissions and the mode of an inbound let a caller in."""
+        """Return whether an inbound's traffic permissions and mTLS mode allow a caller."""
         if inbound.security is None:
             return True
         if not caller.uris:
@@ -125,7 +144,7 @@ def _result(engine: Engine, query: Query) -> Any:
 
 
 def _model(item: Item) -> object:
-    """The value from which a resource is derived."""
+    """Return the model object, such as an Inbound, from which an Envoy resource is derived before any patch."""
     query: Any = item.query.args[0] if item.query.derivation is patched_resource else item.query
     return query.args[0] if query.args else None
 
@@ -167,6 +186,8 @@ def _outbounds(items: list[Item], upstreams: Mapping[str, Upstream]) -> Iterator
 def _sockets(assignment: bytes | None) -> tuple[Socket, ...]:
     localities = proto.parse(proto.msg_of_url(ENDPOINT), assignment or b"").endpoints
     addresses = (
-        each.endpoint.address.socket_address for locality in localities for each in locality.lb_endpoints
+        lb_endpoint.endpoint.address.socket_address
+        for locality in localities
+        for lb_endpoint in locality.lb_endpoints
     )
-    return tuple((each.address, each.port_value) for each in addresses)
+    return tuple((address.address, address.port_value) for address in addresses)

@@ -1,4 +1,4 @@
-"""The policies without effect on a proxy, or on a value of its configuration, with the reason.
+"""Find the policies that have no effect on a proxy or on one of its configuration values, and give the reasons.
 
 Each has the first reason that applies: another mesh, zone or namespace, the effect `shadow`, a targetRef for other
 proxies; then, for a resource, the other traffic direction, another inbound, another destination; then a more
@@ -35,7 +35,11 @@ _SAME = "sets the same value as without any policy"
 
 
 class PassedOver(NamedTuple):
-    """A policy without effect, or one element of it (rule: e.g. "to[1]"; "" for the whole policy), and the reason."""
+    """A policy or policy entry that has no effect, with the reason.
+
+    Attributes:
+        rule: The entry, such as "to[1]"; "" for the whole policy.
+    """
 
     policy: Resource
     rule: str
@@ -44,10 +48,12 @@ class PassedOver(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ServedTraffic:
-    """The traffic that a resource of a proxy serves. endpoint: the inbound to which it belongs, if any.
+    """The inbound or the destinations whose traffic an Envoy resource carries. All are empty for a proxy-wide one.
 
-    destinations: (KRI, section) of MeshServices and their siblings; services: values of
-    `kuma.io/service`. All are empty for a resource of the proxy as a whole.
+    Attributes:
+        endpoint: The inbound's address and port.
+        destinations: (KRI, section name) for each MeshService, MeshExternalService and MeshMultiZoneService.
+        services: The `kuma.io/service` values of tag-based destinations.
     """
 
     endpoint: tuple[str, int] | None = None
@@ -60,7 +66,7 @@ class ServedTraffic:
 
 
 def served_traffic(probe: Probe) -> ServedTraffic:
-    """Return the traffic that the resource of a probe serves, according to its derivations."""
+    """Return the inbound or destinations that the probed Envoy resource serves, as inferred from its derivations."""
     probe.restore()
     path = path_to(probe.engine, probe.plan, probe.type_url, probe.name)
     if path is None:
@@ -79,7 +85,12 @@ def served_traffic(probe: Probe) -> ServedTraffic:
 
 
 class Verdicts(NamedTuple):
-    """The decision about each policy of the mesh, lowest priority first."""
+    """The policies that select a proxy and those that do not, lowest priority first.
+
+    Attributes:
+        chosen: The selecting policies, each with the inbounds that it selects.
+        passed: The others, each with the reason.
+    """
 
     chosen: tuple[tuple[Item, Selection], ...]
     passed: tuple[PassedOver, ...]
@@ -97,12 +108,12 @@ def verdicts(view: View, proxy: Proxy, *, shadow: bool = False) -> Verdicts:
                 chosen.append((policy, verdict))
             else:
                 passed.append(PassedOver(_stored(view, policy), "", verdict.reason))
-    passed += _elsewhere(view, proxy)
+    passed += _policies_in_other_meshes(view, proxy)
     return Verdicts(tuple(chosen), tuple(passed[:PASSED_OVER_MAX]))
 
 
-def _elsewhere(view: View, proxy: Proxy) -> Iterator[PassedOver]:
-    """Policies of other meshes whose targetRef matches this proxy by more than its mesh."""
+def _policies_in_other_meshes(view: View, proxy: Proxy) -> Iterator[PassedOver]:
+    """Yield the policies that would select this proxy by name, labels or tags, but are in another mesh."""
     for kind in POLICY_KINDS.values():
         for stored in view.list(kind.name):
             if stored.mesh == proxy.meta.mesh:
@@ -131,13 +142,13 @@ def find_unused(
     candidates: list[tuple[Resource, Part]] = []
     for policy, verdict in chosen:
         stored = _stored(view, policy)
-        whole = _whole(policy, verdict, place)
+        whole = _policy_mismatch(policy, verdict, place)
         parts = [part for part in parts_of(stored) if part not in used]
         if whole and len(parts) == len(parts_of(stored)):
             unused.append(PassedOver(stored, "", whole))
             continue
         for part in parts:
-            reason = _of_part(view, policy, part, place)
+            reason = _entry_mismatch(view, policy, part, place)
             if part.field == "to" and not POLICY_KINDS[policy.meta.kind].has_to_for(proxy.gateway):
                 reason = "only applies to builtin gateways"
             if reason:
@@ -145,11 +156,11 @@ def find_unused(
             else:
                 candidates.append((stored, part))
     order = {part: at for at, part in enumerate(ordered_parts(view, [policy for policy, _ in chosen]))}
-    candidates.sort(key=lambda each: order.get(each[1], 0))
+    candidates.sort(key=lambda candidate: order.get(candidate[1], 0))
     return unused + list(_overridden(probe, candidates, used))
 
 
-def _whole(policy: Item, verdict: Selection, place: ServedTraffic) -> str:
+def _policy_mismatch(policy: Item, verdict: Selection, place: ServedTraffic) -> str:
     """The reason why a whole policy does not apply to the traffic; "" if it does."""
     kind = POLICY_KINDS[policy.meta.kind]
     inward = any(elements(policy, field) for field in ("from", "rules"))
@@ -171,24 +182,24 @@ def _inbounds(endpoints: Sequence[Endpoint]) -> str:
     return f"the inbounds {names}" if names else "no inbound"
 
 
-def _of_part(view: View, policy: Item, part: Part, place: ServedTraffic) -> str:
+def _entry_mismatch(view: View, policy: Item, part: Part, place: ServedTraffic) -> str:
     """The reason why one element does not apply to the traffic; "" if it does."""
     if part.field == "to":
         if place.endpoint is not None:
             return "applies to outgoing traffic"
-        return _of_target(view, policy, elements(policy, "to")[part.index]["targetRef"], place)
+        return _target_mismatch(view, policy, elements(policy, "to")[part.index]["targetRef"], place)
     if part.field and place.outbound:
         return "applies to incoming traffic"
     ignored = part.field == "from_" and policy.spec.get("rules") and policy.meta.kind in FROM_AS_RULES
     return "`from` is ignored because the policy has `rules`" if ignored else ""
 
 
-def _of_target(view: View, policy: Item, target: Any, place: ServedTraffic) -> str:
+def _target_mismatch(view: View, policy: Item, target: Any, place: ServedTraffic) -> str:
     if target["kind"] in REAL_KINDS:
         resolved = resolve(view, policy.meta, target)
         if not resolved and not _names_service(target, place):
             return f"targets {_shown(target)}, which does not exist"
-        wanted = {each.kri for each in resolved}
+        wanted = {resolved_target.kri for resolved_target in resolved}
         if place.outbound and target["kind"] != "MeshHTTPRoute" and not _meets(wanted, place, target):
             return f"targets {_shown(target)}, another destination"
     elif target["kind"] == "MeshServiceSubset" and place.outbound and not _names_service(target, place):
@@ -197,7 +208,7 @@ def _of_target(view: View, policy: Item, target: Any, place: ServedTraffic) -> s
 
 
 def _meets(wanted: set[str], place: ServedTraffic, target: Any) -> bool:
-    """Whether a destination is targeted: itself, all its ports, or its service by tags."""
+    """Return whether a targetRef covers the served destination: by port, as a whole, or by its service tag."""
     own = {with_section(kri, section) for kri, section in place.destinations}
     own |= {with_section(kri, "") for kri, _ in place.destinations}
     return bool(wanted & own) or _names_service(target, place)
@@ -216,22 +227,23 @@ def _shown(target: Any) -> str:
 def _overridden(
     probe: Probe, candidates: Sequence[tuple[Resource, Part]], used: set[Part]
 ) -> Iterator[PassedOver]:
-    """The elements that would have an effect without the ones that take precedence; the others do not set the value.
+    """Yield the reason why each applicable policy entry has no effect, usually that it is overridden or sets nothing.
 
-    Elements are checked by descending priority: one that would have an effect also overrides those after it. One that
-    sets the default value is not a cause of the value, but may override others.
+    An entry is overridden if it takes effect once the entries with precedence are removed. Entries are checked by
+    descending priority, because an overridden one may in turn override later ones. An entry that sets the default value
+    is not a cause of the value, but may override others.
     """
     for kind in dict.fromkeys(stored.kind for stored, _ in candidates):
         hidden = [part for part in used if part.key.kind == kind]
-        asked = [each for each in candidates if each[0].kind == kind]
+        asked = [candidate for candidate in candidates if candidate[0].kind == kind]
         limit = min(OVERRIDES_CHECKED_MAX, probe.causes_max)
         asked, unchecked = asked[-limit:], asked[:-limit]
         if not hidden:
-            same = [each for each in asked if probe.without([each[1]]) != probe.value]
+            same = [candidate for candidate in asked if probe.without([candidate[1]]) != probe.value]
             yield from (PassedOver(stored, part.rule, _SAME) for stored, part in same)
             hidden = [part for _, part in same]
         over = list(dict.fromkeys(part.key for part in hidden))
-        silent = [each for each in reversed(asked) if each[1] not in hidden]
+        silent = [candidate for candidate in reversed(asked) if candidate[1] not in hidden]
         shown = bool(over)
         while shown:  # repeat: an element found now may override one that was checked before
             shown, left = False, silent

@@ -33,9 +33,9 @@ CONNECT_TIMEOUT_S = 5
 UNLIMITED = 2**31 - 1
 GRPC_IDLE_NS = 7200 * 1_000_000_000
 """After how long an unused connection to a gRPC application is closed."""
-# A client finds an unreachable endpoint dead within the timeout, and one that dies later within two checks: 8 s.
+# Health checks detect a dead endpoint within the timeout, and one that dies later within two checks (8 s).
 CHECK_INTERVAL_S, CHECK_TIMEOUT_S, CHECKS_FAILED, IDLE_CHECK_INTERVAL_S = 2, 2, 2, 15
-# In panic mode, dead endpoints get traffic. At Envoy's 50%, one more that has not passed a check yet can cause it.
+# In panic mode, dead endpoints get traffic. At Envoy's default of 50%, one more unchecked endpoint can trigger it.
 CHECKED_PANIC_PERCENT = 1
 LOOPBACKS = ("127.0.0.1", "::1")
 
@@ -54,7 +54,11 @@ def base(name: str, discovery: str) -> Draft:
 
 
 def eds(name: str, tls: UpstreamTls | None, *, http2: bool | None = True) -> Draft:
-    """Return a cluster whose endpoints are sent by EDS. http2: None if it does not carry requests."""
+    """Return a cluster whose endpoints are sent by EDS.
+
+    Args:
+        http2: Whether to use HTTP/2 instead of HTTP/1.1; None for a cluster that carries no HTTP.
+    """
     draft = base(name, "EDS")
     draft["eds_cluster_config"] = {"eds_config": ADS}
     if tls is not None:
@@ -65,12 +69,14 @@ def eds(name: str, tls: UpstreamTls | None, *, http2: bool | None = True) -> Dra
 
 
 def with_checks(plain: Encoded, fallbacks: tuple[str, ...] = ()) -> Encoded:
-    """The cluster with the assignment in which unreachable endpoints get traffic, and a check of which of them answer.
+    """Return a cluster variant that health-checks its endpoints, including those that have lost their xDS stream.
 
-    Its version begins with that of `plain`. A cluster that a patch has given other endpoints stays as it is.
+    The variant uses the load assignment in which such unreachable endpoints get traffic. Its version starts with that
+    of the original. A cluster whose endpoint source was changed by a MeshProxyPatch is returned unchanged.
 
     Args:
-        fallbacks: The kinds whose fallback policy is active. They yield to these checks as to any others (ADR 152).
+        fallbacks: The kinds whose fallback policy is active. These health checks replace it, as any others do (ADR
+            152).
     """
     message: Any = parse(msg(CLUSTER), plain.body)
     source = message.eds_cluster_config
@@ -99,7 +105,10 @@ def _clear_error_matcher(message: Any) -> None:
 
 
 def set_checks(message: Any) -> None:
-    """The check opens a connection, with the cluster's TLS handshake. That of a policy or patch takes its place."""
+    """Add a TCP health check, which includes the cluster's TLS handshake, to a Cluster message.
+
+    If a policy or patch has configured a check, that one is kept, with its interval capped at CHECK_INTERVAL_S.
+    """
     message.ignore_health_on_host_removal = True
     if not message.common_lb_config.HasField("healthy_panic_threshold"):
         message.common_lb_config.healthy_panic_threshold.value = CHECKED_PANIC_PERCENT
@@ -119,7 +128,11 @@ def set_checks(message: Any) -> None:
 
 
 def set_sni_by_zone(draft: Draft, names: Pairs) -> None:
-    """Endpoints of certain zones, by their metadata, get another server name. The rest of the TLS settings is equal."""
+    """Add transport socket matches that override only the SNI for endpoints in certain zones.
+
+    Args:
+        names: (zone, server name) pairs. The zone is matched against the endpoint metadata.
+    """
     draft["transport_socket_matches"] = []
     for zone, sni in names:
         socket = copy_draft(draft["transport_socket"])
@@ -129,7 +142,7 @@ def set_sni_by_zone(draft: Draft, names: Pairs) -> None:
 
 
 def allow_unmeshed(draft: Draft) -> None:
-    """Let a cluster with mTLS connect to its endpoints without a proxy in plain text."""
+    """Make an mTLS cluster use plain text for the endpoints that have no proxy."""
     match = {"name": "unmeshed", "match": Fields(UNMESHED), "transport_socket": plain_socket()}
     draft.setdefault("transport_socket_matches", []).append(match)
 
@@ -143,8 +156,11 @@ def static(name: str, address: str, port: int) -> Draft:
 
 
 def local(name: str, address: str, port: int, protocol: str, *, transparent: bool) -> Draft:
-    """Return the cluster of the application behind an inbound. With transparent proxying, its connections use a source
-    address that the redirection rules exclude. Connections to the loopback address are not redirected."""
+    """Return the cluster for the application behind an inbound.
+
+    With transparent proxying, its connections use a source address that the redirection rules exclude. Loopback
+    connections do not need that, because they are not redirected.
+    """
     draft = static(name, address, port)
     if protocol in ("http2", "grpc"):
         set_http_version(draft, http2=True)
@@ -158,14 +174,17 @@ def local(name: str, address: str, port: int, protocol: str, *, transparent: boo
 
 
 def source_address(ip_version: int) -> Draft:
-    """Return a source address whose connections are not redirected again."""
+    """Return a BindConfig whose source address is exempt from the transparent proxy's redirection rules."""
     address = "127.0.0.6" if ip_version == 4 else "::6"
     return {"source_address": {"address": address, "port_value": 0}}
 
 
 def passthrough(name: str, *, inbound_ip_version: int = 0) -> Draft:
-    """A cluster that forwards connections to their original destination. inbound_ip_version: set for traffic to this
-    host."""
+    """Return a cluster that forwards connections to their original destination.
+
+    Args:
+        inbound_ip_version: 4 or 6 for traffic to this host, which must not be redirected again; 0 for outbound traffic.
+    """
     draft = base(name, "ORIGINAL_DST") | {"lb_policy": "CLUSTER_PROVIDED"}
     if inbound_ip_version:
         draft["upstream_bind_config"] = source_address(inbound_ip_version)
@@ -207,7 +226,7 @@ def thresholds(draft: Draft) -> Draft:
 
 
 def remove_default_limits(draft: Draft) -> None:
-    """Lift each circuit breaker of a cluster that is not set. Envoy's defaults are 1,024, and 3 for retries."""
+    """Make a cluster's unset circuit-breaker thresholds unlimited. Envoy's defaults are 1,024, and 3 for retries."""
     for name in ("max_connections", "max_pending_requests", "max_requests", "max_retries"):
         thresholds(draft).setdefault(name, wrap_value(UNLIMITED))
 

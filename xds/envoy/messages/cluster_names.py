@@ -1,4 +1,4 @@
-"""The names of clusters for destinations known by tags."""
+"""Name the clusters for destinations that are selected by inbound tags."""
 
 from __future__ import annotations
 

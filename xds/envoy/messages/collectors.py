@@ -17,8 +17,13 @@ DATADOG_PORT = 8126
 
 
 class Collector(NamedTuple):
-    """The address of a collector. over_http: it uses OTLP over HTTP, below `path`, instead of gRPC. authority: its host
-    as the URL names it. tls: it accepts HTTPS."""
+    """A telemetry collector's address.
+
+    Attributes:
+        over_http: Whether it uses OTLP over HTTP, with `path` as the prefix, instead of gRPC.
+        authority: The host and optional port as written in the URL.
+        tls: Whether it uses HTTPS.
+    """
 
     host: str
     port: int
@@ -34,7 +39,11 @@ class Collector(NamedTuple):
 
 
 class Server(NamedTuple):
-    """A server that an HTTP filter calls. ca: in PEM; "" for the CAs of the proxy's host."""
+    """A server that an HTTP filter calls, such as a JWKS endpoint or a rate limit service.
+
+    Attributes:
+        ca: The trusted CAs in PEM; "" for the system CAs on the proxy's host.
+    """
 
     cluster: str
     host: str
@@ -45,7 +54,7 @@ class Server(NamedTuple):
 
 
 def server_at(purpose: str, url: str, *, grpc: bool = False, ca: str = "") -> Server:
-    """Return the server at a URL. Servers that are verified in different ways have different clusters."""
+    """Parse a server's URL and name its cluster. Servers with different TLS verification get different clusters."""
     parts = urlsplit(url)
     tls = parts.scheme in ("https", "grpcs")
     host, port = parts.hostname or "", parts.port or (443 if tls else 80)
@@ -54,7 +63,7 @@ def server_at(purpose: str, url: str, *, grpc: bool = False, ca: str = "") -> Se
 
 
 def otel_collector(endpoint: str) -> Collector:
-    """Return the collector at "host:port", "host" or a URL."""
+    """Parse an OpenTelemetry collector's endpoint: "host:port", "host" or a URL. The default port is 4317."""
     text = endpoint if "://" in endpoint else f"//{endpoint}"
     parts = urlsplit(text)
     return Collector(parts.hostname or "", parts.port or OTEL_PORT, parts.path, parts.scheme == OVER_HTTP)
@@ -68,7 +77,7 @@ def http_service(collector: Collector, cluster: str, signal: str) -> Draft:
 
 
 def http_collector(url: str, default_port: int) -> Collector:
-    """Return the collector at a URL."""
+    """Parse the URL of an HTTP trace collector, such as Zipkin or the Datadog agent."""
     parts = urlsplit(url)
     port = parts.port or {"http": 80, "https": 443}.get(parts.scheme, default_port)
     path = parts.path + (f"?{parts.query}" if parts.query else "")
@@ -76,9 +85,12 @@ def http_collector(url: str, default_port: int) -> Collector:
 
 
 def any_value(value: Any, fill: Callable[[str], str]) -> Draft:
-    """Return a JSON value as an OpenTelemetry AnyValue. fill: replaces the placeholders in its strings.
+    """Convert a JSON value to an OpenTelemetry AnyValue.
 
     A value that already has the form of an AnyValue (`{"kvlistValue": …}`) is used as it is.
+
+    Args:
+        fill: Replaces the placeholders in each string.
     """
     if isinstance(value, str):
         return {"string_value": fill(value)}

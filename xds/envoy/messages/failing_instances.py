@@ -11,19 +11,19 @@ from xds.envoy.draft import Draft, named_extension
 from xds.envoy.messages import cluster
 
 PROTOCOLS = ("http", "http2")
-"""The protocols with marks. A gRPC server always responds with 200."""
+"""The protocols whose 4xx responses can be marked as failures. A gRPC server always responds with 200."""
 ERRORS_MIN = 10
 ERRORS_MAX = 300
-"""The range of the number of consecutive errors before the first mark.
+"""The bounds for the number of consecutive errors after which 4xx responses are marked as failures.
 
-Within it, the number is four times the longest recent run of errors that ended with a success. So an application that
+Within them, the number is four times the longest recent run of errors that ended with a success. So an application that
 usually sends many 4xx needs a longer run than one that never does.
 """
 DURATION_MIN_S = 2
-"""For how long these errors must last. A flood of bad requests would otherwise fit between two good ones."""
+"""The minimum duration of a run of errors. A flood of bad requests could otherwise fit between two good ones."""
 GAPS_MIN = 10
 GAP_S_MAX = 5
-"""They must also last for this many mean gaps between two successes. A longer gap counts as GAP_S_MAX."""
+"""A run of errors must also last GAPS_MIN times the mean gap between successes. Each gap is capped at GAP_S_MAX."""
 
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 _CODEC = "envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec"
@@ -69,13 +69,13 @@ end
 
 
 def mark_responses(draft: Draft) -> None:
-    """Let the cluster of an application mark its 4xx responses while it sends nothing but errors."""
+    """Add an upstream filter that sets FAILING_HEADER on 4xx responses while the application returns only errors."""
     # In the listener, the filter would also see the proxy's own denials and rate limits.
     _run_script(draft, _SCRIPT)
 
 
 def shed_connections(draft: Draft) -> None:
-    """Let the cluster of an application end each client connection gracefully after its next request."""
+    """Add an upstream filter that gracefully closes each downstream connection after its next request."""
     # Unlike a drain of the listener, this can be undone, and lets open streams run to their end.
     _run_script(draft, _SHEDDING_SCRIPT)
 
@@ -88,7 +88,7 @@ def _run_script(draft: Draft, script: str) -> None:
 
 
 def count_marked_responses(draft: Draft) -> None:
-    """Let the outlier detection of a destination's cluster count marked responses as errors."""
+    """Make a cluster's outlier detection count responses with FAILING_HEADER as errors, in addition to 5xx."""
     # The matcher replaces Envoy's own rule for 5xx.
     server_error = {"name": ":status", "range_match": {"start": 500, "end": 600}}
     marked = {"name": FAILING_HEADER, "present_match": True}

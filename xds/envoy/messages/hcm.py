@@ -41,7 +41,11 @@ SILENT_CLIENT_S = 2
 
 
 def listener(name: str, address: str, port: int, direction: str) -> Draft:
-    """Return a listener without filter chains. direction: INBOUND or OUTBOUND."""
+    """Return a listener without filter chains.
+
+    Args:
+        direction: "INBOUND" or "OUTBOUND".
+    """
     return {
         "name": name,
         "address": socket_address(address, port),
@@ -56,7 +60,7 @@ def set_tags(draft: Draft, tags: Pairs | dict[str, str]) -> None:
 
 
 def networks(ranges: tuple[tuple[str, int], ...]) -> Draft:
-    """Return an InternalAddressConfig."""
+    """Return an InternalAddressConfig for (address, prefix length) pairs."""
     return {"cidr_ranges": [{"address_prefix": ip, "prefix_len": wrap_value(bits)} for ip, bits in ranges]}
 
 
@@ -85,7 +89,7 @@ def system_manager(stat_prefix: str, route_config: Draft) -> Draft:
 
 
 def exact_get(path: str) -> Draft:
-    """Return the match of a route for clients without a certificate: GET requests for one path."""
+    """Return a route match for GET requests to exactly one path, for endpoints that are open without a certificate."""
     return {"path": path, "headers": [{"name": ":method", "string_match": {"exact": "GET"}}]}
 
 
@@ -125,7 +129,10 @@ def add_tls_inspector(draft: Draft) -> None:
 
 
 def serve_silent_clients(draft: Draft) -> None:
-    """Let the inspectors take a client that sends nothing for one without TLS that waits for the server (ADR 74)."""
+    """Treat a client that sends nothing before the inspectors time out as plain text, for server-first protocols.
+
+    See ADR 74.
+    """
     draft["listener_filters_timeout"] = seconds(SILENT_CLIENT_S)
     draft["continue_on_listener_filters_timeout"] = True
 
@@ -159,7 +166,7 @@ def routes_of(manager: Draft) -> Iterator[Draft]:
 
 
 def take_routes(draft: Draft, name: str) -> Draft:
-    """Replace the inline routes of a listener with one HTTP connection manager by a reference (RDS)."""
+    """Switch a listener's only HTTP connection manager to RDS, and return its former inline route configuration."""
     manager = next(managers(draft))
     routes: Draft = manager.pop("route_config") | {"name": name}
     manager["rds"] = {"config_source": ADS, "route_config_name": name}

@@ -1,4 +1,4 @@
-"""The filter chains that hold a connection while the proxy asks for its destination (ADR 118).
+"""Build the filter chains that hold a connection while the proxy loads its destination on demand (ADR 118).
 
 The listener for redirected traffic selects them with a matcher, because that can change without draining a chain: the
 first connection to a destination passes through its chain for as long as it lasts.
@@ -19,11 +19,13 @@ _INPUTS = "envoy.extensions.matching.common_inputs.network.v3"
 _ADDRESS = named_extension("address", f"{_INPUTS}.DestinationIPInput")
 _PASSTHROUGH = "passthrough"
 SOURCE: Draft = ADS | {"initial_fetch_timeout": seconds(0)}
-"""For on-demand requests. An unanswered one stays open without a warning, as its destination may still appear."""
+"""The ConfigSource for on-demand CDS. A request stays open without a warning, as its destination may still appear."""
 
 
 def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) -> None:
-    """Add the chains to a finished listener for outbound traffic. They take precedence over its others.
+    """Add the filter chains that hold connections for on-demand loading to the outbound passthrough listener.
+
+    They take precedence over the listener's other chains, which must be complete.
 
     Args:
         listed: Addresses whose connections are held.
@@ -32,7 +34,7 @@ def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) 
     chains = listener["filter_chains"]
     rules = []
     if listed:
-        hosts = ((each, 128 if ":" in each else 32) for each in listed)
+        hosts = ((address, 128 if ":" in address else 32) for address in listed)
         rules.append(_rule(demand_requests.LISTED, [_in(hosts), _is_first_pass()]))
     if in_range:
         virtual = (str(VIRTUAL_RANGE.network_address), VIRTUAL_RANGE.prefixlen)
@@ -49,8 +51,13 @@ def hold_connections(listener: Draft, listed: Sequence[str], *, in_range: bool) 
 
 
 def _is_first_pass() -> Draft:
-    """Whether a connection has not come over the way back, which has no IP address: none is held twice."""
-    return {"or_matcher": {"predicate": [_is("DirectSourceIPInput", contains=each) for each in ".:"]}}
+    """Return a predicate that prevents a connection from being held twice.
+
+    It requires a source IP address. A released connection has none, because it returns through a Unix socket.
+    """
+    return {
+        "or_matcher": {"predicate": [_is("DirectSourceIPInput", contains=separator) for separator in ".:"]}
+    }
 
 
 def _holding_chain(kind: str) -> Draft:
@@ -72,9 +79,9 @@ def _holding_chain(kind: str) -> Draft:
 
 
 def _precedence(chain: Draft) -> tuple[bool, int, bool, int, bool]:
-    """The order in which Envoy prefers a `filter_chain_match`: by port, address, server name, and protocol."""
+    """Return a sort key for Envoy's `filter_chain_match` precedence: port, address, server name, then protocol."""
     match = chain.get("filter_chain_match", {})
-    bits = max((each["prefix_len"]["value"] for each in match.get("prefix_ranges", ())), default=0)
+    bits = max((cidr["prefix_len"]["value"] for cidr in match.get("prefix_ranges", ())), default=0)
     name = next(iter(match.get("server_names", ())), "*")
     return (
         "destination_port" not in match,
@@ -86,16 +93,16 @@ def _precedence(chain: Draft) -> tuple[bool, int, bool, int, bool]:
 
 
 def _conditions(match: Draft) -> Iterator[Draft]:
-    """The predicates of a `filter_chain_match` of MeshPassthrough."""
+    """Convert a MeshPassthrough `filter_chain_match` to matcher predicates. Raises ValueError for other fields."""
     for field, value in match.items():
         if field == "destination_port":
             yield _is("DestinationPortInput", exact=str(value["value"]))
         elif field == "prefix_ranges":
-            yield _in((each["address_prefix"], each["prefix_len"]["value"]) for each in value)
+            yield _in((cidr["address_prefix"], cidr["prefix_len"]["value"]) for cidr in value)
         elif field == "transport_protocol":
             yield _is("TransportProtocolInput", exact=value)
         elif field == "application_protocols":
-            either = [_is("ApplicationProtocolInput", contains=f"'{each}'") for each in value]
+            either = [_is("ApplicationProtocolInput", contains=f"'{protocol}'") for protocol in value]
             yield {"or_matcher": {"predicate": either}}
         elif field == "server_names":
             (name,) = value

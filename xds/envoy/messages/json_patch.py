@@ -35,18 +35,22 @@ def _apply(document: Any, operation: Mapping[str, Any]) -> Any:
     if op not in ("add", "remove", "replace", "move", "copy"):
         raise ValueError(f"unknown operation {op!r}")
     if op in ("move", "copy"):  # in steps, because the parents of the target are those after the removal
-        source = _standard(document, operation["from"], create=False)
+        source = _resolve_indexes(document, operation["from"], create=False)
         parent, last = JsonPointer(source).to_last(document)  # the errors of `resolve` quote the document
         value = copy.deepcopy(parent if last is None else parent[last])
         if op == "move":
             document = apply_patch(document, [{"op": "remove", "path": source}], in_place=True)
         op = "add"
-    path = _standard(document, operation["path"], create=op == "add")
+    path = _resolve_indexes(document, operation["path"], create=op == "add")
     return apply_patch(document, [{"op": op, "path": path, "value": value}], in_place=True)
 
 
-def _standard(document: Any, pointer: str, *, create: bool) -> str:
-    """Return a pointer without negative indexes. create: it leads to a new value, whose missing parents are added."""
+def _resolve_indexes(document: Any, pointer: str, *, create: bool) -> str:
+    """Resolve the negative list indexes in a JSON pointer.
+
+    Args:
+        create: Whether the pointer is for a new value. Its missing parents are then added to the document.
+    """
     parts = JsonPointer(pointer).parts
     for at, part in enumerate(parts):
         if isinstance(document, list) and part.startswith("-") and not (create and part == "-"):

@@ -1,4 +1,4 @@
-"""Which of Envoy's statistics a sidecar creates for each destination (ADR 121).
+"""Limit the Envoy statistics that a sidecar creates for each destination (ADR 121).
 
 Unless told otherwise, Envoy creates 260 for each, whether it is called or not. A sidecar that has `LEAN_FEATURE` keeps
 those of the destination's cluster, and creates most of them with the first call. **Any change of `limit_stats` drains
@@ -30,14 +30,15 @@ EXCLUDED = (
     rf"cluster\..*\.({'|'.join(_OF_CLUSTERS)})",
     rf"(extension_config_discovery|http\..*\.rds)\..*\.({_OF_SUBSCRIPTIONS})",
 )
-"""Patterns for the bootstrap: the whole names of statistics that are not created."""
+"""Regular expressions for the bootstrap's stats matcher. Each matches the full names of statistics to exclude."""
 
 _MATCHER = "envoy.config.metrics.v3.StatsMatcher"
 
 
 def limit_stats(listener: Draft) -> None:
-    """Let the listener of a destination count only its open connections, for which a stopping runner waits, and the
-    requests without a route, which no cluster sees.
+    """Restrict an outbound listener's statistics to active connections and requests without a route.
+
+    A stopping runner waits for the former, and no cluster counts the latter.
 
     The names are prefixes that end with a dot. Envoy compares those by whole segments, and remembers nothing; with any
     other kind of pattern, it stores each rejected name for each listener, which takes 6 kB.
@@ -51,7 +52,7 @@ def limit_stats(listener: Draft) -> None:
     )
     prefixes = [
         f"listener.{own}",
-        *(f"http.{each['stat_prefix']}.no_route." for each in hcm.managers(listener)),
+        *(f"http.{manager['stat_prefix']}.no_route." for manager in hcm.managers(listener)),
     ]
     matcher = Typed(_MATCHER, {"inclusion_list": {"patterns": [{"prefix": prefix} for prefix in prefixes]}})
     listener.setdefault("metadata", {})["typed_filter_metadata"] = {"envoy.stats_matcher": matcher}

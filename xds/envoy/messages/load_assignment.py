@@ -1,8 +1,8 @@
-"""The ClusterLoadAssignment of a cluster.
+"""Build a cluster's ClusterLoadAssignment.
 
-Unreachable endpoints (ADR 65) come after all others, and so get no traffic. If they are more than half of the first
-priority, the others may not be enough: then they keep their places, and the assignment gets the suffix CHECKED. Its
-cluster has health checks, by which each client finds out which of them still run.
+Unreachable endpoints, whose proxies have lost their xDS stream (ADR 65), rank below all others and so get no traffic.
+If they make up more than half of the highest priority, the others may not be enough. They then keep their priority, and
+the assignment's name gets the suffix CHECKED. Its cluster has health checks, by which each client finds the live ones.
 """
 
 from __future__ import annotations
@@ -25,11 +25,14 @@ OVERPROVISIONING, OVERPROVISIONING_MAX = 140, 100_000
 
 
 def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality) -> Encoded:
-    """The assignment of a cluster for clients at `place`. Its name is that of the cluster, with or without CHECKED."""
+    """Return a cluster's load assignment, prioritized for clients in one locality.
+
+    It is named after the cluster, with the suffix CHECKED if the clients must health-check unreachable endpoints.
+    """
     endpoints = merge_addresses(weigh_subsets(preferred_endpoints(tuple(endpoints)), place))
     factor = overprovisioning(place)
-    localities = localities_of((each for each in endpoints if not each.unreachable), place)
-    unreachable = localities_of((each for each in endpoints if each.unreachable), place)
+    localities = localities_of((endpoint for endpoint in endpoints if not endpoint.unreachable), place)
+    unreachable = localities_of((endpoint for endpoint in endpoints if endpoint.unreachable), place)
     if not unreachable:
         return encode_assignment(cluster, localities, _policy(factor))
     heard, total = _sizes(localities), _sizes([*localities, *unreachable])
@@ -48,7 +51,7 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
 
 
 def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:
-    """Whether unreachable endpoints may get traffic.
+    """Return whether unreachable endpoints must keep their priority, so that clients have to health-check them.
 
     Args:
         heard: The number of reachable endpoints, by priority.
@@ -67,12 +70,12 @@ def _sizes(localities: Iterable[LocalityEndpoints]) -> Counter[int]:
 
 
 def _at_priority(priority: int, localities: Iterable[LocalityEndpoints]) -> list[LocalityEndpoints]:
-    """The localities at one priority. They stay distinct: a zone has only one priority in the first place."""
+    """Return the localities moved to one priority. No duplicates arise, because each zone had only one priority."""
     return [replace(locality, priority=priority) for locality in localities]
 
 
 def _policy(factor: int | None) -> bytes:
-    """The fields of an assignment after its endpoints."""
+    """Serialize a load assignment's `policy` field with an overprovisioning factor; b"" for Envoy's default."""
     if factor is None:
         return b""
     return serialized(ASSIGNMENT, {"policy": {"overprovisioning_factor": wrap_value(factor)}})

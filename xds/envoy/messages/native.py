@@ -1,4 +1,4 @@
-"""Envoy messages as users write them: YAML or JSON, with any form of field names and of durations."""
+"""Parse Envoy messages that users write in YAML or JSON, with snake_case or camelCase fields and Go durations."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ _ANY, _DURATION, _WELL_KNOWN = "google.protobuf.Any", "google.protobuf.Duration"
 
 
 class Native(NamedTuple):
-    """A message.
+    """An Envoy message that was parsed from a user's YAML or JSON.
 
-    unknown: the paths of fields in its text that it does not have: they are left out. size: the number of values.
+    Attributes:
+        unknown: The paths of the fields that were dropped because the message type does not define them.
+        size: The number of JSON values in the input.
     """
 
     message: Any
@@ -25,7 +27,7 @@ class Native(NamedTuple):
 
 
 def read(full_name: str, text: str, values_max: int = YAML_VALUES_MAX) -> Native:
-    """Decode the text of a message of that type. Raises ValueError with the reason."""
+    """Parse YAML or JSON into an Envoy message of the named type. Raises ValueError with the reason."""
     try:
         value = load(text, values_max=values_max) if text.strip() else {}
     except YamlError as error:
@@ -47,7 +49,7 @@ def _size(value: Any) -> int:
 
 
 def _known(full_name: str, value: Any, path: str, unknown: list[str]) -> Any:
-    """The JSON of a message without the fields that it does not have, whose paths are appended to `unknown`."""
+    """Return a message's JSON without unknown fields, and append their paths to `unknown`."""
     if full_name == _DURATION and isinstance(value, str):
         return _seconds(value)
     if not isinstance(value, Mapping):
@@ -88,7 +90,7 @@ def _field(field: Any, value: Any, path: str, unknown: list[str]) -> Any:
 
 
 def _seconds(text: str) -> str:
-    """Protobuf writes durations in seconds only."""
+    """Convert a Go duration to seconds, the only unit in protobuf JSON. Invalid text is returned unchanged."""
     try:
         ns = parse_ns(text)
     except ValueError:

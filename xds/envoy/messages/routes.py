@@ -1,4 +1,4 @@
-"""Envoy's routes for those of xds/model/routes.py.
+"""Translate the routes of xds/model/routes.py to Envoy routes.
 
 A prefix matches whole path elements: `/v1` matches `/v1` and `/v1/…`, which takes two routes.
 """
@@ -19,7 +19,7 @@ from xds.model.routes import PERCENTAGE, Route, Split
 
 ROUTE_IDLE_S = 1800
 REQUEST_S = 15
-# The response of the Gateway API if no backend gets traffic.
+# The status that the Gateway API requires for a route without a usable backend.
 NOWHERE_STATUS = 500
 HOST = "host"
 # Envoy rejects a rewrite with one of these characters.
@@ -27,7 +27,7 @@ _NOT_IN_PATHS = str.maketrans({"\0": "%00", "\n": "%0A", "\r": "%0D"})
 
 
 def route_drafts(routes: Iterable[Route]) -> list[tuple[Route, Draft]]:
-    """Envoy's routes, each with the route from which it was created (a prefix creates two)."""
+    """Translate model routes to (model route, Envoy route) pairs. A path prefix other than `/` yields two pairs."""
     return [(route, draft) for route in routes for draft in _drafts(route)]
 
 
@@ -126,7 +126,7 @@ def _target(splits: Sequence[Split]) -> Draft:
 
 
 def _apply(draft: Draft, change: Filter, prefix: str) -> None:
-    """Apply one filter. Mirrors are not among them: the route has their clusters."""
+    """Apply one MeshHTTPRoute filter to an Envoy route. Mirrors are skipped, as they come from `Route.mirrors`."""
     match change:
         case Filter(type="RequestHeaderModifier", request_header_modifier=HeaderModifier() as modifier):
             _headers(draft, modifier, "request")
@@ -142,7 +142,7 @@ def _apply(draft: Draft, change: Filter, prefix: str) -> None:
 
 
 def _headers(draft: Draft, modifier: HeaderModifier, side: str) -> None:
-    """Change headers, except the host: Envoy refuses routes that do, since it has a field of its own for that."""
+    """Apply a header modifier to a route. `Host` is skipped: Envoy rejects it here, and has a separate field for it."""
     added = [
         header_option(header.name, header.value, append=append)
         for headers, append in ((modifier.set, False), (modifier.add, True))
@@ -156,7 +156,7 @@ def _headers(draft: Draft, modifier: HeaderModifier, side: str) -> None:
 
 
 def header_option(name: str, value: str, *, append: bool) -> Draft:
-    """Return a header to add, or to replace an existing one."""
+    """Return a HeaderValueOption that appends or overwrites a header."""
     option: Draft = {"header": {"key": name, "value": value}}
     if not append:
         option["append_action"] = "OVERWRITE_IF_EXISTS_OR_ADD"
@@ -193,9 +193,11 @@ def _rewrite(action: Draft, rewrite: URLRewrite, prefix: str) -> None:
 
 
 def _path(path: PathRewrite | None, prefix: str) -> Draft:
-    """The rewrite of a path. prefix: the matched prefix, "" if the match is not a prefix.
+    """Return the route fields that rewrite a path.
 
-    If the prefix ends in a slash, so does its replacement, so that the rest remains a separate path element.
+    Args:
+        prefix: The matched prefix; "" for other matches. If it ends in a slash, so does its replacement, so that the
+            rest remains a separate path segment.
     """
     if path is None or path.replacement is None or (path.type == "ReplacePrefixMatch" and not prefix):
         return {}

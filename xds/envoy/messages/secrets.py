@@ -43,7 +43,7 @@ def _secret(name: str, draft: Draft) -> Encoded:
 
 @derivation
 def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
-    """Return the secret `name`: the CA of a mesh, or of all (ALL_MESHES). None while none is known."""
+    """Return an SDS secret with the root CAs of one mesh, or of all meshes (ALL_MESHES); None if none is known."""
     meshes = secured_meshes(ctx) if mesh == ALL_MESHES else (mesh,)
     known = {one: roots for one in meshes if (roots := mesh_roots(ctx, one))}
     joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known.values())
@@ -58,7 +58,7 @@ def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
     """Return the secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
     domains = []
     for domain, bundle in trusts(ctx, mesh):
-        # Certificates of `Mesh.mtls` also have their tags as URIs, which a constraint would refuse.
+        # `Mesh.mtls` certificates also carry their tags as URI SANs, which a name constraint would reject.
         anchors = bundle if domain == mesh else constrained_anchors(domain, bundle)
         if anchors:
             domains.append({"name": domain, "trust_bundle": {"inline_bytes": anchors}})

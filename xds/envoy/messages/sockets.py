@@ -12,7 +12,7 @@ from xds.model.identity.tls import SPIRE_BUNDLE, Security, UpstreamTls
 TLS = "envoy.extensions.transport_sockets.tls.v3."
 SOCKET = "envoy.transport_sockets.tls"
 ALPN_MESH, ALPN_H2 = "kuma", "h2"
-# Offered by a health check that only asks whether the proxy is alive (ADR 140).
+# The cluster through which Envoy fetches secrets from the local SPIRE agent.
 SPIRE_CLUSTER = "system_identity_sds-spire-agent"
 _VERSIONS = {
     "TLSAuto": "TLS_AUTO",
@@ -44,7 +44,7 @@ def offer_tls_1_3(socket: Draft) -> None:
 
 
 def upstream_socket(tls: UpstreamTls) -> Draft:
-    """Return the transport socket of a cluster."""
+    """Return a cluster's mTLS transport socket, which verifies the server's URI SAN."""
     context = _common(tls.identity_secret, tls.ca_secret, [{"exact": san} for san in tls.sans])
     context["alpn_protocols"] = [ALPN_MESH]
     return _client_socket({"common_tls_context": context, "sni": tls.sni}, resumes=tls.resumes_sessions)
@@ -64,7 +64,7 @@ def plain_socket() -> Draft:
 
 
 def offer_h2(socket: Draft) -> None:
-    """Add the protocol without which gRPC ends a handshake, as a client and as a server (ADR 131)."""
+    """Add `h2` to a socket's ALPN protocols. gRPC clients and servers abort a handshake without it (ADR 131)."""
     common_context(socket).setdefault("alpn_protocols", []).append(ALPN_H2)
 
 
@@ -91,8 +91,11 @@ def downstream_socket(security: Security) -> Draft:
 
 
 def server_socket(certificates: tuple[str, ...], alpn: tuple[str, ...] = ("h2", "http/1.1")) -> Draft:
-    """The transport socket of a gateway: it presents certificates, and clients need none. alpn: the protocols that it
-    offers."""
+    """Return a gateway listener's TLS transport socket, which requires no client certificate.
+
+    Args:
+        certificates: The names of the SDS secrets with the server certificates.
+    """
     context: Draft = {
         "tls_certificate_sds_secret_configs": [sds(name) for name in certificates],
         "alpn_protocols": list(alpn),
@@ -122,7 +125,10 @@ def _common(identity: str, ca: str, matchers: list[Draft]) -> Draft:
 
 
 def sds(name: str) -> Draft:
-    """The reference to a secret. Keys reach Envoy in no other way, so no patch, dump or statistic can contain them."""
+    """Return an SdsSecretConfig that fetches a secret over ADS, or from the SPIRE agent if SPIRE issues it.
+
+    Keys reach Envoy in no other way, so no patch, config dump or statistic can contain them.
+    """
     if name != SPIRE_BUNDLE and not name.startswith("spiffe://"):
         return {"name": name, "sds_config": ADS}
     agent = {"envoy_grpc": {"cluster_name": SPIRE_CLUSTER}}

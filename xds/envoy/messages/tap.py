@@ -34,7 +34,7 @@ FIELDS = {
     "method": "%REQ(:METHOD):32%",
     "path": "%PATH(NQ:PATH):256%",
 }
-"""The lines of an entry after its direction. No header is among them, and the path has no query."""
+"""The fields of a tap log entry, one per line after the direction. They include no headers and no query string."""
 
 _LOG = "envoy.config.accesslog.v3.AccessLog"
 _OTEL = "envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig"
@@ -42,7 +42,11 @@ _OTEL = "envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLo
 
 @cache
 def logger(*, is_inbound: bool) -> Any:
-    """Return the AccessLog of an HTTP connection manager. is_inbound: its requests go to the proxy's application."""
+    """Return the AccessLog through which an HTTP connection manager reports requests to `raftmesh tap`.
+
+    Args:
+        is_inbound: Whether the requests go to the proxy's own application.
+    """
     service = {"envoy_grpc": {"cluster_name": CLUSTER}, "timeout": {"seconds": 5}}
     body = "\n".join(("inbound" if is_inbound else "outbound", *FIELDS.values()))
     fields = {

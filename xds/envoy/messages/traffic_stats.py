@@ -20,12 +20,12 @@ from xds.model.inputs.client import Counting
 from xds.types import STAT_SCOPE
 
 OUTBOUND, INBOUND, PASSTHROUGH, ZONE = "out", "in", "pass", "zone"
-"""The sides on which a listener counts."""
+"""The listener roles, called sides, by which traffic statistics are labelled."""
 
 _LOG = "envoy.config.accesslog.v3.AccessLog"
 _STATS = "envoy.extensions.access_loggers.stats.v3.Config"
 _CEL = "envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter"
-# Until the response begins: unlike its end, every request with a status has that time.
+# Latency is measured to the first response byte. Every request with a status has that time, but not always an end time.
 _LATENCY = "%COMMON_DURATION(DS_RX_BEG:DS_TX_BEG:us)%"
 _CLUSTER = "%UPSTREAM_CLUSTER_RAW%"
 _ENDPOINT = ",".join(
@@ -51,41 +51,43 @@ _SERIES_MAX = 5 * STAT_SERIES_MAX
 def count_traffic(
     listener: Draft, counting: Counting, side: str, name: str = "", *, names_chains: bool = False
 ) -> None:
-    """Add the loggers to a finished listener, after those of policies.
+    """Add the access loggers that count requests and connections to a finished listener, after those of policies.
 
     Args:
-        name: What the listener stands for: the KRI or the service of an outbound, or the port of an inbound.
-        names_chains: Its filter chains stand for different destinations, so each series names its filter chain instead.
+        name: The listener's label in each series: an outbound's KRI or service, or an inbound's port.
+        names_chains: Whether to use the filter chain's name instead, because the chains serve different destinations.
     """
     if not counting:
         return
     name = "%FILTER_CHAIN_NAME%" if names_chains else name.replace("%", "").replace(";", "")
     managers = list(hcm.managers(listener))
     for manager in managers:
-        _append(manager, "access_log", _of_requests(counting, side, name))
+        _append(manager, "access_log", _request_loggers(counting, side, name))
         if side != ZONE:
             _append(manager, "access_log", (tap.logger(is_inbound=side == INBOUND),))
         if side != INBOUND:
-            _append(manager["http_filters"][-1]["typed_config"], "upstream_log", _of_attempts(counting, side))
+            _append(
+                manager["http_filters"][-1]["typed_config"], "upstream_log", _attempt_loggers(counting, side)
+            )
     # All meshes share an egress's listener, which the first TCP service of one must not drain.
     # The flag spares the runners of 0.3.0 a drain at the upgrade.
     is_shared = side == ZONE and Counting.EARLY_DENIALS in counting
     if is_shared or not managers or any(hcm.tcp_proxies(listener)):
-        _append(listener, "access_log", _of_connections(counting, side, name))
+        _append(listener, "access_log", _connection_loggers(counting, side, name))
     if side != OUTBOUND:
-        _append(listener, "access_log", _of_rejections(counting, side, name))
+        _append(listener, "access_log", _rejection_loggers(counting, side, name))
     if managers and name and side in (OUTBOUND, INBOUND) and Counting.CLIENTS in counting:
-        _append(listener, "access_log", _of_empty_connections(counting, side, name))
+        _append(listener, "access_log", _empty_connection_loggers(counting, side, name))
 
 
 def count_rejections(listener: Draft, counting: Counting, side: str) -> None:
-    """Add only `reject`, to a listener that serves no connection itself."""
+    """Add only the counter of rejected connections (`reject`), to a listener that serves no connection itself."""
     if counting:
-        _append(listener, "access_log", _of_rejections(counting, side, ""))
+        _append(listener, "access_log", _rejection_loggers(counting, side, ""))
 
 
 def count_handshakes(listener: Draft, counting: Counting, port: int) -> None:
-    """Add `tls` to a gateway's listener if it terminates TLS: the connections of its clients, when they close."""
+    """Add the `tls` counter to a gateway listener that terminates TLS. It counts connections when they close."""
     terminates_tls = any("transport_socket" in chain for chain in listener["filter_chains"])
     if terminates_tls and Counting.CLIENTS in counting:
         # Anybody can connect, so neither the client's address nor its server name may be in a series.
@@ -99,15 +101,22 @@ def _append(draft: Draft, field: str, loggers: tuple[Any, ...]) -> None:
 
 
 def _head(side: str, name: str) -> str:
-    """side;name;cluster;endpoint;peer. The endpoint of an inbound is the address of the application."""
+    """Return the format of a series' leading fields: `side;name;cluster;endpoint;peer`.
+
+    For an inbound, the endpoint is the application's address.
+    """
     if side == INBOUND:
         return f"{side};{name};;%UPSTREAM_HOST%;{_PEER}"
     return f"{side};{name};{_CLUSTER};{_ENDPOINT};{_PEER if side == ZONE else ''}"
 
 
 @lru_cache(maxsize=64)
-def _of_requests(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
-    """`rq` and `timed` have the same fields. A request is in one of them; a histogram has a count, too."""
+def _request_loggers(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """Return the access loggers that count HTTP requests and measure their latency.
+
+    The counter `rq` and the histogram `timed` have the same fields. Each request is recorded in only one of them,
+    because a histogram also has a count.
+    """
     fields = f"{_head(side, name)};{_OF_REQUEST};%RESPONSE_CODE_DETAILS%"
     if side == INBOUND:  # a histogram for each caller would double the size of a report
         untagged = {
@@ -122,8 +131,11 @@ def _of_requests(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
 
 
 @cache
-def _of_attempts(counting: Counting, side: str) -> tuple[Any, ...]:
-    """`try`: failed attempts, with their addresses. `copy`: mirrored requests, which no other logger sees."""
+def _attempt_loggers(counting: Counting, side: str) -> tuple[Any, ...]:
+    """Return the upstream loggers that count failed attempts by address (`try`) and mirrored requests (`copy`).
+
+    No other logger sees mirrored requests.
+    """
     fields = f"{side};%UPSTREAM_HOST%;{_CLUSTER};{_ENDPOINT};;{_OF_REQUEST};{_UPSTREAM_FAILURE}"
     failed = _any(
         _status("GE", 500),
@@ -139,8 +151,8 @@ def _of_attempts(counting: Counting, side: str) -> tuple[Any, ...]:
 
 
 @lru_cache(maxsize=64)
-def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
-    """`cx`: connections, when they close. `dial`: those that failed, with their addresses."""
+def _connection_loggers(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """Return the access loggers that count closed connections (`cx`), and failed ones by address (`dial`)."""
     why = f"%CONNECTION_TERMINATION_DETAILS% %DOWNSTREAM_LOCAL_CLOSE_REASON% {_UPSTREAM_FAILURE}"
     if side in (INBOUND, ZONE) and Counting.EARLY_DENIALS in counting:
         why = f"%FILTER_STATE({CLUSTER_STATE}:PLAIN)% {why}"
@@ -157,8 +169,11 @@ def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]
 
 
 @lru_cache(maxsize=64)
-def _of_rejections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
-    """`reject`: connections that ended before a filter saw a request, with the address of the client."""
+def _rejection_loggers(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """Return the access logger that counts connections that match no filter chain or fail their handshake (`reject`).
+
+    Each series has the client's address, or the original destination for passthrough traffic.
+    """
     address = (
         "%DOWNSTREAM_LOCAL_ADDRESS%"
         if side == PASSTHROUGH
@@ -174,14 +189,22 @@ def _of_rejections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
 
 
 @lru_cache(maxsize=64)
-def _of_empty_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
-    """`empty`: connections to an HTTP port whose client waited, and sent nothing. A port probe does not wait."""
+def _empty_connection_loggers(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """Return the access logger that counts HTTP connections whose client waited but sent nothing (`empty`).
+
+    Port probes close immediately, so they are not counted.
+    """
     waited = _where(f"{_EMPTY} && request.duration > duration('0.5s')")
     return (_logger(counting, {"counters": [_counter("empty", f"{side};{name}")]}, waited),)
 
 
 def _logger(counting: Counting, stats: Draft, only: Draft | None = None, scope: str = "calls") -> Any:
-    """An AccessLog. Series with addresses have a scope of their own, so that they cannot displace the others."""
+    """Return an AccessLog that updates statistics.
+
+    Args:
+        only: An access log filter.
+        scope: The stats scope. Series with addresses have their own, so that they cannot displace the others.
+    """
     place: Draft = {"stat_prefix": STAT_SCOPE}
     if Counting.SCOPED in counting:
         limits = dict.fromkeys(("max_counters", "max_histograms"), wrap_value(_SERIES_MAX))

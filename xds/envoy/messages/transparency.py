@@ -1,7 +1,7 @@
-"""The settings with which applications behave behind a proxy as they do without one (ADR 144).
+"""Override Envoy's defaults so that applications behave behind a proxy as they do without one (ADR 144).
 
-Envoy's defaults suit an edge proxy: they refuse uncommon HTTP, limit connections, and end silent ones. Every listener
-and cluster that carries application traffic is completed here, after its policies have been applied, so a value that a
+The defaults suit an edge proxy: they reject uncommon HTTP, limit connections, and close idle ones. Every listener and
+cluster that carries application traffic is completed here, after its policies have been applied, so a value that a
 policy has set takes precedence.
 """
 
@@ -102,7 +102,7 @@ TO_OUTSIDE = FlowControl(4 * MIB, 100)
 
 
 def complete_listener(draft: Draft, flow_control: FlowControl) -> None:
-    """Let a listener accept all valid HTTP, and disable the timeouts that Envoy would apply unasked."""
+    """Make a listener accept all valid HTTP, and disable Envoy's default idle timeouts."""
     for proxy in hcm.tcp_proxies(draft):
         proxy.setdefault("idle_timeout", seconds(0))
     for manager in hcm.managers(draft):
@@ -133,7 +133,7 @@ def _accept_valid_http(manager: Draft, flow_control: FlowControl) -> None:
 
 
 def complete_outbound(draft: Draft) -> None:
-    """Complete a listener that receives an application's traffic for one destination."""
+    """Set an outbound listener's HTTP options and default timeouts, and strip internal headers from its responses."""
     complete_listener(draft, FROM_APPLICATION)
     for manager in hcm.managers(draft):
         manager["http2_protocol_options"] |= _CANCELLATIONS
@@ -141,7 +141,7 @@ def complete_outbound(draft: Draft) -> None:
 
 
 def pool_upgrades_apart(manager: Draft) -> None:
-    """Give WebSockets their own connections: a proxy of Kuma refuses one by closing its whole HTTP/2 connection."""
+    """Give WebSockets their own connection pool: a Kuma proxy rejects one by closing the whole HTTP/2 connection."""
     # Envoy keeps a connection pool for each value of a hashable filter state that is shared with the upstream.
     state = {
         "object_key": UPGRADE_POOL_FILTER,
@@ -159,7 +159,7 @@ def pool_upgrades_apart(manager: Draft) -> None:
 
 
 def complete_gateway(draft: Draft) -> None:
-    """Complete a listener of a builtin gateway."""
+    """Set a builtin gateway listener's HTTP options and default timeouts, and strip its clients' retry headers."""
     complete_listener(draft, AT_GATEWAY)
     for manager in hcm.managers(draft):
         # Envoy obeys these headers from private addresses, which all clients have behind a TCP load balancer.
@@ -170,7 +170,10 @@ def complete_gateway(draft: Draft) -> None:
 
 
 def complete_last_hop(draft: Draft) -> None:
-    """Complete a listener that receives traffic from other proxies, and delivers it to a server."""
+    """Set the HTTP options and default timeouts of a listener that delivers traffic from other proxies to a server.
+
+    The listener also pings its HTTP/2 clients, and marks the failures that they can safely retry.
+    """
     complete_listener(draft, FROM_MESH)
     for manager in hcm.managers(draft):
         manager["http2_protocol_options"] |= {
@@ -183,7 +186,7 @@ def complete_last_hop(draft: Draft) -> None:
 
 
 def _mark_retriable_failures(manager: Draft) -> None:
-    """Tell the calling proxy which failures it can retry without harm. Only the last hop knows that."""
+    """Set RETRIABLE_HEADER on local replies that the calling proxy can safely retry. Only the last hop can tell."""
     not_delivered = {"response_flag_filter": {"flags": ["UF"]}}
     connection_lost = {"response_flag_filter": {"flags": ["UC", "UR"]}}
     method = {"name": ":method", "string_match": {"safe_regex": {"regex": SAFE_METHODS}}}
@@ -197,9 +200,9 @@ def _mark_retriable_failures(manager: Draft) -> None:
 
 
 def remove_marks(route_config: Draft) -> None:
-    """Let a calling proxy remove the marks of the server's sidecar, after it has decided on retries and ejections.
+    """Strip RETRIABLE_HEADER and FAILING_HEADER from responses, after they were used for retries and ejections.
 
-    Otherwise an application that has executed its own request could relay the mark of a service that it called.
+    Otherwise an application that has executed its own request could relay the header from a service that it called.
     """
     route_config["response_headers_to_remove"] = [RETRIABLE_HEADER, FAILING_HEADER]
 
@@ -213,7 +216,11 @@ def retry_refused_streams(action: Draft) -> None:
 
 
 def detect_dead_clients(draft: Draft, *, caps_rto: bool) -> None:
-    """Let a listener that accepts connections from other hosts close those of dead clients."""
+    """Enable TCP keepalive on a listener that accepts connections from other hosts.
+
+    Args:
+        caps_rto: Whether to also cap TCP's retransmission timeout.
+    """
     if draft.get("bind_to_port") == wrap_value(False):
         return  # the listener for redirected traffic owns the socket
     draft["tcp_keepalive"] = TCP_KEEPALIVE
@@ -225,7 +232,11 @@ def detect_dead_clients(draft: Draft, *, caps_rto: bool) -> None:
 
 
 def complete_cluster(draft: Draft, *, caps_rto: bool = False) -> None:
-    """Remove the limits that no policy has set from a cluster, and let it close connections to dead servers."""
+    """Lift a cluster's unset circuit breakers, allow TLS 1.3, and enable TCP keepalive.
+
+    Args:
+        caps_rto: Whether to also cap TCP's retransmission timeout.
+    """
     cluster.remove_default_limits(draft)
     if "transport_socket" in draft:
         sockets.offer_tls_1_3(draft["transport_socket"])
@@ -243,7 +254,7 @@ def _has_unix_socket(draft: Draft) -> bool:
 
 
 def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool, drain_s: int) -> None:
-    """Complete the HTTP options of a cluster whose endpoints are in the mesh.
+    """Set flow control, header limits, idle timeout and keepalive for an HTTP cluster with endpoints in the mesh.
 
     Args:
         pings: Whether to send HTTP/2 pings. A gRPC server closes the connection of a client that sends them so often.
@@ -261,7 +272,7 @@ def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool,
 
 
 def complete_server_pool(draft: Draft, flow_control: FlowControl) -> None:
-    """Complete the HTTP options of a cluster whose requests go to a server without passing another HTTP proxy."""
+    """Set flow control, header limits and idle timeout for an HTTP cluster with no further proxy before the server."""
     # Most HTTP/2 servers announce the end of a connection, and a new one to another host is expensive.
     is_http2 = _http2_options(draft) is not None
     idle_timeout = seconds(POOL_IDLE_S) if is_http2 else duration_ns(APPLICATION_POOL_IDLE_NS)
@@ -269,7 +280,7 @@ def complete_server_pool(draft: Draft, flow_control: FlowControl) -> None:
 
 
 def detect_dead_servers(draft: Draft) -> None:
-    """Let a cluster in a pod give up HTTP/2 connections to a lost node as soon as it would with pings.
+    """Set TCP timeouts with which a pod's HTTP/2 cluster detects a lost node as quickly as it would with pings.
 
     HTTP/1.1 needs nothing: a new request never shares a connection with one that waits.
     """
@@ -281,7 +292,7 @@ def detect_dead_servers(draft: Draft) -> None:
 
 
 def complete_application_pool(draft: Draft, protocol: str) -> None:
-    """Complete the HTTP options of the cluster behind an inbound."""
+    """Set flow control, header limits and idle timeout for the local application's HTTP cluster."""
     complete_server_pool(draft, TO_LOCAL_HTTP2 if protocol == "http2" else TO_APPLICATION)
     # gRPC servers serve streams concurrently, and send GOAWAY.
     if protocol != "grpc":

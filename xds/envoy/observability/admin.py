@@ -19,7 +19,13 @@ ADMIN_SECRET = "admin_cert:secret"
 
 @dataclass(frozen=True, slots=True)
 class Admin:
-    """What the admin listener depends on. address: of the proxy."""
+    """The inputs of the admin listener.
+
+    Attributes:
+        address: The proxy's address.
+        readiness: Whether the runner's readiness reporter serves `/ready`, instead of Envoy's admin API.
+        unified: Whether resources are named by Kuma's unified naming scheme.
+    """
 
     address: str
     admin_port: int
@@ -31,10 +37,10 @@ class Admin:
 
 @derivation
 def admin_listener(ctx: Context, admin: Admin) -> Encoded:
-    """The admin listener: plain HTTP reaches only `GET /ready`; mutual TLS with the control plane's certificate reaches
-    all paths.
+    """Return the listener that exposes Envoy's admin API.
 
-    Without certificates there is no TLS filter chain, because Envoy would refuse the listener.
+    Plain HTTP reaches only `GET /ready`. Mutual TLS with the control plane's certificate reaches all paths. Without
+    certificates there is no TLS filter chain, because Envoy would reject the listener.
     """
     name = naming.admin_name(unified=admin.unified)
     readiness = naming.readiness_name(unified=admin.unified)

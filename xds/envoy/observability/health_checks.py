@@ -1,5 +1,7 @@
-"""The health checks that a proxy's Envoy runs for the control plane: of the applications behind its inbounds, and of
-itself. Names, order and values are Kuma's, except for the check that finds a draining Envoy."""
+"""Build the health checks (HDS) with which Envoy reports on itself and on the applications behind its inbounds.
+
+Names, order and values are Kuma's, except for the check that detects a draining Envoy.
+"""
 
 from __future__ import annotations
 
@@ -17,15 +19,18 @@ from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import is_redirected
 from xds.proto import duration, msg
 
-ADMIN_PORT = 9901  # if the node does not say
+ADMIN_PORT = 9901  # used if the node metadata has no admin port
 # Linux's numbers for IP_TTL and IPV6_UNICAST_HOPS, by IP version.
 _TTL_OPTIONS = {4: {"level": 0, "name": 2}, 6: {"level": 41, "name": 16}}
 
 
 @dataclass(frozen=True, slots=True)
 class CheckDefaults:
-    """Settings of all checks. report_interval_s: how often Envoy reports the results. The others are used if a
-    `serviceProbe` does not set its own."""
+    """The HDS health check settings. A `serviceProbe` can override the interval, the timeout and the thresholds.
+
+    Attributes:
+        report_interval_s: How often Envoy reports the results.
+    """
 
     report_interval_s: float = 5.0
     interval_s: float = 1.0
@@ -38,9 +43,11 @@ class CheckDefaults:
 def health_check_specifier(
     networking: Networking | None, client: Client, defaults: CheckDefaults, *, finds_drain: bool = False
 ) -> Any:
-    """Return the HealthCheckSpecifier for the networking of a Dataplane; None for that of a zone proxy.
+    """Return the HDS HealthCheckSpecifier for a proxy.
 
-    finds_drain: for a proxy whose runner does not deregister.
+    Args:
+        networking: The Dataplane's networking section; None for a zone proxy.
+        finds_drain: Whether to add a check that detects a draining Envoy, for a runner that does not deregister.
     """
     checks = []
     if networking is not None:
@@ -59,7 +66,7 @@ def health_check_specifier(
 
 
 def _envoy(client: Client, defaults: CheckDefaults) -> Draft:
-    """Envoy's own readiness: it is not ready while it starts, and while it drains."""
+    """Return the health check of Envoy's own `/ready` endpoint, which fails while Envoy starts or drains."""
     port = 0 if client.admin_socket else client.admin_port or ADMIN_PORT
     check = _timing(defaults) | {"http_health_check": {"path": "/ready"}}
     name = naming.admin_name(unified=client.unified)
@@ -67,8 +74,11 @@ def _envoy(client: Client, defaults: CheckDefaults) -> Draft:
 
 
 def _draining(client: Client, defaults: CheckDefaults) -> Draft:
-    """A check that passes only while Envoy drains. That the other one fails proves nothing: it also does so while
-    Envoy starts, before its first result, and if the admin interface is not where the proxy says."""
+    """Return a health check that passes only while Envoy drains.
+
+    A failing readiness check does not prove a drain. It also fails while Envoy starts, before its first result, and if
+    the proxy has reported a wrong admin address.
+    """
     port = 0 if client.admin_socket else client.admin_port or ADMIN_PORT
     expected = {"expected_statuses": [{"start": 503, "end": 504}], "receive": [{"binary": b"DRAINING"}]}
     check = _timing(defaults) | {"healthy_threshold": {"value": 1}, "unhealthy_threshold": {"value": 1}}

@@ -1,4 +1,4 @@
-"""Metrics by the field `metrics` of a Mesh: a port of each proxy that Prometheus scrapes.
+"""Expose a Prometheus scrape endpoint on each proxy, as configured by `Mesh.metrics`.
 
 A Dataplane can override the settings of its mesh. MeshMetric is the newer way to configure metrics.
 """
@@ -27,14 +27,19 @@ from xds.types import CLUSTER, LISTENER
 
 LISTENER_NAME, SOURCE = "kuma:metrics:prometheus", "kuma:metrics:hijacker"
 PORT, PATH = 5670, "/metrics"
-# What a regular expression may have in a query as it is; `&`, `#`, `%` and `+` would be read as something else.
+# The regex characters that need no escaping in a query string. `&`, `#`, `%` and `+` have a special meaning there.
 _PLAIN_IN_QUERY = "!$()*,./:=?@[\\]^{|}"
 # All statistics but those that count traffic, whose series come and go. RE2 has no negation.
 _NOT_OF_TRAFFIC = "filter=^([^r]|r[^a]|ra[^f])"
 
 
 class Scrape(NamedTuple):
-    """Where Prometheus scrapes a proxy. query: the filter of Envoy's metrics. mode: of TLS."""
+    """A proxy's Prometheus scrape endpoint.
+
+    Attributes:
+        query: The query string that filters Envoy's metrics.
+        mode: The TLS mode.
+    """
 
     port: int
     path: str
@@ -44,7 +49,7 @@ class Scrape(NamedTuple):
 
 @derivation
 def scrape_of(ctx: Context, mesh: str, name: str) -> Scrape | None:
-    """Return the settings for a Dataplane; None if its mesh does not enable them."""
+    """Return a Dataplane's Prometheus scrape endpoint; None if its mesh does not enable metrics."""
     resource, dataplane = MESH.get(ctx, "", mesh), DATAPLANE.get(ctx, mesh, name)
     conf = prometheus_of(resource and resource.spec, dataplane and dataplane.spec)
     if conf is None:
@@ -63,7 +68,7 @@ def _query(envoy: Any) -> str:
 def mesh_metric_items(
     ctx: Context, facts: DataplaneFacts, client: Client, security: tls.Security | None
 ) -> Iterator[Item]:
-    """Yield the listener that Prometheus scrapes, and the cluster of its source."""
+    """Yield the listener that Prometheus scrapes, and the cluster for the runner's metrics socket."""
     scrape = scrape_of(ctx, facts.mesh, facts.name)
     if scrape is None or any(found.port == scrape.port for found in facts.inbounds):
         return

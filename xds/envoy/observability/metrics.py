@@ -32,11 +32,15 @@ DEFAULT_BACKEND = "default-backend"
 
 @dataclass(frozen=True, slots=True)
 class MetricListener:
-    """A listener for metrics: a socket that forwards to a collector, or a port that Prometheus scrapes.
+    """The inputs of a metrics listener: a socket that forwards to a collector, or a port that Prometheus scrapes.
 
-    cluster: its target, "" for the cluster with its own name. rewrite: the path there, "" for the same. match: the
-    served path; with grpc, a prefix. certificate: the files of the server certificate. security: set if only proxies
-    of the mesh, and clients on the same host, may connect."""
+    Attributes:
+        match: The served path, or a path prefix for gRPC.
+        rewrite: The upstream path; "" to keep the path.
+        certificate: The paths of the server's certificate and key files.
+        security: If set, only the mesh's proxies and clients on the same host may connect.
+        cluster: The upstream cluster; "" for the one with the listener's name.
+    """
 
     name: str
     address: str
@@ -51,7 +55,7 @@ class MetricListener:
 
 @derivation
 def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
-    """Return the listener for metrics."""
+    """Return a listener that forwards Prometheus scrapes to the runner, or the runner's pushes to a collector."""
     action: Draft = {"cluster": metrics.cluster or metrics.name}
     if metrics.rewrite:
         action["prefix_rewrite"] = metrics.rewrite
@@ -83,7 +87,11 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
 
 @derivation
 def metric_cluster(ctx: Context, name: str, socket: str, breakers: bool = False) -> Encoded:
-    """Return the cluster of the runner's socket. breakers: whether it has the default circuit breakers."""
+    """Return the cluster for the Unix socket on which the runner serves metrics.
+
+    Args:
+        breakers: Whether to include the default `circuit_breakers` field.
+    """
     draft = cluster.static(name, socket, 0)
     if not breakers:
         del draft["circuit_breakers"]

@@ -1,8 +1,8 @@
-"""Telemetry that the runner passes on, because its host has settings for collectors.
+"""Route OpenTelemetry data through the runner if its environment has OTLP exporter settings.
 
-Runners of Kuma apply the variables OTEL_EXPORTER_OTLP_* of their host to the collectors of MeshOpenTelemetryBackends:
-another address, credentials, certificates. Envoy then sends to a socket of the runner, which learns from the document
-`/otel` what to do. Without such variables Envoy sends to the collector itself, and does not depend on the runner.
+Kuma's runner applies its OTEL_EXPORTER_OTLP_* variables (address, credentials, certificates) to the collectors of
+MeshOpenTelemetryBackends. Envoy then exports to a Unix socket of the runner, which reads its forwarding rules from the
+`/otel` document. Without such variables, Envoy exports directly to the collector, independently of the runner.
 
 Collectors with OTLP over HTTP are always reached directly, because the runner only accepts gRPC.
 """
@@ -25,7 +25,11 @@ from xds.model.inputs.policy_config import KindConfigs, config_of
 
 
 class Pipe(NamedTuple):
-    """The way to the collector of a MeshOpenTelemetryBackend. endpoint: `host:port`."""
+    """A Unix socket from which the runner forwards telemetry to a MeshOpenTelemetryBackend's collector.
+
+    Attributes:
+        endpoint: The collector's `host:port`.
+    """
 
     name: str
     endpoint: str
@@ -36,7 +40,7 @@ class Pipe(NamedTuple):
 
 
 Pipes = Mapping[str, Pipe]
-"""By endpoint; empty if Envoy reaches all collectors itself."""
+"""The runner's forwarding sockets by collector endpoint; empty if Envoy reaches all collectors directly."""
 
 
 def pipes_of(ctx: Context, mesh: str, client: Client) -> Pipes:
@@ -62,13 +66,20 @@ def _known(ctx: Context, mesh: str) -> tuple[Any, ...]:
 
 
 def otel_document(client: Client, pipes: Pipes, proxy: KindConfigs, log_clusters: Pairs) -> str:
-    """The document `/otel`; "" if nothing goes through the runner. log_clusters: (endpoint, cluster) of access logs."""
+    """Return the `/otel` JSON document, which tells the runner which telemetry to forward; "" if there is none.
+
+    Args:
+        log_clusters: (endpoint, cluster name) for each access log collector.
+    """
     used: dict[str, dict[str, str]] = {
         "traces": dict.fromkeys(_trace_endpoints(proxy), ""),
         "logs": dict.fromkeys((endpoint for endpoint, _ in log_clusters), ""),
         "metrics": dict(_intervals(proxy)),
     }
-    used = {signal: {each: found[each] for each in found if each in pipes} for signal, found in used.items()}
+    used = {
+        signal: {address: found[address] for address in found if address in pipes}
+        for signal, found in used.items()
+    }
     backends = []
     for endpoint, pipe in pipes.items():
         plans = {
@@ -112,7 +123,11 @@ def _backend(pipe: Pipe) -> dict[str, Any]:
 
 
 def _plan(pipe: Pipe, settings: OtelSettings, used: Mapping[str, str]) -> dict[str, Any]:
-    """What the runner does with one signal. used: endpoint -> interval, of all backends with this signal."""
+    """Return the runner's forwarding settings for one signal (traces, logs or metrics) and one collector.
+
+    Args:
+        used: The refresh interval of each collector that receives this signal, by endpoint.
+    """
     reasons = {
         "EnvDisabledByPolicy": pipe.mode == "Disabled" and settings.present,
         "RequiredEnvMissing": pipe.mode == "Required" and (not settings.present or bool(settings.missing)),

@@ -25,7 +25,11 @@ HOST_NAME = "probe"
 
 @dataclass(frozen=True, slots=True)
 class Probing:
-    """What the listener depends on. clusters: (port of the application, name of its cluster)."""
+    """The inputs of the virtual probe listener.
+
+    Attributes:
+        clusters: (application port, cluster name) pairs.
+    """
 
     address: str
     transparent: bool
@@ -37,7 +41,7 @@ class Probing:
 def probing(
     facts: DataplaneFacts, clusters: tuple[tuple[int, str], ...], *, reuse_port: bool
 ) -> Probing | None:
-    """Return the probe port of a proxy; None without one."""
+    """Return the inputs of a proxy's virtual probe listener; None if its Dataplane has no probe port."""
     if facts.probes is None or not facts.probes.port:
         return None
     return Probing(facts.address, facts.transparent is not None, reuse_port, facts.probes, clusters)
@@ -45,7 +49,7 @@ def probing(
 
 @derivation
 def probe_listener(ctx: Context, value: Probing) -> Encoded:
-    """Return the listener of the probe port."""
+    """Return the plain HTTP listener that forwards virtual probes to the application."""
     draft = hcm.listener(NAME, value.address, value.probes.port, "INBOUND")
     draft["enable_reuse_port"] = wrap_value(value.reuse_port)
     if value.transparent:

@@ -24,8 +24,12 @@ from xds.types import CLUSTER, Encoded
 
 @dataclass(frozen=True, slots=True)
 class CollectorCluster:
-    """What the cluster of a collector depends on. breakers: whether it has the default circuit breakers. tls: whether
-    it accepts HTTPS."""
+    """The inputs of a telemetry collector's cluster.
+
+    Attributes:
+        breakers: Whether to include the default `circuit_breakers` field.
+        tls: Whether the collector uses HTTPS.
+    """
 
     name: str
     host: str
@@ -44,7 +48,7 @@ def collector_cluster(ctx: Context, collector: CollectorCluster) -> Encoded:
 
 @derivation
 def trace_cluster(ctx: Context, collector: CollectorCluster) -> Encoded:
-    """The cluster of a collector of spans; a derivation of its own, because patches select it by its own origin."""
+    """Return a trace collector's cluster. It is a separate derivation because it has its own MeshProxyPatch origin."""
     return _encoded(collector)
 
 
@@ -63,7 +67,7 @@ def _encoded(collector: CollectorCluster) -> Encoded:
 
 
 def _tls_match(host: str) -> Draft:
-    """TLS for all endpoints. The server name is only sent for a host name."""
+    """Return a transport socket match that enables TLS for all endpoints. SNI is sent only for a host name."""
     # No user has asked for renegotiation here, so it is no reason to stop at TLS 1.2, where it remains possible.
     context = {"tls_params": version_range("TLSAuto", "TLS13")}
     fields: Draft = {"allow_renegotiation": True, "common_tls_context": context}
@@ -105,7 +109,11 @@ def trace_items(proxy: KindConfigs, pipes: Pipes, *, ipv6: bool, unified: bool) 
 
 
 def log_clusters(all_configs: Iterable[KindConfigs], *, unified: bool) -> Pairs:
-    """(endpoint, name of its cluster) of each collector of log records. unified: named by address, not by number."""
+    """Return (endpoint, cluster name) for each OpenTelemetry collector in MeshAccessLog configs.
+
+    Args:
+        unified: Whether to use unified naming, which names the clusters by address instead of numbering them.
+    """
     clusters: dict[str, None] = {}
     for configs in all_configs:
         for _, text in (pair for pair in configs if pair[0] == meshaccesslog.KIND.name):
@@ -114,7 +122,9 @@ def log_clusters(all_configs: Iterable[KindConfigs], *, unified: bool) -> Pairs:
                 {required(b.open_telemetry).endpoint: None for b in backends if b.type == "OpenTelemetry"}
             )
     if unified:
-        return tuple((each, f"system_meshaccesslog_otel_{otel_collector(each).name}") for each in clusters)
+        return tuple(
+            (address, f"system_meshaccesslog_otel_{otel_collector(address).name}") for address in clusters
+        )
     return tuple((endpoint, f"meshaccesslog:opentelemetry:{n}") for n, endpoint in enumerate(clusters))
 
 

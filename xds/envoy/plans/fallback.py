@@ -1,4 +1,4 @@
-"""The plan of a proxy whose present plan cannot be derived: the last one, with the present permissions.
+"""Update the traffic permissions in a proxy's last good plan while its current plan cannot be derived.
 
 Whatever has failed, a new denial or revocation takes effect. A listener whose permissions cannot be derived either is
 removed.
@@ -29,7 +29,7 @@ from xds.model.zone_proxy import ZoneListener
 
 
 class PortAccess(NamedTuple):
-    """The clients that a port admits."""
+    """The access rules of an inbound port: its traffic permissions as JSON, and the revoked instances."""
 
     permissions: str
     revoked: tuple[RevokedInstance, ...]
@@ -50,7 +50,7 @@ def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> d
 
 
 def with_permissions(plan: ProxyPlan, by_port: Mapping[int, PortAccess]) -> ProxyPlan:
-    """Return a plan whose listeners have these permissions, without the listeners for which that is not possible."""
+    """Return a plan with updated traffic permissions. Listeners that cannot be updated are removed."""
     updated = ((item, _updated(item.query, by_port)) for item in plan.items)
     return plan._replace(items=tuple(item._replace(query=query) for item, query in updated if query))
 

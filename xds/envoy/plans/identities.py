@@ -21,14 +21,14 @@ from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.types import CLUSTER, SECRET, Encoded
 
-# Where an agent listens unless it is configured otherwise.
+# The SPIRE agent's default socket.
 SPIRE_SOCKET = "/tmp/spire-agent/public/api.sock"
 
 
 def identities(
     facts: DataplaneFacts, client: Client, security: Security | None, spiffe: Spiffe | None
 ) -> tuple[Identity, ...]:
-    """Return the certificates of a Dataplane's proxy."""
+    """Return the identities for which a Dataplane's proxy needs certificates; empty without mTLS."""
     if security is None:
         return ()
     own = facts.mesh, facts.name, security.identity_secret
@@ -37,7 +37,7 @@ def identities(
         return (
             Identity(*own, "", (), (), spiffe.name, spiffe.spiffe_id, bool(spiffe.spire_timeout), instance),
         )
-    # Also while the trust bundle is used in its place: the certificate stays the same then.
+    # The CA secret is named even while the trust bundle replaces it, so that the certificate stays the same.
     ca_secret = naming.ca_secret_name(facts.mesh, unified=client.unified)
     return (Identity(*own, ca_secret, facts.services, facts.certificate_tags, instance=instance),)
 

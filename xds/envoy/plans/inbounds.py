@@ -1,4 +1,4 @@
-"""The inbounds of a sidecar's plan."""
+"""Plan a sidecar's inbound listeners and application clusters."""
 
 from __future__ import annotations
 
@@ -37,7 +37,13 @@ from xds.types import CLUSTER, LISTENER
 
 
 class _Configs(NamedTuple):
-    """configs, rules: as those of Inbound. logs: the JSON of the access logs among them."""
+    """The merged policy configs for an inbound.
+
+    Attributes:
+        configs: The configs for all clients, as in Inbound.
+        rules: The client-specific rules, as in Inbound.
+        logs: The JSON of the MeshAccessLog entries in both.
+    """
 
     configs: KindConfigs
     rules: KindConfigs
@@ -46,7 +52,7 @@ class _Configs(NamedTuple):
 
 
 class _Needs(NamedTuple):
-    """What an inbound's policies need outside its listener. While it is equal, they change no proxy's plan.
+    """The policy settings that affect more than an inbound's listener. While they are unchanged, so is the plan.
 
     Attributes:
         log_socket: Whether a log goes through the proxy's runner.
@@ -92,7 +98,7 @@ def _configured(inbound: Inbound, merged: _Configs) -> Inbound:
 
 @derivation
 def _listener_choice(ctx: Context, common: Inbound, policies: PolicySet, zone: str) -> Query:
-    """The listener that equal inbounds have under their current policies."""
+    """Return the query for the listener that identical inbounds share under their current policies."""
     return shared_listener.query(_configured(common, _configs(ctx, policies, zone)))
 
 
@@ -115,7 +121,7 @@ def _shedding_ports(ctx: Context, mesh: str, name: str) -> frozenset[int]:
 def inbound_items(
     ctx: Context, plain: Inbound, policies: PolicySet, name: str, client: Client, *, is_patched: bool
 ) -> Iterator[Item]:
-    """Yield the listener and the clusters of an inbound, each with only what it depends on.
+    """Yield the plan items for an inbound's listener and clusters. Each query gets only the inputs that it needs.
 
     Args:
         plain: The inbound without policy configs.

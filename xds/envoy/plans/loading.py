@@ -1,4 +1,4 @@
-"""The part of a sidecar's plan that depends on how it loads its destinations (ADR 118)."""
+"""Plan the resources that a sidecar needs to load its destinations on demand (ADR 118)."""
 
 from __future__ import annotations
 
@@ -40,10 +40,13 @@ class DesiredMode(NamedTuple):
 
 
 class Loaded(NamedTuple):
-    """How a proxy loads destinations; by default, all of them.
+    """The on-demand part of a proxy's plan. The defaults describe a proxy that loads all destinations.
 
-    items: its own resources for that. group: the destinations that it has, unless it has all. holding, asking: for
-    its listeners for redirected traffic and for its runner.
+    Attributes:
+        items: The proxy's own resources for on-demand loading.
+        group: The query for its loaded destinations; None if it has all.
+        holding: The addresses for which its passthrough listeners hold connections.
+        asking: The DNS names that its runner has loaded or requested.
     """
 
     desired_mode: DesiredMode | None = None
@@ -54,14 +57,18 @@ class Loaded(NamedTuple):
     asking: Asking | None = None
 
     def instead_of(self, group: Query) -> tuple[Query, ...]:
-        """Return what the proxy has of a group with all destinations of some kind."""
+        """Return the groups that replace an all-destinations group at the proxy's loading stage.
+
+        That is the group itself before the switch to on-demand loading, the group without listeners while they drain,
+        and nothing afterwards.
+        """
         if self.group is None:
             return (group,)
         return (on_demand.without_listeners.query(group),) if self.stage == Stage.DRAINING else ()
 
 
 def loaded_of(ctx: Context, facts: DataplaneFacts, client: Client, profile: Profile, reach: Reach) -> Loaded:
-    """Return how a proxy loads the destinations that it reaches."""
+    """Return the on-demand part of a proxy's plan, from its loading stage, requests and learned destinations."""
     if facts.transparent is None or reach == NOTHING or not client.can_ask:
         return Loaded()
     caller = on_demand_caller(ctx, facts.mesh, facts.name)
@@ -76,7 +83,7 @@ def loaded_of(ctx: Context, facts: DataplaneFacts, client: Client, profile: Prof
     for request in demand.addresses:
         places = places_at(ctx, mesh, zone, request.subject)
         listeners = {place: on_demand.listeners_of(ctx, *scope, place) for place in places}
-        if names := tuple(name for each in listeners.values() for name in each):
+        if names := tuple(name for listener_names in listeners.values() for name in listener_names):
             asked += [(request, place) for place in places if listeners[place]]
             items.append(
                 Item(CLUSTER, request.cluster, on_demand.answer.query(request.cluster, socket, names))
@@ -89,7 +96,7 @@ def loaded_of(ctx: Context, facts: DataplaneFacts, client: Client, profile: Prof
     loaded = tuple(sorted(learned.places.union(place for _, place in asked)))
     asking = None
     if client.asks_for_names and demand.names is not None:
-        addresses = tuple(each for place in loaded for each in addresses_of(ctx, mesh, zone, place))
+        addresses = tuple(address for place in loaded for address in addresses_of(ctx, mesh, zone, place))
         asking = Asking(addresses, demand.names)
     group = on_demand.loaded_destinations.query(*scope, loaded)
     return Loaded(desired_mode, demand.stage, tuple(items), group, holding, asking)

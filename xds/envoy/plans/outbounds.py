@@ -1,4 +1,4 @@
-"""The outbounds of a sidecar's plan: groups of resources, which proxies with equal profiles and destinations share."""
+"""Plan a sidecar's outbounds as resource groups, which proxies with equal settings and destinations share."""
 
 from __future__ import annotations
 
@@ -50,7 +50,10 @@ def profile_of(
     policies: ProxyPolicies,
     source: TelemetrySource,
 ) -> Profile:
-    """Return what the outbounds of a proxy depend on, and nothing else. Its first inbound determines its MeshTLS."""
+    """Return only those proxy settings that affect its outbounds, so that similar proxies share the resources.
+
+    The MeshTLS config is that of the first inbound.
+    """
     uses, zone = policies.outbounds, facts.zone or client.zone
     logged = None
     if uses.logs or policies.of_outbound_listeners:
@@ -100,9 +103,13 @@ def outbound_groups(
     restricted: bool,
     binds: bool = False,
 ) -> Iterator[Query]:
-    """The derivations of a proxy's outbounds. of_mesh: the configs for direct access. restricted: a transparent proxy
-    only reaches the destinations that it declares. binds: it has the destinations of a transparent proxy without
-    redirection."""
+    """Yield the queries for the shared resource groups that make up a proxy's outbounds.
+
+    Args:
+        of_mesh: The mesh-wide policy configs, which apply to direct access.
+        restricted: Whether a transparent proxy reaches only the destinations that it declares.
+        binds: Whether the proxy gets a transparent proxy's destinations, but binds their addresses itself.
+    """
     # Envoy refuses a second listener on an address: inbounds take precedence, then the first outbound.
     taken = {(inbound.address, inbound.port) for inbound in facts.inbounds}
     if declared := tuple(
@@ -129,7 +136,7 @@ def outbound_groups(
         yield from direct_groups(ctx, facts, instances, profile, of_mesh)
     if reach == NOTHING:
         return
-    on_kubernetes = not binds and has_pods(ctx, facts.mesh)  # its addresses are not those of this host
+    on_kubernetes = not binds and has_pods(ctx, facts.mesh)  # a host cannot bind Kubernetes addresses
     if not settings.exclusive:
         yield from loaded.instead_of(service_destinations.query(profile, reach.services or ()))
     if profile.security is not None and not profile.security.spiffe:
@@ -153,7 +160,11 @@ def outbound_groups(
 def declared_outbounds(
     ctx: Context, profile: Profile, origin: Pairs, declared: tuple[OutboundFacts, ...]
 ) -> tuple[Item, ...]:
-    """Return the resources of the outbounds that a Dataplane lists. origin: its labels on which references depend."""
+    """Return the resources for the outbounds that a Dataplane lists.
+
+    Args:
+        origin: The Dataplane's origin, zone and namespace labels, against which references are resolved.
+    """
     items: list[Item] = []
     for query in _placed(ctx, profile, origin, declared):
         items += ctx.derive(query)
@@ -164,7 +175,7 @@ def declared_outbounds(
 def _placed(
     ctx: Context, profile: Profile, origin: Pairs, declared: tuple[OutboundFacts, ...]
 ) -> tuple[Query, ...]:
-    """The derivations of the declared outbounds that get a listener. No policy changes them."""
+    """Return a query for each declared outbound that gets a listener. The result is independent of policies."""
     taken: set[tuple[str, int]] = set()
     named: set[tuple[Any, ...]] = set()
     queries = []
@@ -192,7 +203,10 @@ def origin_of(facts: DataplaneFacts) -> Pairs:
 def reach_of(
     ctx: Context, facts: DataplaneFacts, settings: MeshFacts, proxying: TransparentProxy, *, restricted: bool
 ) -> Reach:
-    """Return the destinations of a transparent proxy. If it only declares services known by tags, it gets no others."""
+    """Return the destinations that a transparent proxy may reach.
+
+    A proxy that declares only `reachableServices`, which are tag-based, gets no other destinations.
+    """
     if facts.networks:
         return NOTHING  # it has no virtual IPs
     declares = proxying.reachable is not None or bool(proxying.reachable_services)
@@ -204,7 +218,7 @@ def reach_of(
     elif settings.on_request or proxying.reachable_services:
         resources = ()
     if resources is not None:
-        external = (stand_in(ctx, facts.mesh, facts.zone, each) for each in proxying.reachable_services)
+        external = (stand_in(ctx, facts.mesh, facts.zone, service) for service in proxying.reachable_services)
         resources += tuple(("MeshExternalService", name, 0) for name in external if name)
     return Reach(proxying.reachable_services or None, resources)
 
@@ -226,7 +240,7 @@ def _declared(ctx: Context, profile: Profile, origin: Pairs, declared: OutboundF
 def _targets(
     ctx: Context, mesh: str, origin: Pairs, kind: str, name: str, labels: Pairs, namespace: str = ""
 ) -> list[tuple[str, str]]:
-    """(kind, stored name) of the resources to which a reference in a Dataplane refers."""
+    """Resolve a Dataplane's backend reference to (kind, stored name) pairs."""
     if name and not namespace and destination(ctx, kind, mesh, name) is not None:
         return [(kind, name)]  # the usual case, without a dependency on the status of the resource
     ref = {"kind": kind, "name": name, "namespace": namespace, "labels": dict(labels)}

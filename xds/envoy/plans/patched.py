@@ -62,7 +62,7 @@ ORIGINS: Mapping[Derivation[Any, Any], str] = {
     gateway.gateway_routes: ORIGIN,
     telemetry.trace_cluster: "mesh-trace",
 }
-# A patch of all clusters or listeners must not apply to a first call twice.
+# A first on-demand call passes through these too, so a patch for all clusters or listeners would apply to it twice.
 _UNPATCHED = (on_demand.answer, on_demand.way_back, on_demand.marker)
 ADDED = "mesh-proxy-patch"
 _RELEVANT_MAX = 1_000
@@ -76,7 +76,7 @@ def patch_of(proxy: KindConfigs) -> str:
 
 
 def patched_items(items: Iterable[Item], patch: str) -> Iterator[Item]:
-    """The items with patched resources, and those that the patch adds; an added one replaces one of the same name."""
+    """Yield plan items with a MeshProxyPatch applied. A resource that it adds replaces one with the same name."""
     added = {(item.type_url, item.name): item for item in _added(patch)}
     for item in items:
         if (item.type_url, item.name) not in added:
@@ -108,8 +108,10 @@ def patched_item(item: Item, patch: str) -> Item:
 
 @lru_cache(maxsize=_RELEVANT_MAX)
 def _relevant(patch: str, type_url: str, origin: str) -> str:
-    """The part of a patch that may change such a resource; "" if there is none. The others change nothing there, so the
-    resource need not be derived again when they do."""
+    """Return the modifications that can affect resources of this type and origin, as JSON; "" if there are none.
+
+    A resource then need not be derived again when other modifications change.
+    """
     config = msgspec.json.decode(patch, type=meshproxypatch.PolicyConfig)
     texts = msgspec.json.decode(patch).get("appendModifications") or ()
     changes = zip(config.append_modifications or (), texts, strict=True)
@@ -132,7 +134,7 @@ def unpatched(group: Query) -> Query:
 def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, patch: str) -> Encoded | None:
     """Return a resource after the patch; None if the patch removes it.
 
-    The checks of unreachable endpoints are added afterwards: a patch is written for the cluster without them.
+    Health checks for unreachable endpoints are added afterwards, because a patch is written for the plain cluster.
     """
     value: Any = query.args[0] if query.derivation is outbound.backend_cluster else None
     is_checked = value is not None and value.checked
@@ -146,21 +148,26 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
 
 
 def _patched_encoding(plain: Encoded, type_url: str, origin: str, patch: str) -> Encoded | None:
-    # Converting it to JSON and back, and going through it for each modification.
+    # Charge the work budget for the conversion to JSON and back, and for one pass per modification.
     spend(len(plain.body) // 2 + len(plain.body) * patch.count('"operation"') // 16 + len(patch) // 4)
     message = proto.parse(proto.msg_of_url(type_url), plain.body)
     patched = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
     if patched is None or plain.split is None:
         return patched
     listener = encode_listener(patched.name, patched.body, plain.split.options)
-    # A variant stays one, of the listener that the same patch makes of its base.
+    # If the listener is a variant of a base listener, patch the base too, so that they stay related.
     base = _patched_encoding(plain.split.plain, type_url, origin, patch) if plain.split.plain else None
     return listener if base is None else as_listener_variant(listener, base)
 
 
 @derivation
 def added_resource(ctx: Context, type_url: str, name: str, text: str, patch: str) -> Encoded | None:
-    """Return a resource that a patch adds. patch: the modifications that follow."""
+    """Return a cluster or listener that a MeshProxyPatch adds; None if a later modification removes it.
+
+    Args:
+        text: The resource as JSON.
+        patch: The later modifications as JSON.
+    """
     spend(len(text) + len(patch) // 4)
     return _patched(type_url, name, ADDED, msgspec.json.decode(text), patch)
 
@@ -184,7 +191,7 @@ def _regexes_in(resource: dict[str, Any]) -> set[str]:
 
 
 def _check_regexes(name: str, message: Any, added: set[str]) -> None:
-    """Raise ValueError if Envoy would reject an added pattern. None can safely stand in for it, as it may deny."""
+    """Raise ValueError if Envoy would reject a patch's regex. It may deny access, so no substitute is safe."""
     for matcher in regex_matchers(message):
         for violation in violations(matcher, path="matcher") if matcher.regex in added else ():
             raise ValueError(f"MeshProxyPatch of {name}: {violation}")

@@ -1,6 +1,6 @@
-"""What the plan of a sidecar depends on of its policies, derived once for all proxies with equal policy sets.
+"""Extract the policy settings that affect a sidecar's plan, once for all proxies with equal policy sets.
 
-Most changes of policies leave it equal, and then no plan is made again.
+Most policy changes leave these settings unchanged, so no plan is recomputed.
 """
 
 from __future__ import annotations
@@ -33,9 +33,13 @@ from xds.model.inputs.policy_sets import (
 
 
 class OfOutbounds(NamedTuple):
-    """What outbounds contain of their client. The less it is, the more clients share them.
+    """The client details that policies put into outbound resources. With fewer, more clients share the resources.
 
-    tags: for load balancing or health checks. logs: its service. log_address, log_socket: values of a single proxy.
+    Attributes:
+        tags: Whether load balancing or health checks use the client's tags.
+        logs: Whether there are access logs, which name the client's service.
+        log_address: Whether they contain the individual proxy's address.
+        log_socket: Whether they are written to the individual proxy's log socket.
     """
 
     tags: bool
@@ -45,10 +49,17 @@ class OfOutbounds(NamedTuple):
 
 
 class ProxyPolicies(NamedTuple):
-    """proxy: configs for the proxy as a whole. passthrough: for traffic that leaves the mesh. tls: MeshTLS of each
-    endpoint. proxy_tls: of the policies that are not for certain ports. log_clusters: (endpoint of a collector of log
-    records, name of its cluster). opa: the names of its MeshOPAs. authenticates: whether each endpoint requires
-    tokens, or certificates by a binding policy."""
+    """The policy settings that affect a sidecar's plan.
+
+    Attributes:
+        proxy: The proxy-wide policy configs.
+        passthrough: The configs for traffic that leaves the mesh.
+        tls: The MeshTLS config for each inbound port.
+        proxy_tls: The merged MeshTLS policies that are not limited to certain ports.
+        log_clusters: (endpoint, cluster name) for each access log collector.
+        opa: The names of the proxy's MeshOPAs.
+        authenticates: For each inbound port, whether it requires JWTs, or a binding policy requires mTLS.
+    """
 
     proxy: KindConfigs
     passthrough: KindConfigs
@@ -72,15 +83,20 @@ class ProxyPolicies(NamedTuple):
 
 @derivation
 def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicies:
-    """unified: whether the proxy uses the unified naming scheme."""
+    """Return the policy settings that affect a sidecar's plan.
+
+    Args:
+        unified: Whether the proxy uses the unified naming scheme.
+    """
     mesh = sets.proxy.mesh
     return ProxyPolicies(
         proxy=policy_config.single_configs(ctx, mesh, members(ctx, sets.proxy)),
         passthrough=policy_config.mesh_configs(
-            ctx, mesh, _of(ctx, sets.outbound, *hooks.PASSTHROUGH.sidecar_kinds)
+            ctx, mesh, _names_by_kind(ctx, sets.outbound, *hooks.PASSTHROUGH.sidecar_kinds)
         ),
         tls=tuple(
-            policy_config.inbound_configs(ctx, mesh, _of(ctx, each, MESH_TLS.name)) for each in sets.endpoints
+            policy_config.inbound_configs(ctx, mesh, _names_by_kind(ctx, policy_set, MESH_TLS.name))
+            for policy_set in sets.endpoints
         ),
         proxy_tls=_proxy_tls(ctx, sets),
         log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
@@ -93,42 +109,47 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
 
 
 def _requires_tokens(ctx: Context, policies: PolicySet) -> bool:
-    configs = policy_config.inbound_configs(ctx, policies.mesh, _of(ctx, policies, meshjwt.KIND.name))
+    configs = policy_config.inbound_configs(
+        ctx, policies.mesh, _names_by_kind(ctx, policies, meshjwt.KIND.name)
+    )
     return jwt.enforced(configs) is not None
 
 
-def _of(ctx: Context, policies: PolicySet, *kinds: str) -> list[tuple[str, policy_config.Names]]:
+def _names_by_kind(ctx: Context, policies: PolicySet, *kinds: str) -> list[tuple[str, policy_config.Names]]:
     return [(kind, names) for kind in sorted(kinds) if (names := members_of_kind(ctx, policies, kind))]
 
 
 def _proxy_tls(ctx: Context, sets: ProxySets) -> KindConfigs:
     """The merged MeshTLS policies that select all endpoints of a proxy, and name no section."""
     mesh, kind = sets.proxy.mesh, MESH_TLS.name
-    first, *others = [members_of_kind(ctx, each, kind) for each in sets.endpoints] or [()]
+    first, *others = [members_of_kind(ctx, policy_set, kind) for policy_set in sets.endpoints] or [()]
     names = tuple(
         name
         for name in first
-        if all(name in each for each in others)
+        if all(name in other_names for other_names in others)
         if (policy := selector_of(ctx, kind, mesh, name)) and not target_of(policy).get("sectionName")
     )
     return policy_config.inbound_configs(ctx, mesh, [(kind, names)] if names else [])
 
 
 def _logging(ctx: Context, sets: ProxySets) -> Iterator[KindConfigs]:
-    """All configs that can contain collectors of log records."""
+    """Yield a proxy's inbound and outbound MeshAccessLog configs, any of which may name a collector."""
     mesh = sets.proxy.mesh
     for policies in sets.endpoints:
-        for kind, names in _of(ctx, policies, meshaccesslog.KIND.name):
+        for kind, names in _names_by_kind(ctx, policies, meshaccesslog.KIND.name):
             yield policy_config.inbound_configs(ctx, mesh, [(kind, names)])
             yield policy_config.configs_by_caller(ctx, kind, mesh, names)
     yield policy_config.all_to_configs(
-        ctx, mesh, _of(ctx, sets.outbound, meshaccesslog.KIND.name), meshaccesslog.KIND.name
+        ctx, mesh, _names_by_kind(ctx, sets.outbound, meshaccesslog.KIND.name), meshaccesslog.KIND.name
     )
 
 
 @derivation
 def _of_outbounds(ctx: Context, policies: PolicySet) -> OfOutbounds:
-    """Decided before merging, and for all destinations at once: merging adds nothing that no policy has."""
+    """Return the client details that these policies put into outbound resources.
+
+    The unmerged policies are checked for all destinations together, because merging cannot add a setting.
+    """
 
     def configs(kind: str) -> Iterator[PolicyConfig]:
         for name in members_of_kind(ctx, policies, kind):
@@ -136,7 +157,11 @@ def _of_outbounds(ctx: Context, policies: PolicySet) -> OfOutbounds:
             for element in elements(policy, "to") if policy is not None else ():
                 yield element.get("default") or {}
 
-    backends = [each for config in configs(meshaccesslog.KIND.name) for each in config.get("backends") or ()]
+    backends = [
+        log_backend
+        for config in configs(meshaccesslog.KIND.name)
+        for log_backend in config.get("backends") or ()
+    ]
     return OfOutbounds(
         tags=any("http" in config for config in configs(meshhealthcheck.KIND.name))
         or any("localityAwareness" in config for config in configs(meshloadbalancingstrategy.KIND.name)),

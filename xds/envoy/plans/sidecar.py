@@ -54,8 +54,14 @@ from xds.types import CLUSTER, LISTENER, SECRET
 
 
 class ProxyPlan(NamedTuple):
-    """items: the proxy's own resources. groups: derivations of the resources that it shares.
-    desired_mode: None unless it is to load its destinations on demand."""
+    """The list of a proxy's Envoy resources, as queries that derive them.
+
+    Attributes:
+        items: The proxy's own resources.
+        groups: The queries for the resource groups that it shares with other proxies.
+        identities: The identities for which it needs certificates.
+        desired_mode: Set if the proxy is configured to load its destinations on demand.
+    """
 
     items: tuple[Item, ...]
     groups: tuple[Query, ...]
@@ -64,7 +70,11 @@ class ProxyPlan(NamedTuple):
 
 
 class _Outline(NamedTuple):
-    """A plan without its inbounds, and not yet patched. policies: of each inbound."""
+    """A proxy's plan before its inbound resources are added and MeshProxyPatch is applied.
+
+    Attributes:
+        policies: The policy set of each inbound.
+    """
 
     plan: ProxyPlan
     inbounds: tuple[Inbound, ...]
@@ -91,7 +101,7 @@ def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
 
 @derivation
 def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | None:
-    """A derivation of its own, so that a policy for inbounds does not repeat it."""
+    """Plan everything except inbound resources and patches, so that an inbound policy change does not repeat this."""
     dataplane = dataplane_facts(ctx, mesh, name)
     settings = mesh_facts(ctx, mesh)
     sets = proxy_sets(ctx, mesh, name, client.shadow)
@@ -162,7 +172,11 @@ def _listeners(
 
 
 def source_of(facts: DataplaneFacts, client: Client, clusters: Pairs) -> TelemetrySource:
-    """Return the identity of the proxy in logs and spans. clusters: of the collectors of log records."""
+    """Return the proxy's identity for access logs and spans.
+
+    Args:
+        clusters: (endpoint, cluster name) for each access log collector.
+    """
     labels = dict(facts.labels)
     workload = labels.get(WORKLOAD, "")
     return TelemetrySource(
@@ -220,7 +234,7 @@ def _inbounds(
 
 
 def _in_container_network(inbound: Inbound, redirect_port: int) -> Inbound:
-    """Return an inbound for a container network. The catch-alls of all networks become the same listener."""
+    """Adapt an inbound to a container network. The catch-all inbounds of all networks map to one listener."""
     inbound = msgspec.structs.replace(inbound, in_container_network=True)
     if inbound.facts.port != CATCH_ALL_PORT:
         return inbound
@@ -231,7 +245,7 @@ def _in_container_network(inbound: Inbound, redirect_port: int) -> Inbound:
 
 
 def _probes(facts: DataplaneFacts, client: Client, inbounds: tuple[Inbound, ...]) -> Iterator[Item]:
-    clusters = {each.facts.service_port: each.cluster_name for each in inbounds}
+    clusters = {inbound.facts.service_port: inbound.cluster_name for inbound in inbounds}
     of_probes = probes.probing(facts, tuple(sorted(clusters.items())), reuse_port=client.reuse_port)
     if of_probes is not None and not client.probe_proxy:
         yield Item(LISTENER, probes.NAME, probes.probe_listener.query(of_probes))
@@ -292,7 +306,12 @@ def _transparent(
 
 
 class _PlainPorts(NamedTuple):
-    """The fields `ports` and `closed` of an inbound Passthrough."""
+    """The ports that the inbound passthrough listener serves without authentication.
+
+    Attributes:
+        ports: The ports that it forwards; None for all that are not closed.
+        closed: The ports whose connections it closes.
+    """
 
     ports: tuple[int, ...] | None
     closed: tuple[int, ...] = ()
@@ -301,10 +320,10 @@ class _PlainPorts(NamedTuple):
 def _plain_ports(
     facts: DataplaneFacts, client: Client, security: tls.Security | None, policies: ProxyPolicies
 ) -> _PlainPorts:
-    """Where inbound traffic may go that no inbound's listener has accepted, and so nobody has authenticated.
+    """Return the ports that are open to unauthenticated inbound traffic, which no inbound listener has accepted.
 
-    Never to the port of an inbound that is strict or checks requests, or of its application. To undeclared ports only
-    if the proxy as a whole is permissive, or its runner was configured to leave them open.
+    An inbound that requires mTLS or authorizes requests closes its own port and its application's. With mTLS,
+    undeclared ports are open only if the whole proxy is permissive, or its runner is configured to leave them open.
     """
     closed = {
         port
@@ -329,7 +348,7 @@ def _plain_ports(
 
 
 def _passthrough(value: Passthrough) -> Iterator[Item]:
-    """The listener and, unless no destination is allowed, its cluster."""
+    """Yield a passthrough listener, and its original-destination cluster if all destinations are allowed."""
     yield Item(LISTENER, value.name, transparent_proxy.passthrough_listener.query(value))
     if value.allows_all:
         query = transparent_proxy.passthrough_cluster.query(
@@ -341,8 +360,11 @@ def _passthrough(value: Passthrough) -> Iterator[Item]:
 def admin_items(
     ctx: Context, proxy: ResourceKey, address: str, own_port: int, client: Client
 ) -> Iterator[Item]:
-    """The admin and readiness interfaces of a proxy at `address`; none without an admin port. own_port: the admin port
-    that its resource names, or 0."""
+    """Yield the resources that expose a proxy's admin API and readiness; none without an admin port.
+
+    Args:
+        own_port: The admin port in the proxy's resource; 0 to use the one that the proxy has reported.
+    """
     port = own_port or client.admin_port
     if not port:
         return
@@ -413,7 +435,7 @@ def _names(
     security: tls.Security | None,
     reach: Reach,
 ) -> Names | None:
-    """The host names that lead to outbounds of the proxy; None if nothing is redirected to it."""
+    """Return the inputs of a proxy's DNS table; None without transparent proxying or DNS resolution."""
     proxying = facts.transparent
     if proxying is None or not client.resolves_names:
         return None

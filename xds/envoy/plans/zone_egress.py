@@ -1,9 +1,11 @@
-"""The plan of zone egresses that serve all meshes of a zone (kind ZoneEgress), for other zones and external services.
+"""Plan a ZoneEgress, which carries the traffic of all meshes to other zones and to external services.
 
-Traffic for other zones is forwarded without decryption, by server name, to the zone ingresses there. For external
-services the egress terminates TLS, with a certificate of the client's mesh for the service `zone-egress`. All meshes
-use it for external services, those with `routing.zoneEgress` also for other zones. It has the configuration for both in
-any case: if it got the second one together with its clients, their requests would fail until it has it."""
+Traffic for other zones is routed by SNI to their zone ingresses, without decryption. For external services, the egress
+terminates TLS with a certificate that the client's mesh issues for the service `zone-egress`.
+
+All meshes use the egress for external services, and those with `routing.zoneEgress` also for other zones. It is always
+configured for both. Otherwise, requests would fail if a client received that setting before the egress did.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +51,11 @@ Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]
 
 @derivation
 def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan | None:
-    """Return the plan of a ZoneEgress; None if it does not exist. mesh: always "", because it serves all meshes."""
+    """Return a ZoneEgress's plan; None if it does not exist.
+
+    Args:
+        mesh: Always "", because it serves all meshes.
+    """
     resource = ZONE_EGRESS.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return None
@@ -86,7 +92,11 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
 
 @derivation
 def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool) -> Exits:
-    """The filter chains and clusters for the destinations of a mesh in other zones. unified: as in `mesh_chains`."""
+    """Return the ZoneEgress filter chains and clusters for a mesh's destinations in other zones.
+
+    Args:
+        unified: Whether to use the unified naming scheme.
+    """
     chains: list[Chain] = []
     items: dict[str, tuple[Item, Item]] = {}
     for tags in asked_tags(ctx, mesh, remote_services(ctx, mesh, zone)):
@@ -95,7 +105,9 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bo
         query = remote_service_assignment.query(name, mesh, tags, zone)
         items[name] = passed_items(ctx, name, query, caps_rto)
     # Hashed server names have no zone. The oldest service keeps its name, so that no zone takes it from another.
-    for kind, stored in sorted(destinations(ctx, mesh), key=lambda each: _created_ms(ctx, mesh, *each)):
+    for kind, stored in sorted(
+        destinations(ctx, mesh), key=lambda kind_and_name: _created_ms(ctx, mesh, *kind_and_name)
+    ):
         facts = destination(ctx, kind, mesh, stored) if kind != "MeshExternalService" else None
         if facts is None or (kind == "MeshService" and facts.zone in ("", zone)):
             continue
@@ -152,8 +164,7 @@ def external_exits(ctx: Context, mesh: str, zone: str, client: Client, security:
 def policies_of_all_proxies(
     ctx: Context, mesh: str, zone: str
 ) -> tuple[tuple[str, policy_config.Names], ...]:
-    """The policies that apply to all proxies of a mesh in a zone, because an egress carries the traffic of all of
-    them."""
+    """Return the outbound policies that select all of a mesh's proxies in a zone, as an egress serves them all."""
     return policy_config.match_all(ctx, any_proxy(mesh, zone), shadow=False).to
 
 

@@ -1,8 +1,7 @@
-"""The plan of zone ingresses that serve all meshes of a zone (kind ZoneIngress): they route by server name, without
-terminating TLS.
+"""Plan a ZoneIngress, which routes the traffic of all meshes by SNI, without terminating TLS.
 
-The server name of a service known by tags is made from its tags. There is one for the whole service, and one for each
-set of tags by which a route of the mesh splits traffic.
+A tag-based service's SNI is built from its tags. There is one for the whole service, and one for each tag subset to
+which a route sends traffic.
 """
 
 from __future__ import annotations
@@ -35,7 +34,11 @@ from xds.types import LISTENER
 
 @derivation
 def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan | None:
-    """Return the plan of a ZoneIngress; None if it does not exist. mesh: always "", because it serves all meshes."""
+    """Return a ZoneIngress's plan; None if it does not exist.
+
+    Args:
+        mesh: Always "", because it serves all meshes.
+    """
     resource = ZONE_INGRESS.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return None
@@ -52,8 +55,7 @@ def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
 def own_items(
     ctx: Context, proxy: Resource, zone: str, client: Client, chains: Iterable[Chain]
 ) -> Iterator[Item]:
-    """The resources of a zone proxy for all meshes that do not depend on them: its listener and the admin interface.
-    None while its host name has no address."""
+    """Yield the listener and admin resources of a ZoneIngress or ZoneEgress; none while its host name is unresolved."""
     networking = proxy.spec.networking
     address = ip_of(ctx, networking.address)
     if networking.address and not address:
@@ -81,7 +83,11 @@ def own_items(
 def mesh_chains(
     ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool
 ) -> tuple[tuple[Chain, ...], tuple[Item, ...]]:
-    """The filter chains and clusters for the destinations of one mesh. unified: whether names follow that scheme."""
+    """Return the ZoneIngress filter chains and clusters for one mesh's destinations.
+
+    Args:
+        unified: Whether to use the unified naming scheme.
+    """
     chains: list[Chain] = []
     items: dict[str, tuple[Item, Item]] = {}
     for tags in offered_tags(ctx, mesh):
@@ -105,8 +111,10 @@ def mesh_chains(
 
 
 def _is_reached_here(facts: Destination, zone: str) -> bool:
-    """Whether other zones reach a destination through the ingresses of this one. An external service is reached through
-    its egresses if Global assigned it to this zone."""
+    """Return whether other zones reach a destination through this zone's ingresses.
+
+    That includes an external service that Global has assigned to this zone, whose egresses then connect to it.
+    """
     if facts.kind == "MeshExternalService":
         return facts.zone == zone and dict(facts.labels).get(ORIGIN) == "global"
     return facts.kind != "MeshService" or facts.zone in ("", zone)
@@ -114,8 +122,7 @@ def _is_reached_here(facts: Destination, zone: str) -> bool:
 
 @derivation
 def offered_tags(ctx: Context, mesh: str) -> tuple[Pairs, ...]:
-    """The sets of tags that traffic from other zones can use for inbounds of a mesh; none if only resources are
-    destinations."""
+    """Return the tag sets by which other zones can address a mesh's inbounds; none if MeshServices are exclusive."""
     settings = mesh_facts(ctx, mesh)
     if settings is None or settings.exclusive:
         return ()
@@ -123,7 +130,7 @@ def offered_tags(ctx: Context, mesh: str) -> tuple[Pairs, ...]:
 
 
 def asked_tags(ctx: Context, mesh: str, services: Collection[str]) -> tuple[Pairs, ...]:
-    """The services by their own tag, and with all sets of tags by which routes of the mesh split their traffic."""
+    """Return the tag sets by which clients can address these services: each service tag, and each routed subset."""
     subsets: dict[Pairs, None] = {}
     for service in services:
         subsets[(SERVICE_TAG, service),] = None
@@ -134,7 +141,7 @@ def asked_tags(ctx: Context, mesh: str, services: Collection[str]) -> tuple[Pair
 
 @derivation
 def route_subsets(ctx: Context, mesh: str) -> tuple[Pairs, ...]:
-    """The sets of tags, each with its service, by which routes of the mesh split traffic."""
+    """Return the tags, including the service tag, of each MeshServiceSubset to which the mesh's routes send traffic."""
     subsets: dict[Pairs, None] = {}
     for kind in sorted(ROUTE_KINDS):
         for resource in ctx.list(kind, mesh):

@@ -81,7 +81,7 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
 @hooks.INGRESS_CHAIN.register(KIND)
 @hooks.EGRESS_CHAIN.register(KIND)
 def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
-    """Add logs for one server name: of traffic that leaves through an egress, or enters through an ingress."""
+    """Add access logs to the filter chain for one SNI on a zone ingress or egress."""
     source = listener.source
     if source is not None:
         values = dict(_inbound_values(source, chain.service))
@@ -93,8 +93,7 @@ def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
 def _add_by_caller(
     draft: Draft, rules: Iterable[callers.Rule], values: Values, source: TelemetrySource
 ) -> None:
-    """Add logs that depend on the client. In filter chains without certificates clients are unknown, and the rule for
-    all other clients applies."""
+    """Add client-specific access logs. Without mTLS the client is unknown, so the catch-all rule applies."""
     for rule in rules:
         backends = rule.typed(KIND).backends or ()
         for chain in draft["filter_chains"]:
@@ -119,7 +118,7 @@ def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
 
 
 def edit_direct(draft: Draft, name: str, configs: KindConfigs, source: TelemetrySource | None) -> None:
-    """Add logs for traffic to a single proxy by its address."""
+    """Add access logs to a direct-access listener, which forwards to one instance's address."""
     if source is not None:
         _add(draft, _backends(configs), _outbound_values(source, name), source)
 
@@ -147,7 +146,7 @@ def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
 
 @hooks.ROUTE.register(KIND)
 def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
-    """Add the identifier to the metadata of a route with its own log, for the Lua filter."""
+    """Put a route's identifier (KRI) into its metadata if it has its own access log, for the Lua filter to read."""
     if route.kri and outbound.source is not None and _backends(route.configs):
         draft["metadata"] = {"filter_metadata": {callers.LUA_FILTER: Fields({ROUTE_KEY: route.kri})}}
 
@@ -195,7 +194,11 @@ def has_source_address(backend: Mapping[str, Any]) -> bool:
 
 
 def route_filter(kri: str) -> Draft:
-    """Return a filter for the requests of one route; for "" those of all routes without their own log."""
+    """Return an access log filter for one MeshHTTPRoute's requests.
+
+    Args:
+        kri: The route's identifier; "" for all routes without their own log.
+    """
     value: Draft = {"string_match": {"exact": kri}} if kri else {"null_match": {}}
     matcher = {"filter": ROUTES_NAMESPACE, "path": [{"key": ROUTE_KEY}], "value": value}
     return {"metadata_filter": {"matcher": matcher, "match_if_key_not_found": {"value": not kri}}}
@@ -240,7 +243,7 @@ def _append(
 
 
 def logger(backend: Backend, default_format: str, values: Values, source: TelemetrySource) -> Draft:
-    """Return one AccessLog of Envoy."""
+    """Return the Envoy AccessLog for a MeshAccessLog backend: File, Tcp or OpenTelemetry."""
     match backend.type:
         case "File":
             file = required(backend.file)
@@ -260,7 +263,7 @@ def file_logger(path: str, fields: Draft) -> Draft:
 
 
 def log_format(configured: Format | None, default_format: str, values: Values) -> Draft:
-    """Return a SubstitutionFormatString."""
+    """Return the SubstitutionFormatString for a JSON or plain log format, with Kuma's placeholders replaced."""
     if configured is not None and configured.type == "Json":
         draft: Draft = {"json_format": Fields(_json(configured, values))}
     else:
@@ -270,7 +273,7 @@ def log_format(configured: Format | None, default_format: str, values: Values) -
 
 
 def wrapped_format(address: str, configured: Format | None, default_format: str, values: Values) -> Draft:
-    """Return a SubstitutionFormatString that also contains the collector, for the runner."""
+    """Return a JSON log format that wraps each record with the TCP address to which the runner must forward it."""
     message = (
         _json(configured, values)
         if configured is not None and configured.type == "Json"
@@ -288,7 +291,7 @@ def _json(configured: Format, values: Values) -> dict[str, str]:
 
 
 def plain_text(configured: Format | None, default_format: str, values: Values) -> str:
-    """Return a format as one line."""
+    """Return the configured or default plain log format, with Kuma's placeholders replaced and a final newline."""
     text = default_format if configured is None or not configured.plain else configured.plain
     return fill_placeholders(text, values) + "\n"
 
@@ -300,7 +303,7 @@ def fill_placeholders(text: str, values: Values) -> str:
     result = text
     for placeholder, value in values.items():
         result = result.replace(placeholder, value)
-    # The right to a restricted operator is checked when the format is written, so values must not complete one.
+    # Restricted command operators are authorized when the policy is written, so substitution must not create one.
     completed = set(restricted_in_format(result)) - set(restricted_in_format(text))
     completed.discard("%")  # a stray percent sign reads nothing, and Kuma produces the same text
     return text if completed else result

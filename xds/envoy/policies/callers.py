@@ -1,4 +1,4 @@
-"""Rules for certain clients only: `matches` of inbound `rules`, by identity and by server name (SNI).
+"""Apply inbound policy `rules` only to the clients that their `matches` select, by SPIFFE ID and SNI.
 
 The rules of a kind are tried in order; the first one that matches a client applies. Three things in Envoy can depend
 on it:
@@ -41,9 +41,14 @@ ANY_CLIENT = Match()
 
 
 class Rule(NamedTuple):
-    """A rule for the clients that match (None: all), except those of earlier rules.
+    """An inbound policy rule, which applies to the matching clients that no earlier rule has matched.
 
-    key: the index of the rule, for the metadata. kri: of the policy. config: as JSON.
+    Attributes:
+        key: The rule's index, as written to the request's dynamic metadata.
+        kri: The policy's identifier.
+        match: The selected clients; None for all.
+        earlier: The overlapping matches of earlier rules.
+        config: The policy config as decoded JSON.
     """
 
     key: str
@@ -53,13 +58,13 @@ class Rule(NamedTuple):
     config: Mapping[str, Any]
 
     def typed(self, kind: PolicyKind[Any, ConfigT]) -> ConfigT:
-        """Return the config as the type of the kind."""
+        """Convert the rule's config to the policy kind's config class."""
         config: ConfigT = msgspec.convert(self.config, kind.config_type)
         return config
 
 
 def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
-    """Return the rules of a kind in order; none if its config does not depend on the client."""
+    """Return a policy kind's client-specific inbound rules in match order; empty if all clients are treated alike."""
     text = dict(texts).get(kind, "")
     rules: list[Rule] = []
     # The earlier matches as sorted (SPIFFE ID, position), by their server name ("": any), and all of them under None.
@@ -69,7 +74,7 @@ def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
         spiffe = (match or ANY_CLIENT).spiffe_id or ANY_ID
         sni = match.sni.value if match and match.sni else ""
         lists = (earlier[""], earlier[sni]) if sni else (earlier[None],)
-        taken = sorted(at for each in lists for at in _covered(spiffe, each))
+        taken = sorted(at for matches in lists for at in _covered(spiffe, matches))
         spend(len(taken))
         before = tuple(rules[at].match or ANY_CLIENT for at in taken)
         rules.append(Rule(str(position), rule["kri"], match, before, rule["conf"]))
@@ -79,7 +84,7 @@ def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
 
 
 def _covered(spiffe: SpiffeIDMatch, earlier: Sequence[tuple[str, int]]) -> Iterator[int]:
-    """The positions of the matches whose clients a `spiffeID` covers. Earlier ones are never wider (`match_rank`)."""
+    """Yield the positions of the earlier rules whose SPIFFE IDs this match includes. None is wider (`match_rank`)."""
     at = bisect_left(earlier, (spiffe.value,))
     while at < len(earlier) and matches_id(spiffe, earlier[at][0]):
         yield earlier[at][1]
@@ -90,7 +95,11 @@ def _covered(spiffe: SpiffeIDMatch, earlier: Sequence[tuple[str, int]]) -> Itera
 
 
 def only_for(rule: Rule, name: str, type_name: str, fields: Draft, mesh: str) -> Draft:
-    """Return an HTTP filter that only runs for the clients of one rule. mesh: see `permission.predicate`."""
+    """Return an HTTP filter that runs only for the clients of one rule.
+
+    Args:
+        mesh: The mesh's name if its own CA issues the certificates, otherwise ""; see `permission.predicate`.
+    """
     skipped = [] if rule.match is None else [{"not_matcher": predicate(rule.match, mesh)}]
     skipped += [predicate(match, mesh) for match in rule.earlier]
     if not skipped:
@@ -142,13 +151,12 @@ _noted: list[PolicyKind] = []
 
 
 def note(kind: PolicyKind) -> None:
-    """Register a kind that reads from the metadata of a request which of its rules applies (`rule_matcher`)."""
-    insort(_noted, kind, key=lambda each: each.order)
+    """Register a policy kind whose matching rule must be recorded in each request's metadata, for `rule_matcher`."""
+    insort(_noted, kind, key=lambda registered: registered.order)
 
 
 def note_callers(managers: Iterable[Draft], texts: KindConfigs) -> None:
-    """Add a script to HTTP connection managers that writes the rule of each kind that applies to a request to its
-    metadata, before all other filters."""
+    """Prepend a Lua filter that records in a request's metadata which rule of each policy kind matches the client."""
     kinds = (kind.name for kind in _noted)
     rules = {kind: [rule for rule in rules_of(kind, texts) if rule.match is not None] for kind in kinds}
     table = ", ".join(f"{kind} = {{{_matches(found)}}}" for kind, found in rules.items() if found)
@@ -165,7 +173,7 @@ def _matches(rules: Iterable[Rule]) -> str:
 
 
 def _lua(rule: Rule) -> Iterator[str]:
-    """The fields of a Lua table. Strings are quoted as in JSON."""
+    """Yield a rule's key and match as Lua table fields. Strings are quoted as in JSON."""
     yield f"key = {json.dumps(rule.key)}"
     match = rule.match or ANY_CLIENT
     if spiffe := match.spiffe_id:
@@ -199,7 +207,7 @@ def requests_of(kind: str, rule: Rule) -> Draft | None:
 
 
 def connections_of(rule: Rule) -> Draft | None:
-    """The filter of an access log for the connections of a rule, with certificates; None if it applies to all."""
+    """Return an access log filter for the mTLS connections that match a rule; None if it applies to all."""
     parts = [] if rule.match is None else [_expression(rule.match)]
     parts += [f"!({_expression(match)})" for match in rule.earlier]
     size = CONDITIONS_PER_EXPRESSION

@@ -43,7 +43,7 @@ Json = Mapping[str, Any]
 
 
 class _ByTags(msgspec.Struct):
-    """See `policy_config.fault_rules`."""
+    """The faults to inject by client tags, decoded from the result of `policy_config.fault_rules`."""
 
     disjoint: Sequence[tuple[Subset, list[Json] | None]] = ()
     ordered: Sequence[tuple[Subset, list[Json] | None]] = ()
@@ -62,8 +62,8 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
                 hcm.insert_http_filter(
                     manager, named_extension(FAULT_FILTER, FAULT, _fault(fault) | _by_tags(tags))
                 )
-        for each in _first_match([(tags, faults or ()) for tags, faults in by_tags.ordered]):
-            hcm.insert_http_filter(manager, each)
+        for http_filter in _first_match([(tags, faults or ()) for tags, faults in by_tags.ordered]):
+            hcm.insert_http_filter(manager, http_filter)
 
 
 @hooks.GATEWAY_LISTENER.register(KIND)
@@ -77,7 +77,7 @@ def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
 
 @hooks.EGRESS_CHAIN.register(KIND)
 def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
-    """Add the faults for traffic through an egress with one server name to its connection manager."""
+    """Add fault filters to a zone egress's filter chain for one SNI."""
     rules = callers.rules_of(KIND.name, chain.rules)
     for manager in hcm.managers({"filter_chains": [draft]}):
         _insert(manager, rules, "")
@@ -119,8 +119,7 @@ def kilobits(limit: str) -> int:
 
 
 def _by_tags(tags: Subset) -> Draft:
-    """Header conditions for requests of clients with these tags: one for the required tags, and one for each excluded
-    tag."""
+    """Return a fault filter's header matchers for client tags: one for all required tags, and one per excluded tag."""
     wanted = tuple(tag for tag in tags if not tag.negated)
     headers = [_tagged(wanted)] if wanted else []
     headers += [_tagged((tag,)) | {"invert_match": True} for tag in tags if tag.negated]
@@ -128,7 +127,7 @@ def _by_tags(tags: Subset) -> Draft:
 
 
 def _first_match(rules: Sequence[tuple[Subset, Sequence[Json]]]) -> Iterator[Draft]:
-    """Filters of which the nth injects the nth fault of the first rule that matches a client."""
+    """Yield composite filters that inject the faults of the first rule matching a client, one fault per filter."""
     end = next((at + 1 for at, (tags, _) in enumerate(rules) if not tags), len(rules))
     for number in range(max((len(faults) for _, faults in rules[:end]), default=0)):
         end = 1 + max(at for at in range(end) if number < len(rules[at][1]))
@@ -168,7 +167,7 @@ def _pattern(tags: Subset) -> str:
 
 
 def _value_pattern(value: str) -> str:
-    """A pattern for any of the values of a tag."""
+    """Return a regex that finds a value among a tag's comma-separated values in the tags header; "" for `*`."""
     return "" if value == "*" else f"[^&]*{regexes.literal(value)}[,&]"
 
 
@@ -183,7 +182,7 @@ def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
 
 
 def tags_header(tags: Pairs) -> str:
-    """Tags as one header: `&key=value,value&&key=value&`."""
+    """Encode tags as the value of the `x-kuma-tags` header: `&key=value,value&&key=value&`."""
     values: dict[str, list[str]] = {}
     for key, value in tags:
         values.setdefault(key, []).append(value)

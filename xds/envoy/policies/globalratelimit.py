@@ -1,4 +1,4 @@
-"""MeshGlobalRateLimit: Envoy's ratelimit filter towards a service, or without one, a share of the limit in each proxy.
+"""MeshGlobalRateLimit: call a rate limit service or, without one, enforce a share of the limit in each proxy.
 
 A descriptor for the service is (rate, counter), so its configuration only has to list the rates that policies use.
 """
@@ -50,16 +50,18 @@ def add_gateway_filter_names(names: list[str]) -> None:
 
 @hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
-    """Move the limits behind the filters for the whole port, so that what those refuse does not count."""
+    """Move the rate limit filters after the port-wide filters, so that requests which those reject are not counted."""
     for manager in hcm.managers(draft):
         *filters, router = manager["http_filters"]
-        filters.sort(key=lambda each: each["name"].partition(":")[0] in (SERVICE_FILTER, SHARE_FILTER))
+        filters.sort(
+            key=lambda http_filter: http_filter["name"].partition(":")[0] in (SERVICE_FILTER, SHARE_FILTER)
+        )
         manager["http_filters"] = [*filters, router]
 
 
 @hooks.SERVERS.register(KIND)
 def add_servers(servers: list[Server], configs: KindConfigs) -> None:
-    """Add the rate limit service."""
+    """Add the configured rate limit service to the servers that need a cluster."""
     if (config := _limiting(configs)) is not None and config.service.url:
         servers.append(_server(config))
 
@@ -100,7 +102,7 @@ def _filter(config: PolicyConfig, share: Share) -> Draft:
 
 
 def _by_value(http: Http) -> Iterator[tuple[str, Draft, Rate]]:
-    """The name of each limit for one value of a header, the condition on that header, and the rate."""
+    """Yield (name, header matcher, rate) for each limit that applies to one header value."""
     for header in http.ratelimit_on_request or ():
         for limit in header.limits:
             condition = {"name": header.name, "string_match": {"exact": limit.value}}
@@ -108,7 +110,7 @@ def _by_value(http: Http) -> Iterator[tuple[str, Draft, Rate]]:
 
 
 def _entry(key: str, value: str, condition: Draft | None = None) -> Draft:
-    """An entry of a descriptor; with a condition, only requests that meet it have the descriptor."""
+    """Return a rate limit action that adds a descriptor entry, optionally only for requests that match a header."""
     fields: Draft = {"descriptor_key": key, "descriptor_value": value}
     return (
         {"generic_key": fields}
@@ -125,7 +127,10 @@ def _descriptors(http: Http, counter: str) -> Iterator[Draft]:
 
 
 def _buckets(http: Http, share: Share) -> Draft:
-    """Envoy needs a bucket for all requests, so without such a limit it gets one that is never empty."""
+    """Return the local rate limit fields that enforce this proxy's share of each limit.
+
+    Envoy requires a default token bucket, so without an overall limit it gets one that never runs empty.
+    """
     total = http.request_rate or Rate(2**31 - 1, "1s")
     limits = list(_by_value(http))
     return {
@@ -139,7 +144,10 @@ def _buckets(http: Http, share: Share) -> Draft:
 
 
 def _bucket(rate: Rate, instances: int | Fraction) -> Draft:
-    """A share is rounded up to whole tokens, and its interval is longer by as much, so the rate stays exact."""
+    """Return the token bucket for one instance's share of a rate.
+
+    The share is rounded up to whole tokens, and the fill interval grows in proportion, so the rate stays exact.
+    """
     tokens = -(-rate.num // instances)
     return {
         "max_tokens": tokens,

@@ -142,5 +142,5 @@ def _tcp(config: Tcp) -> Draft:
 
 
 def _hex(text: str) -> str:
-    """A string as bytes, in the encoding that Envoy expects."""
+    """Hex-encode a TCP health check's payload, as Envoy requires."""
     return text.encode().hex()

@@ -1,13 +1,13 @@
-"""The places at which policies edit drafts.
+"""The hooks through which policies edit Envoy resources while they are being built.
 
     @hooks.INBOUND_LISTENER.register(KIND)
     def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
         config = config_of(KIND, inbound.configs)
 
-The derivation of a resource calls `apply`, which calls the registered functions in the order of their kinds. Each reads
-its config from the value from which the draft is built, so the configs are part of the identity of the resource. That
-value only has the configs of the kinds that are registered for it: a change of another kind does not derive it again.
-Neither does a change of a field that its kind has declared with `only_for_clusters` derive a listener or its routes.
+A resource's derivation calls `apply`, which calls the registered functions in policy kind order. Each function reads
+its config from the derivation's argument, so the configs are part of the resource's cache key. That argument contains
+only the kinds that are registered for the hook, so a change to another kind does not derive the resource again.
+Likewise, a change to a field that is declared with `only_for_clusters` derives no listener or route again.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ P = ParamSpec("P")
 
 
 class Hook(Generic[P]):
-    """A place at which policies edit a draft.
+    """An extension point at which policy kinds edit one type of Envoy resource while it is being built.
 
     Attributes:
         kinds: The names of the registered kinds.
@@ -50,7 +50,7 @@ class Hook(Generic[P]):
         self.single_kinds: set[str] = set()
 
     def register(self, kind: PolicyKind) -> Callable[[Callable[P, None]], Callable[P, None]]:
-        """Return a decorator that registers a function of a kind."""
+        """Return a decorator that registers a policy kind's edit function with this hook."""
 
         def decorate(edit: Callable[P, None]) -> Callable[P, None]:
             insort(self._edits, (kind.order, edit), key=lambda pair: pair[0])
@@ -97,7 +97,7 @@ GATEWAY_HOST_FILTER_NAMES: Hook[list[str]] = Hook()
 """The names of all filters that GATEWAY_HOST can add."""
 
 SERVERS: Hook[list[Server], KindConfigs] = Hook()
-"""The servers that the filters of an inbound or of a gateway's host name call, and which so need a cluster."""
+"""The servers that need a cluster because the HTTP filters of an inbound or a gateway host name call them."""
 
 GATEWAY_ROUTE: Hook[Draft, KindConfigs] = Hook()
 """One route of a builtin gateway, after ROUTE."""
@@ -118,7 +118,7 @@ _CLUSTER_FIELDS: dict[str, tuple[str, ...]] = {}
 
 
 def only_for_clusters(kind: PolicyKind, *fields: str) -> None:
-    """Declare the fields of a config, by their JSON names, that OUTBOUND_LISTENER and ROUTE do not get."""
+    """Declare the policy fields (by JSON name) that affect only clusters, so that listeners and routes ignore them."""
     _CLUSTER_FIELDS[kind.name] = fields
 
 

@@ -31,7 +31,7 @@ FETCH_TIMEOUT_S = 5
 
 @hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
-    """Require tokens in all filter chains, also in those without mTLS."""
+    """Require JWTs in all of an inbound's filter chains, including those without mTLS."""
     if (config := enforced(inbound.configs)) is None:
         return
     for manager in hcm.managers(draft):
@@ -62,7 +62,7 @@ def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
 
 @hooks.SERVERS.register(KIND)
 def add_servers(servers: list[Server], configs: KindConfigs) -> None:
-    """Add the servers from which keys are fetched."""
+    """Add the JWKS endpoints to the servers that need a cluster."""
     providers = (enforced(configs) or PolicyConfig()).providers or ()
     servers += [_server(provider.jwks) for provider in providers if provider.jwks.url]
 
@@ -74,7 +74,7 @@ def enforced(configs: KindConfigs) -> PolicyConfig | None:
 
 
 def _close_tcp(draft: Draft) -> None:
-    """Nothing can be verified without HTTP, and a port whose protocol was forgotten must not be open."""
+    """Deny all non-HTTP connections: they carry no JWT, and a port whose protocol was forgotten must not be open."""
     close_tcp(draft, KIND.name, CLOSE_FILTER, "jwt_without_http.")
 
 
@@ -91,7 +91,7 @@ def _filters(config: PolicyConfig) -> Iterator[Draft]:
 
 
 def _authentication(providers: Sequence[Provider], entries: Sequence[Allow]) -> Draft:
-    """A token that is sent must be valid, also where none is needed."""
+    """Return the JwtAuthentication config. A token that is sent must be valid, even where none is required."""
     named = [{"provider_name": provider.issuer} for provider in providers]
     rules = [
         {"match": match, "requirement_name": "optional"}
@@ -122,8 +122,8 @@ def _provider(provider: Provider) -> Draft:
         "payload_in_metadata": PAYLOAD,
         "normalize_payload_in_metadata": {"space_delimited_claims": ["scope", "scp"]},
         "claim_to_headers": [
-            {"claim_name": each.claim, "header_name": each.header}
-            for each in provider.claims_to_headers or ()
+            {"claim_name": mapping.claim, "header_name": mapping.header}
+            for mapping in provider.claims_to_headers or ()
         ],
     }
     if keys.inline is not None:
@@ -164,7 +164,10 @@ def _paths(entry: Allow) -> list[Draft]:
 
 
 def _deny_others(entries: Sequence[Allow]) -> Draft:
-    """RBAC rules that deny what no entry allows. As a denial, it has a name by which it is told from a permission."""
+    """Return RBAC rules that deny the requests which no `allow` entry matches.
+
+    Envoy reports a DENY policy by name, which distinguishes these denials from those of MeshTrafficPermission.
+    """
     others = {"not_id": _any_of([_principal(entry) for entry in entries])} if entries else {"any": True}
     return {
         "action": "DENY",
@@ -173,7 +176,10 @@ def _deny_others(entries: Sequence[Allow]) -> Draft:
 
 
 def _unverified_token() -> Draft:
-    """The header has more than the one token that was verified, and an application might trust the rest."""
+    """Return an RBAC principal for a bearer Authorization header that is not exactly one token.
+
+    Only one token is verified, and an application might trust the rest.
+    """
 
     def header(matcher: Draft) -> Draft:
         return {"header": {"name": "authorization", "string_match": matcher}}
@@ -190,7 +196,10 @@ def _principal(entry: Allow) -> Draft:
     if entry.methods:
         conditions.append(
             _any_of(
-                [{"header": {"name": ":method", "string_match": {"exact": each}}} for each in entry.methods]
+                [
+                    {"header": {"name": ":method", "string_match": {"exact": method}}}
+                    for method in entry.methods
+                ]
             )
         )
     if entry.paths:

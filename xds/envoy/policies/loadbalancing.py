@@ -101,7 +101,7 @@ def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
 
 
 def hashing_config(destinations: Iterable[KindConfigs]) -> KindConfigs:
-    """Return the config of this kind for the first of a route's destinations that has hash policies."""
+    """Return the MeshLoadBalancingStrategy config of the first destination that has hash policies; () if none has."""
     for configs in destinations:
         if _hash_policies(configs):
             return tuple((kind, text) for kind, text in configs if kind == KIND.name)
@@ -115,7 +115,7 @@ def _edit_proxies(draft: Draft, configs: KindConfigs) -> None:
 
 
 def _hash_policies(configs: KindConfigs) -> list[HashPolicy]:
-    """The hash policies of a config; those inside the algorithm are the older form."""
+    """Return a config's `hashPolicies`, falling back to the legacy ones under `ringHash` or `maglev`."""
     config = config_of(KIND, configs)
     if config is None:
         return []

@@ -1,6 +1,6 @@
-"""MeshOPA: Envoy's external authorization, which asks the adapter of xds/envoy/resources/opa.py (ADR 125).
+"""MeshOPA: authorize requests with ext_authz, through the adapter in xds/envoy/resources/opa.py (ADR 125).
 
-The filter has nothing of the Rego, so a change of that drains no connection.
+The filter does not contain the Rego, so changing the Rego drains no connections.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ FILTER = "envoy.filters.http.ext_authz"
 CLOSE_FILTER = "raftmesh.opa.close"
 ADAPTER = "system_opa_adapter"
 TIMEOUT = "1s"
-# What the adapter cannot see in its copy of the request. It replaces a header of that name from the client. No value is
-# empty, and only the last one can have a space.
+# This header carries the details that the adapter cannot see in its copy of the request. It replaces a client's header
+# with the same name. No value is empty, and only the last one can contain a space.
 _FACTS_HEADER = "x-raftmesh-opa"
 _FACTS = (
     "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS% %PROTOCOL% %START_TIME(%s.%9f)% "
@@ -40,7 +40,7 @@ _CHECK_HEADERS = {
 
 
 def edit_listener(draft: Draft, listener: Inbound | GatewayListener) -> None:
-    """Ask about each request, in all filter chains: also in those without mTLS."""
+    """Add the ext_authz filter for MeshOPA to all HTTP filter chains, including those without mTLS."""
     if (config := config_of(KIND, listener.proxy)) is not None:
         for manager in hcm.managers(draft):
             fields = _authorization(config.auth_config or AuthConfig())
@@ -53,7 +53,7 @@ def edit_listener(draft: Draft, listener: Inbound | GatewayListener) -> None:
 
 
 def closes_tcp(proxy: KindConfigs) -> bool:
-    """Return whether a proxy's MeshOPAs close the ports about whose traffic OPA cannot decide."""
+    """Return whether a proxy's MeshOPAs close its non-HTTP ports, whose traffic OPA cannot authorize."""
     return CLOSES_TCP in (raw_config(KIND.name, proxy) or ())
 
 

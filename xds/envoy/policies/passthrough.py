@@ -33,8 +33,9 @@ _UNMATCHED_BODY = "No MeshPassthrough of this proxy lets requests for this host 
 class Allowed(NamedTuple):
     """The destinations outside the mesh that a proxy may reach.
 
-    everything: whether all traffic is forwarded to its original destination. matches: the only allowed destinations,
-    if any.
+    Attributes:
+        everything: Whether all traffic is forwarded to its original destination.
+        matches: Otherwise, the allowed destinations.
     """
 
     everything: bool
@@ -49,18 +50,18 @@ class Allowed(NamedTuple):
 
 
 def allowed_of(configs: KindConfigs, mesh_open: bool) -> Allowed:
-    """Return the allowed destinations of a proxy by its policies, or by its mesh if there are none."""
+    """Return the outside destinations that a proxy's MeshPassthrough allows, or else its mesh's passthrough setting."""
     config = config_of(KIND, configs)
     if config is None:
         return Allowed(mesh_open)
     if config.passthrough_mode in ("All", "None"):
         return Allowed(config.passthrough_mode == "All")
     matches = {Match(m.type, m.value.lower(), m.port or 0, m.protocol) for m in config.append_match or ()}
-    return Allowed(False, tuple(sorted(_repeated(matches), key=_precision)))
+    return Allowed(False, tuple(sorted(_expand_portless(matches), key=_precision)))
 
 
-def _repeated(matches: set[Match]) -> set[Match]:
-    """The matches; those for all ports are repeated for each port that another match names.
+def _expand_portless(matches: set[Match]) -> set[Match]:
+    """Return the matches, plus a copy of each portless match for every port that another match names.
 
     All hosts of a port use the same HTTP version, including those of matches for all ports.
     """
@@ -97,14 +98,14 @@ def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
     matches = tuple(match for match in passthrough.matches if _fits(match, passthrough.ip_version))
     if passthrough.direction != "outbound" or not matches:
         return
-    draft["filter_chains"] = _unambiguous([*_chains_by_address(matches), *_chains_by_host(matches)])
+    draft["filter_chains"] = _without_duplicates([*_chains_by_address(matches), *_chains_by_host(matches)])
     _let_http_clients_wait(draft["filter_chains"], matches)
     hcm.add_tls_inspector(draft)
     draft["listener_filters"].append(named_extension(HTTP_INSPECTOR_FILTER, HTTP_INSPECTOR))
     _let_servers_speak_first(draft, matches)
     # Envoy would restore the original destination after all other filters, and not at all if one of them times out.
     draft["listener_filters"].insert(0, named_extension(ORIGINAL_DST_FILTER, ORIGINAL_DST))
-    hcm.serve_silent_clients(draft)  # those of the mesh's own services pass this listener, too
+    hcm.serve_silent_clients(draft)  # clients of mesh services also pass through this listener
 
 
 def _fits(match: Match, ip_version: int) -> bool:
@@ -113,7 +114,7 @@ def _fits(match: Match, ip_version: int) -> bool:
     return ipaddress.ip_network(match.value, strict=False).version == ip_version
 
 
-def _unambiguous(chains: Iterable[Draft]) -> list[Draft]:
+def _without_duplicates(chains: Iterable[Draft]) -> list[Draft]:
     """The chains without duplicate conditions: a network can be written in several ways."""
     by_key: dict[str, Draft] = {}
     for chain in chains:
@@ -122,9 +123,9 @@ def _unambiguous(chains: Iterable[Draft]) -> list[Draft]:
 
 
 def _let_http_clients_wait(chains: Iterable[Draft], matches: Iterable[Match]) -> None:
-    """At a port without a match for plain TCP, take all plain text for HTTP.
+    """Treat all plain text as HTTP on ports that have no plain TCP match.
 
-    A client may connect long before its first request, when the inspector has given up.
+    A client may connect long before its first request, by which time the HTTP inspector has timed out.
     """
     tcp_ports = {match.port for match in matches if match.protocol in ("tcp", SPEAKS_FIRST)}
     for chain in chains:

@@ -45,7 +45,7 @@ TAG_SCHEME = "kuma://"
 
 @hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
-    """Restrict the access in all filter chains that verify clients. A binding policy closes the others."""
+    """Add RBAC filters to an inbound's mTLS filter chains. If a binding policy requires mTLS, close the others."""
     # While mTLS is being switched on, which only an administrator can do, clients still send plain text.
     if inbound.requires_mtls and not (inbound.security and inbound.security.accepts_plain):
         for chain in draft["filter_chains"]:
@@ -70,7 +70,7 @@ def _add_rbac_filters(chain: Draft, filters: Sequence[Draft], listener: str) -> 
 
 
 def close_tcp(draft: Draft, kind: str, filter_name: str, stat_prefix: str) -> None:
-    """Refuse all connections to a listener's filter chains without HTTP, in the name of a policy kind."""
+    """Deny all connections to a listener's TCP proxy chains, with an RBAC policy that is named after a policy kind."""
     for chain in draft["filter_chains"]:
         if chain["filters"][-1]["name"] == hcm.TCP_PROXY_FILTER:
             everybody = {"permissions": [{"any": True}], "principals": [{"any": True}]}
@@ -86,7 +86,11 @@ def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
 
 
 def rbac_configs(text: str, mesh: str, security: Security) -> Sequence[Draft]:
-    """The fields of the RBAC filters, all of which must admit a client. text: see xds/model/identity/permissions.py."""
+    """Return the configs of the RBAC filters that enforce permissions and revocations. All must allow a client.
+
+    Args:
+        text: The permissions as JSON, in the format of xds/model/identity/permissions.py.
+    """
     filters = _rbac_configs(
         text, mesh, bool(security.spiffe), security.has_mesh_ca, security.trusts_spiffe_ids
     )
@@ -97,7 +101,7 @@ def rbac_configs(text: str, mesh: str, security: Security) -> Sequence[Draft]:
 
 @lru_cache(maxsize=PERMISSIONS_KEPT)
 def _rbac_configs(text: str, mesh: str, has_id: bool, has_mesh_ca: bool, trusts_ids: bool) -> Sequence[Draft]:
-    """The values are finished messages: each TCP inbound has a filter of its own, but all share these."""
+    """Build the RBAC filter configs. Their values are protobuf messages, which all TCP inbounds' filters share."""
     permissions = _decoded(text)
     filters = []
     if permissions.rules is not None or (not text and has_id):
@@ -120,7 +124,7 @@ def _decoded(text: str) -> Permissions:
 
 
 def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str], sni: str) -> bool:
-    """Evaluate the filters of `rbac_configs` for a client with these certificate URIs and this server name."""
+    """Return whether the traffic permissions allow a client with these URI SANs and this SNI, as Envoy's RBAC would."""
     permissions = _decoded(text)
     if (rules := permissions.rules) is not None:
         denied = any(_matches(match, uris, sni) for rule in rules for match in rule.deny)
@@ -161,7 +165,12 @@ def _matches(match: Match, uris: Sequence[str], sni: str) -> bool:
 
 
 def by_tags(decided: ByTags, mesh: str, *, needs_tags: bool) -> Draft:
-    """RBAC for `from`. needs_tags: a certificate without tags does not prove that its client lacks one."""
+    """Return the RBAC config for `from` permissions, which select clients by tags.
+
+    Args:
+        needs_tags: Whether conditions that exclude a tag require a certificate with tags. One without any does not
+            prove that its client is missing the tag.
+    """
     fields: Draft = {"rules": _policies(decided.allowed, mesh, needs_tags, decided.limits)}
     if decided.shadow_denied:
         fields["shadow_rules"] = {"action": "DENY"} | _policies(decided.shadow_denied, mesh, needs_tags)
@@ -169,7 +178,7 @@ def by_tags(decided: ByTags, mesh: str, *, needs_tags: bool) -> Draft:
 
 
 def _with_uri_principals(draft: Any) -> Any:
-    """Return RBAC rules whose principals match only URIs, the names by which other CAs are constrained (ADR 257)."""
+    """Rewrite RBAC principals to match only URI SANs, to which the name constraints of other CAs apply (ADR 257)."""
     match draft:
         case {"authenticated": {"principal_name": name}}:
             config = {"san_matcher": {"san_type": "URI", "matcher": name}}
@@ -199,7 +208,7 @@ def _principal(clients: Clients, mesh: str, needs_tags: bool) -> Draft:
     principals = [_tag_principal(tag, mesh) for tag in clients.tags]
     if clients.any_of:
         principals.append(
-            {"or_ids": {"ids": [_principal(each, mesh, needs_tags) for each in clients.any_of]}}
+            {"or_ids": {"ids": [_principal(alternative, mesh, needs_tags) for alternative in clients.any_of]}}
         )
     principals += [
         {"not_id": _all_of([_tag_principal(tag, mesh) for tag in tags])} for tags in clients.unless
@@ -221,8 +230,7 @@ def _all_of(principals: list[Draft]) -> Draft:
 
 
 def _uri(tag: Tag, mesh: str) -> str:
-    """The identity for a tag in certificates: spiffe://<mesh>/<service> for the service, kuma://<tag>/<value> for
-    others."""
+    """Return a tag's URI SAN: `spiffe://<mesh>/<service>` for the service tag, otherwise `kuma://<tag>/<value>`."""
     return service_id(mesh, tag.value) if tag.key == SERVICE_TAG else f"{TAG_SCHEME}{tag.key}/{tag.value}"
 
 
@@ -235,7 +243,7 @@ def _tag_principal(tag: Tag, mesh: str) -> Draft:
 
 
 def by_identity(rules: Sequence[Rule], of_match: Callable[[Match], Draft], limits: Sequence[Rule]) -> Draft:
-    """RBAC for `rules`: first all denials, then all permissions; everything else is denied."""
+    """Return the RBAC matchers for identity-based `rules`: denials first, then allowances, then a default denial."""
     denied = [_matcher(rule.kri, rule.deny, "DENY", of_match) for rule in rules if rule.deny]
     for limit in limits:
         within = _matcher(limit.kri, limit.allowed, "DENY", of_match)
@@ -270,8 +278,9 @@ def _matcher(kri: str, matches: Sequence[Match], action: str, of_match: Callable
 def predicate(match: Match, mesh: str = "") -> Draft:
     """Return a condition on the client's identity (`spiffeID`) and the server name (`sni`).
 
-    mesh: set if certificates are issued by the mesh's own CA. They contain tags in addition to identities, and Envoy
-    matches the comma-separated list of all of them.
+    Args:
+        mesh: The mesh's name if its own CA issues the certificates. These contain tags in addition to identities, and
+            Envoy matches the comma-separated list of all of them.
     """
     predicates = []
     if spiffe := match.spiffe_id:
@@ -288,7 +297,7 @@ def predicate(match: Match, mesh: str = "") -> Draft:
 
 
 def _issued_predicate(match: Match, mesh: str) -> Draft:
-    """Like `predicate`, but an ID of `Mesh.mtls` counts only in a certificate of that trust domain."""
+    """Return a client predicate that accepts a `Mesh.mtls` SPIFFE ID only in a certificate from that trust domain."""
     condition = predicate(match, mesh)
     own = domain_prefix(mesh)
     if not match.spiffe_id or not match.spiffe_id.value.startswith(own):

@@ -82,7 +82,7 @@ def _patched(type_url: str, origin: str, resource: Json, change: Modification) -
 
 
 def concerns(change: Modification, type_url: str, origin: str) -> bool:
-    """Whether a modification may change resources of this type and origin. What one adds is a resource of its own."""
+    """Return whether a modification can change existing resources of this type and origin. Adding a resource cannot."""
     whole = change.cluster if type_url == CLUSTER else change.listener if type_url == LISTENER else None
     parts = (change.network_filter, change.http_filter) if type_url == LISTENER else ()
     hosts = change.virtual_host if type_url in (LISTENER, ROUTE) else None
@@ -93,7 +93,7 @@ def concerns(change: Modification, type_url: str, origin: str) -> bool:
 
 
 def additions(config: PolicyConfig) -> Iterator[tuple[int, str, str, Json]]:
-    """(position of the modification, type URL, name, resource) of the clusters and listeners that a config adds."""
+    """Yield (modification index, type URL, name, JSON) for each cluster and listener that a MeshProxyPatch adds."""
     for at, change in enumerate(config.append_modifications or ()):
         for mod, type_url, message in (
             (change.cluster, CLUSTER, CLUSTER_MESSAGE),

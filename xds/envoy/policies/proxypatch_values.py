@@ -34,13 +34,13 @@ _MESSAGES = {
 
 @dataclass
 class Budget:
-    """How many values the patches of one transaction may still have."""
+    """The remaining number of JSON values that one transaction's MeshProxyPatches may contain."""
 
     left: int = PATCH_VALUES_WRITTEN_MAX
 
 
 def validation_errors(patch: MeshProxyPatch, budget: Budget | None = None) -> Iterator[FieldError]:
-    """Values of a MeshProxyPatch that are no Envoy resources, or that Envoy would refuse."""
+    """Yield an error for each MeshProxyPatch `value` that is malformed, too large, or invalid for Envoy."""
     budget = budget or Budget()
     if budget.left <= 0:
         limit = f"the patches of one transaction may have at most {PATCH_VALUES_WRITTEN_MAX} values"
@@ -58,7 +58,7 @@ def validation_errors(patch: MeshProxyPatch, budget: Budget | None = None) -> It
 
 
 def warnings(patch: MeshProxyPatch) -> Iterator[str]:
-    """Fields in the values that Envoy's resources do not have."""
+    """Yield a warning for each field in a MeshProxyPatch `value` that Envoy's API does not define."""
     for path, _, value in _values(patch):
         if not isinstance(value, str):
             for field in value.unknown:
@@ -66,7 +66,7 @@ def warnings(patch: MeshProxyPatch) -> Iterator[str]:
 
 
 def _values(patch: MeshProxyPatch) -> Iterator[tuple[str, AnyMod, Native | str]]:
-    """(path, modification, decoded value, or why it cannot be decoded) of each value."""
+    """Yield (field path, modification, parsed message or error text) for each `value` in a MeshProxyPatch."""
     left = PATCH_VALUES_MAX
     for index, change in enumerate(patch.default.append_modifications or ()):
         for attribute, (name, message) in _MESSAGES.items():
@@ -88,7 +88,7 @@ def _values(patch: MeshProxyPatch) -> Iterator[tuple[str, AnyMod, Native | str]]
                     )
                 value = read(message, mod.value, left)
             except ValueError as error:
-                left -= len(mod.value) // 4  # as many values may have been read
+                left -= len(mod.value) // 4  # an estimate of the values read before the error
                 yield path, mod, str(error)
             else:
                 left -= value.size

@@ -41,7 +41,7 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
 @hooks.INGRESS_CHAIN.register(KIND)
 @hooks.EGRESS_CHAIN.register(KIND)
 def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
-    """Limit the requests and connections through an egress with one server name."""
+    """Limit the requests and connections in the filter chain for one SNI on a zone ingress or egress."""
     _edit(
         {"filter_chains": [draft]},
         config_of(KIND, chain.configs),
@@ -128,7 +128,7 @@ def response_headers(response: OnRateLimit | None) -> list[Draft]:
         *(header_option(h.name, h.value, append=True) for h in response.headers.add or ()),
         *(header_option(h.name, h.value, append=False) for h in response.headers.set or ()),
     ]
-    # Envoy would reject the filter. A write warns of this header.
+    # Envoy would reject a filter that sets `Host`. The user is warned when the policy is written.
     return [option for option in options if option["header"]["key"] != "host"]
 
 

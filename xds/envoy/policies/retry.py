@@ -87,13 +87,16 @@ def _has_timeout(action: Draft) -> bool:
 
 
 def _initial_timeout_yields(route: Route, outbound: Outbound) -> bool:
-    """Whether a user has set the request timeout, and the per-try timeout is still that of the initial MeshRetry."""
+    """Return whether the default MeshRetry's per-try timeout must be dropped because a user set a request timeout."""
     configs = dict((*outbound.configs, *route.configs))
     return is_chosen(configs.get("MeshTimeout", "")) and not is_chosen(configs[KIND.name])
 
 
 def _for_grpc(config: PolicyConfig) -> Grpc | Http | None:
-    """The `grpc` section, or else the retries of undelivered requests, which only the `http` section can express."""
+    """Return the retry config for a gRPC route: the `grpc` section, or else only the retries of undelivered requests.
+
+    Only the `http` section can express the latter. Returns None if neither is configured.
+    """
     http = config.http
     if config.grpc is not None or http is None:
         return config.grpc
@@ -125,8 +128,10 @@ def _common(config: Http | Grpc) -> Draft:
 
 
 def _back_off(config: BackOff) -> Draft:
-    """The back-off between attempts. Its parts may come from two policies, and Envoy refuses a maximum below the
-    base."""
+    """Return the retry back-off, with the base interval capped at the maximum.
+
+    The two may come from different policies, and Envoy rejects a maximum below the base.
+    """
     base_ns = parse_ns(config.base_interval or "25ms")
     if config.max_interval is None:
         return {"base_interval": duration_ns(base_ns)}
@@ -152,7 +157,7 @@ def _condition(text: str) -> str:
 
 def _http(config: Http) -> Draft:
     draft = _common(config)
-    conditions, codes, methods = _sorted_out(config.retry_on or ())
+    conditions, codes, methods = _split_retry_on(config.retry_on or ())
     conditions = conditions or DEFAULT_HTTP.split(",")
     if codes:
         conditions.append("retriable-status-codes")
@@ -169,8 +174,8 @@ def _http(config: Http) -> Draft:
     return draft
 
 
-def _sorted_out(retry_on: Iterable[str]) -> tuple[list[str], list[int], list[str]]:
-    """Split conditions, status codes and methods, which the policy has in one list."""
+def _split_retry_on(retry_on: Iterable[str]) -> tuple[list[str], list[int], list[str]]:
+    """Split a MeshRetry's `retryOn` list into Envoy retry conditions, status codes and HTTP methods."""
     conditions: list[str] = []
     codes: list[int] = []
     methods: list[str] = []

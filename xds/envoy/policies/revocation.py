@@ -1,4 +1,4 @@
-"""The RBAC rules that refuse revoked instances, by the instance ID in their certificates (ADR 167)."""
+"""Build the RBAC rules that deny revoked instances, by the instance ID in their certificates (ADR 167)."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ _INPUTS = {
 
 
 def denial(revoked: tuple[RevokedInstance, ...]) -> Draft:
-    """Return the rules of a filter that refuses only these instances."""
+    """Return RBAC rules that deny the revoked instances and allow all other clients."""
     policy = {"permissions": [{"any": True}], "principals": [_principal(revoked)]}
     return {"action": "DENY", "policies": {POLICY: policy}}
 
 
 def with_denial(fields: Draft, revoked: tuple[RevokedInstance, ...]) -> Draft:
-    """Return the fields of a permission filter that also refuses these instances.
+    """Return a copy of an RBAC filter config that also denies the revoked instances.
 
     Another filter would change the listener, and would not apply to the next request of an open connection.
 
     Args:
-        fields: Has a finished message, which is not changed: `matcher`, or `rules` with the action ALLOW.
+        fields: The config, with a built protobuf message in `matcher`, or in `rules` with the action ALLOW.
     """
     if "matcher" in fields:
         matcher = message(_MATCHER, {})
@@ -68,5 +68,8 @@ def _denying_matcher(revoked: tuple[RevokedInstance, ...]) -> Any:
 
 
 def _name(entry: RevokedInstance) -> Draft:
-    """IDs are in lower case, so `ignore_case` changes no decision. It tells xds/ecds/access.py not to drain."""
+    """Return a string matcher for a revoked instance's ID in a certificate SAN.
+
+    IDs are lowercase, so `ignore_case` changes no decision. It only tells xds/ecds/access.py not to drain.
+    """
     return {"contains": entry.instance.id, "ignore_case": entry.keeps_connections}

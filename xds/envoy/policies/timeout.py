@@ -89,7 +89,7 @@ def _edit_inbound(draft: Draft, config: PolicyConfig | None, rules: Sequence[cal
 
 
 def _route_of(rule: callers.Rule, route: Draft) -> Draft:
-    """A route for the clients of one rule. Only request timeouts can depend on the client."""
+    """Return a copy of a route that matches one rule's clients. Only request timeouts can depend on the client."""
     own = copy_draft(route)
     own["match"]["dynamic_metadata"] = [callers.rule_matcher(KIND.name, rule)]
     _edit_route(own, rule.typed(KIND))
@@ -99,7 +99,7 @@ def _route_of(rule: callers.Rule, route: Draft) -> Draft:
 @hooks.INGRESS_CHAIN.register(KIND)
 @hooks.EGRESS_CHAIN.register(KIND)
 def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
-    """Set the timeouts of traffic through an egress."""
+    """Set the timeouts in a filter chain of a zone ingress or egress."""
     config = config_of(KIND, chain.configs)
     wrapper = {"filter_chains": [draft]}
     _edit_inbound(wrapper, config, callers.rules_of(KIND.name, chain.rules))

@@ -1,4 +1,4 @@
-"""The sampler with which Envoy's OpenTelemetry tracer keeps the decision of a caller (ADR 235).
+"""Build the sampler with which Envoy's OpenTelemetry tracer respects the caller's sampling decision (ADR 235).
 
 Since Envoy 1.39, the rates of a connection manager also unsample a `traceparent`. So the manager samples everything,
 and this sampler applies the rates to the requests that have no `traceparent`.
@@ -23,7 +23,7 @@ def leave_decision_to_tracer(manager: Draft) -> None:
 
 
 def parent_based_sampler(overall: float = 100, client: float = 100, random: float = 100) -> Draft:
-    """Return a sampler that gives these percentages the effect that they have in a connection manager."""
+    """Return a parent-based sampler that applies Envoy's overall, client and random percentages to new traces."""
     # A manager compares one random number with both rates, and draws another one for `client`.
     ordinary = min(random, overall)
     requested = ordinary + (overall - ordinary) * client / 100

@@ -29,7 +29,7 @@ class Difference(NamedTuple):
 
 
 def copy_held(snapshot: Snapshot) -> Held:
-    """Return a copy of what a proxy should have: a live snapshot would change during the comparison."""
+    """Copy a proxy's live snapshot, which would otherwise change during the comparison."""
     return {
         type_url: {name: resources[name] for name in resources} for type_url, resources in snapshot.items()
     }
@@ -44,11 +44,15 @@ def audit(
     log_dirs: tuple[str, ...] = (),
     demand: Demand | None = None,
 ) -> list[Difference] | None:
-    """Return the differences; None if the Dataplane does not exist any more, or a derivation fails.
+    """Compare a proxy's incrementally updated configuration with a full rebuild, and return the differences.
 
-    In both cases a proxy keeps its configuration, as intended. Secrets that come from a CA are not
-    derived, and not compared. The other arguments are those of the source that derived `have`.
-    demand: what the proxy had asked for.
+    Returns None if the Dataplane no longer exists or a derivation fails, because the proxy then keeps its configuration
+    on purpose. Secrets from a CA are not derived, and not compared. The view and settings must be those from which the
+    configuration was derived.
+
+    Args:
+        have: The proxy's current resources.
+        demand: The proxy's loading stage and on-demand requests.
     """
     source = DerivedConfigSource(
         view, zone=zone, restrict_outbound=restrict_outbound, log_dirs=log_dirs, demands=Assumed(demand)

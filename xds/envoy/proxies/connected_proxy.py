@@ -16,19 +16,19 @@ from xds.types import Snapshot
 
 
 class ConnectedProxy:
-    """A proxy with at least one stream. Its layers: own resources, secrets, then groups."""
+    """The state that a proxy's xDS streams share. Its snapshot stacks its own resources, secrets and shared groups."""
 
     def __init__(self, plan: Query) -> None:
-        self.identity = plan  # as `query`, without the client's `demand`
+        self.identity = plan  # like `query`, but independent of on-demand requests
         self.query = plan
         self.subscription: SubscriptionState | None = None
-        self.wakes_at = math.inf  # of the timer for its subscription state
-        self.is_awaited = False  # the snapshot is that of an earlier Envoy, which had asked for other things
+        self.wakes_at = math.inf  # the deadline of the subscription state's timer, in Unix seconds
+        self.is_awaited = False  # the snapshot is withheld: it reflects an earlier Envoy's on-demand requests
         self.plan: ProxyPlan | None = None
         self.watched: Query | None = (
             None  # the plan that the engine keeps up to date, since it was first applied
         )
-        self.outdated: list[Query] = []  # watched until that is applied, which shares most of their results
+        self.outdated: list[Query] = []  # former plans, watched until the new one has reused their results
         self.current_permissions: Query | None = None  # watched while the plan cannot be derived
         self.own = Layer()
         self.secrets = Layer()
@@ -42,11 +42,11 @@ class ConnectedProxy:
 
     @property
     def demand(self) -> Demand:
-        """What its plan is derived for."""
+        """The loading stage and on-demand requests for which the proxy's plan is derived."""
         return cast(Client, self.query.args[2]).demand
 
     def query_for(self, demand: Demand) -> Query:
-        """Return the query of its plan for a demand."""
+        """Return the query for the proxy's plan with the given loading stage and on-demand requests."""
         mesh, name, client = self.identity.args
         if demand == Demand():
             return self.identity

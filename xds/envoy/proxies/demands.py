@@ -19,12 +19,12 @@ from xds.model.inputs.client import Demand, Stage
 
 @dataclass(frozen=True)
 class Demands:
-    """For a source that serves real proxies.
+    """Drives on-demand loading for connected proxies: records their requests, and advances their loading stages.
 
     Attributes:
         now: Returns Unix seconds.
         after: Calls a function after some seconds.
-        remember: Is told of the destinations that a proxy has asked for and may reach, with the times of its requests.
+        remember: Records a workload's requested and reachable destinations as learned, with the request times.
     """
 
     times: LoadingTimes = field(default_factory=LoadingTimes)
@@ -57,14 +57,22 @@ class Demands:
         *,
         origin: Origin = Origin.CURRENT_STREAM,
     ) -> None:
-        """Record the on-demand requests of a proxy. known: the addresses of destinations."""
+        """Record a proxy's on-demand requests.
+
+        Args:
+            known: The addresses of existing destinations, which are exempt from the limit of virtual IP requests.
+        """
         if proxy.subscription is not None:
             proxy.subscription.record(requests, self.now(), known, origin=origin)
 
     def follow(
         self, proxy: ConnectedProxy, desired_mode: DesiredMode | None, again: Callable[[], None]
     ) -> Demand:
-        """Return what a proxy's plan must be derived for now. again: is called when time may have changed that."""
+        """Advance a proxy's subscription state, and return the loading stage and requests for its next plan.
+
+        Args:
+            again: Called when a timer expires after which the result may differ.
+        """
         subscription, now = proxy.subscription, self.now()
         assert subscription is not None
         if desired_mode is not None:
@@ -93,7 +101,11 @@ class Demands:
 
 @dataclass(frozen=True)
 class Assumed:
-    """In place of Demands, for a source that inspects. Without `demand`, a proxy has all that it could ask for."""
+    """A stateless substitute for Demands, for inspecting a configuration without serving a proxy.
+
+    Attributes:
+        demand: The fixed loading stage and requests; None to give a proxy every destination that it could request.
+    """
 
     demand: Demand | None = None
 

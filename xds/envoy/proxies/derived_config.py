@@ -1,16 +1,16 @@
-"""Derives the configuration of each connected proxy and its changes, for the ADS server.
+"""Derive each connected proxy's configuration and its changes, for the ADS server.
 
     worker --advance(view, changes)--> DerivedConfigSource --on_change(deltas)--> stream of each affected proxy
 
-A proxy's plan names its resources; the source watches the plan and the results that it names. When
-the engine reports changed results, the layers that hold them are updated and their proxies notified. What
-a changed plan needs for the first time is derived before (precompute.py), then all of it is applied at once. A
-proxy that connects, or whose own Dataplane changes, does not queue behind a change of the whole mesh.
+A proxy's plan lists its resources, and the source watches both. When the engine reports changed results, the layers
+that hold them are updated and their proxies are notified. A changed plan's new resources are derived first
+(precompute.py), and then applied together. A proxy that connects, or whose own Dataplane changes, does not queue behind
+a mesh-wide change.
 
 The order and the pace of this work are decided in scheduler.py.
 
-When the last stream of a proxy ends, what was derived for it alone is kept until `linger` (the loop's
-call_later) calls back: most proxies that disconnect reconnect at once, which then costs nothing.
+When a proxy's last stream closes, its results are kept until `linger` (the loop's call_later) calls back. Most proxies
+reconnect immediately, which then costs nothing.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class ProxyStream:
         return None if self.proxy.is_awaited else self.proxy.snapshot
 
     def ask(self, requests: Sequence[OnDemandRequest]) -> None:
-        """Add the destinations that the proxy asks for."""
+        """Load the destinations that the proxy has requested on demand."""
         if self.open:
             self._source.ask(self.proxy, requests)
 
@@ -86,21 +86,25 @@ class ProxyStream:
 
 
 def demand_of(handle: object) -> Demand:
-    """Return what the configuration behind the handle of a stream is derived for."""
+    """Return the loading stage and on-demand requests of the proxy behind a stream handle."""
     return handle.proxy.demand if isinstance(handle, ProxyStream) else Demand()
 
 
-def _as_applied(proxy: ConnectedProxy, plan: ProxyPlan) -> ProxyPlan:
-    """A proxy's plan with the listeners that it has now, which follow their policies no longer."""
+def _with_pinned_items(proxy: ConnectedProxy, plan: ProxyPlan) -> ProxyPlan:
+    """Return the plan with the proxy's own resources pinned to their current queries, ignoring later policies."""
     return plan._replace(items=tuple(proxy.own.items.values()))
 
 
 class DerivedConfigSource:
     """Derives the configuration of each proxy. Implements xds.config_source.ConfigSource.
 
-    breakers, mesh: if it serves one of several meshes on an event loop; see mesh_sources.py. neighbours: the sources
-    of all those meshes, which share the limit of proxies. demands: for destinations on demand; by default, a proxy has
-    all that it could ask for.
+    Args:
+        later: Schedules the next slice of work. Without it, all work is done synchronously.
+        linger: Schedules the cleanup of a disconnected proxy. Without it, cleanup is immediate.
+        breakers: Set if the source serves one of several meshes on an event loop; see mesh_sources.py.
+        mesh: The mesh that it serves in that case.
+        neighbours: Returns the sources of all those meshes, which share the proxy limit.
+        demands: Drives on-demand loading. By default, a proxy gets every destination that it could request.
     """
 
     def __init__(
@@ -135,7 +139,7 @@ class DerivedConfigSource:
         self._shadow = shadow
         self.restrict_outbound = restrict_outbound
         self.log_dirs = log_dirs
-        # Proxies by the query of their plan, which changes with what they ask for; and by the one that does not.
+        # Proxies by their plan query, which changes with their on-demand requests, and by their stable `identity`.
         self._proxies: dict[Query, ConnectedProxy] = {}
         self._identified: dict[Query, ConnectedProxy] = {}
         # Proxies by the key of their Dataplane.
@@ -148,17 +152,21 @@ class DerivedConfigSource:
         self._failed_plans: dict[Query, Query] = {}
 
     def __len__(self) -> int:
-        """The number of proxies, with those that have just disconnected."""
+        """Return the number of proxies, including recently disconnected ones."""
         return len(self._proxies)
 
     # --- ConfigSource ----------------------------------------------------------------------------
 
     def connect(self, node: NodeInfo, on_change: OnChange) -> ProxyStream:
-        """Register a stream of a proxy. Its first snapshot is available at once if its Dataplane is known and one slice
-        is enough (or there is no `later`); otherwise `on_change` is called when it is.
+        """Register a proxy's xDS stream, and return its handle.
 
-        Raises StreamRefused if this worker has reached its limit of proxies. Without `later`, this and `advance` raise
-        ConfigTooLarge, after which the source is of no use; with it, the mesh is halted.
+        The first snapshot is available immediately if the Dataplane is known and one slice of work is enough (or there
+        is no `later`). Otherwise `on_change` is called when it is ready.
+
+        Raises:
+            StreamRefused: This worker has reached its proxy limit, or the zone is being renamed.
+            ConfigTooLarge: A plan exceeds its size limit, and the source is now unusable. `advance` can also raise
+                this. With `later`, the mesh is halted instead.
         """
         if self._awaits_named_view:
             raise StreamRefused("UNAVAILABLE", "the zone has just been named; connect again")
@@ -215,9 +223,9 @@ class DerivedConfigSource:
         self._awaits_named_view = False
 
     def _make_room(self) -> bool:
-        """Whether there is room for one more proxy, if need be in place of one that has disconnected."""
+        """Return whether another proxy fits within the limit, evicting a disconnected one if necessary."""
         sources = self._neighbours()
-        return sum(map(len, sources)) < PROXIES_MAX or any(each._forget_oldest() for each in sources)
+        return sum(map(len, sources)) < PROXIES_MAX or any(source._forget_oldest() for source in sources)
 
     def _forget_oldest(self) -> bool:
         oldest = next(iter(self._lingering), None)
@@ -226,7 +234,7 @@ class DerivedConfigSource:
         return oldest is not None
 
     def disconnect(self, stream: ProxyStream) -> None:
-        """Remove a stream. Some time after the last stream of a proxy, what was derived for it alone is dropped."""
+        """Remove a stream. After a proxy's last stream, its unshared results are dropped following a grace period."""
         proxy = stream.proxy
         proxy.streams.pop(stream, None)
         if proxy.streams:
@@ -268,7 +276,7 @@ class DerivedConfigSource:
         return self._demands.begin(proxy, node, wants_on_demand=wants_on_demand)
 
     def _reconnect(self, proxy: ConnectedProxy, demand: Demand) -> None:
-        """Serve a proxy that has lingered. Its Envoy may be another one, or have been at another replica."""
+        """Resume serving a recently disconnected proxy. Its Envoy may have restarted or used another replica since."""
         if demand != proxy.demand:
             proxy.is_awaited = True
             self._set_demand(proxy, demand)
@@ -284,7 +292,7 @@ class DerivedConfigSource:
         *,
         origin: Origin = Origin.CURRENT_STREAM,
     ) -> None:
-        """Answer the on-demand requests of a proxy. Those that arrive while its plan is derived share the next one."""
+        """Record a proxy's on-demand requests and update its plan. Requests that arrive meanwhile are batched."""
         known: Collection[str] = ()
         if proxy.subscription is not None and proxy.subscription.may_be_scanning(len(requests)):
             with suppress(DerivationFailed):
@@ -303,7 +311,7 @@ class DerivedConfigSource:
             self._set_demand(proxy, demand)
 
     def _set_demand(self, proxy: ConnectedProxy, demand: Demand) -> bool:
-        """Queue the plan for a demand, unless the proxy has that one. Returns whether it did."""
+        """Queue a new plan if the proxy's loading stage or on-demand requests have changed, and return whether so."""
         if demand == proxy.demand:
             return False
         self._dequeue(proxy.query)
@@ -315,8 +323,8 @@ class DerivedConfigSource:
         self._scheduler.prioritize(proxy.query)
         return True
 
-    def _begins_otherwise(self, proxy: ConnectedProxy, plan: ProxyPlan | None) -> bool:
-        """Queue another first plan for a new Envoy, if this one was derived for the wrong way of loading."""
+    def _requeue_for_loading_mode(self, proxy: ConnectedProxy, plan: ProxyPlan | None) -> bool:
+        """Requeue a new Envoy's first plan if it was derived for the wrong loading mode. Returns whether it was."""
         if plan is None or proxy.subscription is None or not proxy.subscription.is_new:
             return False
         demand = self._demands.follow(proxy, plan.desired_mode, partial(self._wake, proxy))
@@ -327,7 +335,11 @@ class DerivedConfigSource:
     def config(self, mesh: str, name: str, *, shadow: bool = False) -> dict[str, Any] | None:
         """Return the configuration of a proxy (connected or not) as the API shows it; None for an unknown Dataplane.
 
-        shadow: include the policies with the effect `shadow`. Raises DerivationFailed.
+        Args:
+            shadow: Whether to include the policies with the effect `shadow`.
+
+        Raises:
+            DerivationFailed: The proxy's plan cannot be derived.
         """
         proxies = list(self._by_dataplane.get(("Dataplane", mesh, name), ()))
         secrets = dict(proxies[0].secrets.resources.get(SECRET, {})) if proxies else {}
@@ -338,17 +350,19 @@ class DerivedConfigSource:
     def certificate_names(self, key: Key) -> set[str]:
         """Return the names of the secrets with the certificates that are issued to a connected proxy."""
         return {
-            each.identity_secret for proxy in self._by_dataplane.get(key, ()) for each in proxy.identities
+            identity.identity_secret
+            for proxy in self._by_dataplane.get(key, ())
+            for identity in proxy.identities
         }
 
     def explain(self, mesh: str, name: str, type_url: str, resource: str) -> Explanation | None:
-        """Return the causes of a resource of a proxy; None if the proxy does not have it."""
+        """Return the dependencies of one of a proxy's Envoy resources; None if the proxy does not have it."""
         return explain(
             self.engine, sidecar_plan.query(mesh, name, self._client(mesh, name)), type_url, resource
         )
 
     def _client(self, mesh: str, name: str) -> Client:
-        """What a proxy reported about itself; defaults if it is not connected to this worker."""
+        """Return the settings from a proxy's node metadata, or defaults if it is not connected to this worker."""
         for proxy in self._by_dataplane.get(("Dataplane", mesh, name), ()):
             client = proxy.identity.args[2]
             assert isinstance(client, Client)
@@ -362,7 +376,7 @@ class DerivedConfigSource:
         self._scheduler.advance(view, changes)
 
     def resume(self) -> None:
-        """Continue after the mesh was halted."""
+        """Resume deriving configuration after the mesh was halted."""
         self._scheduler.resume()
 
     def when_derived(self, call: Callable[[], object]) -> None:
@@ -400,7 +414,11 @@ class DerivedConfigSource:
                 self._layers.refresh(query)
 
     def _apply(self, query: Query, until: float) -> bool:
-        """Apply a changed plan or group, if its needs can be derived before the engine has run `until` derivations."""
+        """Derive the new resources of a changed plan or group, then apply it. Returns False if work remains.
+
+        Args:
+            until: The engine's derivation count at which to pause.
+        """
         proxy = self._proxies.get(query)
         # The plan is not watched earlier, because the engine's update runs new nodes before all others.
         if proxy is not None and proxy.watched != query:
@@ -411,7 +429,7 @@ class DerivedConfigSource:
         if not self.engine.prepare(query):
             return False
         value = self._layers.value(query)
-        if proxy is not None and self._begins_otherwise(proxy, value):
+        if proxy is not None and self._requeue_for_loading_mode(proxy, value):
             return True
         try:
             if value is not None and not self._precomputation.advance(query, value, self._needs, until):
@@ -434,7 +452,7 @@ class DerivedConfigSource:
         return True
 
     def _applied(self, proxy: ConnectedProxy) -> None:
-        """Release the former plans of a proxy, and go on with what it has asked for meanwhile."""
+        """Release a proxy's former plans, and process the on-demand requests that have arrived meanwhile."""
         while proxy.outdated:
             self.engine.unwatch(proxy.outdated.pop())
         if proxy.is_awaited:
@@ -449,7 +467,7 @@ class DerivedConfigSource:
         self._precomputation.end(query)
 
     def _needs(self, value: ProxyPlan | Query | Iterable[Any]) -> Iterable[Query]:
-        """What has to be derived before a plan, the choice of a listener, or a group is applied."""
+        """Return the queries that must be derived before a plan, a shared listener or a group is applied."""
         if isinstance(value, ProxyPlan):
             return self._needs_of_plan(value)
         return (value,) if isinstance(value, Query) else self._needs_of_items(value)
@@ -490,11 +508,11 @@ class DerivedConfigSource:
         """Apply a changed plan. A proxy whose Dataplane does not exist any more keeps its configuration."""
         plan = self._layers.value(proxy.query)
         if proxy.query in self.failures and proxy.plan is not None:
-            plan = self._fallback(proxy, _as_applied(proxy, proxy.plan))
+            plan = self._fallback(proxy, _with_pinned_items(proxy, proxy.plan))
         else:
             self._end_fallback(proxy)
         if plan is None and proxy.plan is not None:
-            self._instances.set_plan(proxy, _as_applied(proxy, proxy.plan))
+            self._instances.set_plan(proxy, _with_pinned_items(proxy, proxy.plan))
         if plan is None or plan is proxy.plan:
             return
         regrouped = list(proxy.groups) != list(plan.groups)
@@ -516,9 +534,9 @@ class DerivedConfigSource:
             self._notify_of_groups(proxy, before)
 
     def _fallback(self, proxy: ConnectedProxy, last: ProxyPlan) -> ProxyPlan:
-        """The plan of a proxy whose present one cannot be derived: the last one, with the present permissions."""
+        """Return a proxy's last good plan with current permissions, for use while its plan cannot be derived."""
         if proxy.query.derivation is not sidecar_plan:
-            return last  # permissions do not apply at zone proxies for all meshes
+            return last  # permissions do not apply at a ZoneIngress or ZoneEgress
         if proxy.current_permissions is None:
             proxy.current_permissions = Query(current_permissions, proxy.identity.args)
             self._failed_plans[proxy.current_permissions] = proxy.query

@@ -1,4 +1,4 @@
-"""Keeps layers of resources equal to the results that they hold, and collects the changes for their proxies.
+"""Keep resource layers in sync with the engine's results, and collect the deltas for their proxies.
 
 engine --changed results--> DerivedLayers --deltas--> proxies that use a layer
 """
@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 
 def _access(query: Query) -> object:
-    """All that decides which clients a listener admits; None for other resources."""
+    """Return a comparable value for the settings that control access to a listener; None for other resources."""
     inner: Any = query.args[0] if query.derivation is patched_resource else query
     match inner.args[0] if inner.args else None:
         case Inbound() as inbound:
@@ -39,11 +39,14 @@ def _access(query: Query) -> object:
 
 
 class DerivedLayers:
-    """groups: layers that many proxies share, by the query for their items. pending: the changes to be sent, by proxy.
+    """Keeps resource layers in sync with the engine's results, and collects the deltas for their proxies.
 
-    deleted: results that do not exist any more, kept because plans that are not applied yet may refer to them.
-    failures: derivations that failed, with the error; their previous results stay in effect, unless a listener would
-    go on admitting clients by outdated rules.
+    Attributes:
+        groups: The layers that proxies share, by the query for their items.
+        pending: The unsent deltas, by proxy.
+        deleted: Resources that no longer exist. Their removal is deferred, because pending plans may refer to them.
+        failures: The error of each failed derivation. Its previous result stays in effect, unless a listener would keep
+            admitting clients by outdated rules.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -56,16 +59,16 @@ class DerivedLayers:
         self._held: dict[Query, Edges[tuple[Layer, Name]]] = {}
 
     def holds(self, query: Query) -> bool:
-        """Return whether a layer has this result."""
+        """Return whether any layer contains the resource that this query derives."""
         return query in self._held
 
     def take_pending(self) -> dict[ConnectedProxy, list[Delta]]:
-        """Return the changes since the last call."""
+        """Return and clear the unsent deltas of all proxies."""
         pending, self.pending = self.pending, {}
         return pending
 
     def announce(self, layer: Layer, change: Change) -> None:
-        """Collect a change for the proxies that use a layer."""
+        """Queue a layer's change as deltas for every proxy that uses the layer."""
         deltas = change.deltas()
         if deltas:
             for proxy in layer.users:
@@ -151,7 +154,7 @@ class DerivedLayers:
             self.set_items(self.groups[query], items)
 
     def join_group(self, proxy: ConnectedProxy, query: Query) -> None:
-        """Let a proxy use a group."""
+        """Subscribe a proxy to a shared resource group, creating the group's layer on first use."""
         layer = self.groups.get(query)
         if layer is None:
             layer = self.groups[query] = Layer()
@@ -163,7 +166,10 @@ class DerivedLayers:
         proxy.groups[query] = layer
 
     def _keep_failed(self, layer: Layer, previous: Snapshot) -> None:
-        """Fill in what cannot be derived for a group from a proxy that moves into it, which would lose it otherwise."""
+        """Keep a proxy's resources when it joins a group in which their derivation has failed.
+
+        They are copied from its last snapshot.
+        """
         change = Change()
         for (type_url, name), item in layer.items.items():
             if item.query in self.failures and name not in layer.resources.get(type_url, ()):
@@ -171,7 +177,7 @@ class DerivedLayers:
         self.announce(layer, change)
 
     def release_group(self, proxy: ConnectedProxy, query: Query) -> bool:
-        """End a proxy's use of a group. Returns whether no proxy uses it any more."""
+        """Unsubscribe a proxy from a shared resource group. Returns whether the group was dropped as unused."""
         layer = proxy.groups.pop(query)
         layer.users.pop(proxy, None)
         if layer.users:

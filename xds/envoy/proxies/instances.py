@@ -1,7 +1,8 @@
-"""Lets the instances of a service follow their shared inbound listeners, without a derivation for each (ADR 256).
+"""Update the inbound listeners that a service's instances share, without a derivation per instance (ADR 256).
 
-A plan names such a listener by a choice, which derives the listener's current query. A policy changes only the result
-of the choice. The scheduler treats that like a changed group, so a listener never changes ahead of its proxy's plan.
+A plan refers to such a listener through a *choice*: a query whose result is the listener's current query. A policy
+changes only that result. The scheduler treats this like a changed group, so a listener never changes ahead of its
+proxy's plan.
 """
 
 from __future__ import annotations
@@ -21,16 +22,16 @@ def _items_of(plan: ProxyPlan | None) -> tuple[Item, ...]:
 
 
 def choices_in(plan: ProxyPlan | None) -> list[Query]:
-    """Return the distinct choices that a plan's listeners follow."""
+    """Return the distinct queries (choices) through which a plan refers to shared inbound listeners."""
     choices = (choice_of(item.query) for item in _items_of(plan))
     return list(dict.fromkeys(filter(None, choices)))
 
 
 class Instances:
-    """The proxies that follow each choice.
+    """Tracks the proxies that share each inbound listener, and updates them together.
 
     Args:
-        on_unused: Is called with a choice that has lost its last proxy.
+        on_unused: Called with a listener's choice query when its last proxy has left.
     """
 
     def __init__(self, engine: Engine, layers: DerivedLayers, on_unused: Callable[[Query], None]) -> None:
@@ -56,14 +57,14 @@ class Instances:
                 self._leave(proxy, choice)
 
     def follow(self, choice: Query) -> None:
-        """Give the current listener of a choice to its proxies."""
+        """Update a shared inbound listener in all proxies that use it."""
         for proxy in self._followers[choice]:
             # Its other listeners stay, because their next versions may not be derived yet.
             changed = self.resolved(item for item in _items_of(proxy.plan) if choice_of(item.query) == choice)
             self._layers.set_items(proxy.own, (*changed, *proxy.own.items.values()))
 
     def resolved(self, items: Iterable[Item]) -> Iterator[Item]:
-        """Yield the items with the shared listeners that they stand for now."""
+        """Yield plan items, with each reference to a shared inbound listener replaced by its current query."""
         for item in items:
             if (choice := choice_of(item.query)) is None:
                 yield item

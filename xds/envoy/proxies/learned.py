@@ -18,7 +18,10 @@ from xds.types import LISTENER
 
 
 def relearn(engine: Engine, demands: Demands, proxy: ConnectedProxy, listeners: Collection[str]) -> Set[str]:
-    """Record the destinations that only the proxy has, and return the resource names of those that only its plan has.
+    """Reconcile a running proxy's on-demand destinations with its plan after a restore.
+
+    Destinations that only the proxy has are recorded as learned. Returns the Envoy resource names of the destinations
+    that only the plan has, except for external services.
 
     Args:
         listeners: The names of the listeners that the proxy presents.
@@ -45,7 +48,7 @@ def relearn(engine: Engine, demands: Demands, proxy: ConnectedProxy, listeners: 
 
 @derivation
 def _places_by_listener(ctx: Context, mesh: str, zone: str) -> dict[str, tuple[Place, ...]]:
-    """Return the destinations by both forms of their listeners' names, without the port."""
+    """Index destinations by their listener names, both address-based and unified, without the port."""
     by_name = {}
     for address, places in directory(ctx, mesh, zone).places.items():
         by_name[_without_port(naming.outbound_listener_name(address, 0))] = places

@@ -1,8 +1,8 @@
-"""The configuration of all proxies of a worker: one source for each mesh, and they take turns (ADR 68).
+"""Derive the configuration of a worker's proxies with one source per mesh, scheduled fairly (ADR 68).
 
-Each mesh has its own engine, queues and pace of views, so its backlog is nobody else's. One slice runs in each
-iteration of the event loop, that of the mesh that has done least work. Zone ingresses and egresses for all meshes have
-a source of their own.
+Each mesh has its own engine and queues, and advances through views at its own pace, so its backlog delays no other
+mesh. Each event-loop iteration runs one slice, for the mesh that has done the least work. ZoneIngresses and
+ZoneEgresses, which serve all meshes, have a separate source.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ Call = Callable[[], object]
 
 
 class MeshSources:
-    """Implements xds.config_source.ConfigSource.
+    """An xds.config_source.ConfigSource that delegates to one source per mesh, and shares CPU time among them.
 
     Args:
         soon: Calls a function in the next iteration of the event loop.
         after: Calls a function after some seconds.
-        options: Those of each DerivedConfigSource.
+        options: The keyword arguments for each DerivedConfigSource.
     """
 
     def __init__(
@@ -55,7 +55,10 @@ class MeshSources:
         breakers.subscribe(lambda: soon(self._resume))
 
     def connect(self, node: NodeInfo, on_change: OnChange) -> ProxyStream:
-        """See DerivedConfigSource.connect. While the mesh is halted, a new proxy waits for its first snapshot."""
+        """Register a proxy's xDS stream with its mesh's source; see `DerivedConfigSource.connect`.
+
+        While the mesh is halted, a new proxy waits for its first snapshot.
+        """
         mesh = node.id.partition(".")[0]
         if mesh not in self._sources:
             self._sources[mesh] = DerivedConfigSource(
@@ -75,12 +78,12 @@ class MeshSources:
         return self._sources.get(mesh)
 
     def certificate_names(self, key: Key) -> set[str]:
-        """See DerivedConfigSource.certificate_names."""
+        """Return the names of the SDS secrets with a connected proxy's certificates."""
         source = self._sources.get(key[1])
         return set() if source is None else source.certificate_names(key)
 
     def relearn(self, mesh: str, handle: object, listeners: Collection[str]) -> Set[str]:
-        """See `learned.relearn`, for the proxy behind the handle of a stream."""
+        """Reconcile the on-demand destinations of a stream's proxy with its plan; see `learned.relearn`."""
         source = self._sources.get(mesh)
         demands = self._options.get("demands")
         if source is None or demands is None or not isinstance(handle, ProxyStream):
@@ -103,7 +106,7 @@ class MeshSources:
         return str(self._options.get("zone", ""))
 
     def rename_zone(self, zone: str, view: Reader, changes: Changes) -> None:
-        """See DerivedConfigSource.rename_zone."""
+        """Drop all plans and advance to the view with the zone's new name; see `DerivedConfigSource.rename_zone`."""
         self.view = view
         self._options["zone"] = zone
         for source in tuple(self._sources.values()):
@@ -133,7 +136,7 @@ class MeshSources:
         work = self._charge(mesh)
         if work < PAUSE_AFTER:
             self._queue(mesh)
-        else:  # a request needs many iterations of the event loop, and must not meet a long slice in each
+        else:  # pause, or an API request would wait for a long slice in each of its many event-loop iterations
             self._after(work * PAUSE_S_PER_RUN, partial(self._queue, mesh))
 
     def _charge(self, mesh: str) -> int:

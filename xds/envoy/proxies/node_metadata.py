@@ -28,8 +28,13 @@ def client_of(
     restrict_outbound: bool | None = None,
     log_dirs: tuple[str, ...] = (),
 ) -> Client:
-    """The facts about a node in a zone. shadow: derive as if shadow policies were in effect. restrict_outbound: the
-    setting `defaults.restrictOutbound`. log_dirs: the setting `defaults.accessLogDirs`."""
+    """Return a proxy's features and settings, from its xDS node metadata and the control plane's settings.
+
+    Args:
+        shadow: Whether to derive its configuration as if shadow policies were in effect.
+        restrict_outbound: The setting `defaults.restrictOutbound`.
+        log_dirs: The setting `defaults.accessLogDirs`.
+    """
     metadata = node.metadata
     return Client(
         features=frozenset(_texts(metadata, "features")),

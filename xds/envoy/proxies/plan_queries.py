@@ -1,4 +1,4 @@
-"""Which derivation plans a proxy, and for which resource a plan is."""
+"""Map a proxy type to the derivation of its plan, and a plan query back to the proxy's resource key."""
 
 from __future__ import annotations
 

@@ -25,9 +25,14 @@ class ConfigTooLarge(Exception):
 
 @dataclass(slots=True)
 class _Progress:
-    """value: of the plan or group whose needs are derived. watched: the results derived for it so far.
+    """The progress in deriving the new resources of one plan or group.
 
-    size: the bytes of the resources among them. last: the one that is being derived, and is not counted yet.
+    Attributes:
+        value: The plan or group.
+        needs: The remaining queries.
+        watched: The queries that were derived so far.
+        size: The bytes of the resources among them.
+        last: The query that is being derived, and is not counted yet.
     """
 
     value: Any
@@ -38,7 +43,7 @@ class _Progress:
 
 
 class Precomputation:
-    """The plans and groups whose needs are being derived."""
+    """Derives the new resources of changed plans and groups in steps, and keeps them until they are applied."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -47,13 +52,21 @@ class Precomputation:
     def advance(
         self, query: Query, value: Any, needs: Callable[[Any], Iterable[Query]], until_ran: float
     ) -> bool:
-        """Derive what `value` of `query` needs, until the engine has run `until_ran` derivations. Returns whether all
-        of it is derived. Raises ConfigTooLarge, after which it can be called again to go on."""
+        """Continue deriving the resources that a plan or group needs, and return whether all are ready.
+
+        Args:
+            value: The query's current result. If it has changed, its resources are checked from the start.
+            needs: Returns the queries to derive for that result.
+            until_ran: The engine's derivation count at which to pause.
+
+        Raises:
+            ConfigTooLarge: The resources exceed PLAN_BYTES_MAX. A later call continues the work.
+        """
         progress = self._progress.get(query)
         if progress is None or progress.value is not value:
             watched = [] if progress is None else progress.watched
             progress = self._progress[query] = _Progress(value, iter(needs(value)), watched)
-        if not self._finish_last(progress):  # it may have been unwound
+        if not self._finish_last(progress):  # the engine may have interrupted it
             return False
         for needed in progress.needs:
             self._engine.watch(needed)

@@ -13,7 +13,11 @@ from xds.types import SECRET
 
 
 class ProxySecrets:
-    """notify: sends the collected changes."""
+    """Keeps each proxy's SDS secrets in sync with the identity provider.
+
+    Args:
+        notify: Sends the pending deltas to the proxies.
+    """
 
     def __init__(
         self, identities: IdentityProvider, layers: DerivedLayers, notify: Callable[[], None]
@@ -23,8 +27,8 @@ class ProxySecrets:
         self._notify = notify
 
     def set_identities(self, proxy: ConnectedProxy, identities: tuple[Identity, ...]) -> None:
-        """Give a proxy the secrets of these identities only."""
-        identities = tuple(each for each in identities if not each.by_agent)
+        """Subscribe a proxy to the certificates and CAs of these identities, and release those of all others."""
+        identities = tuple(requested for requested in identities if not requested.by_agent)
         if identities == tuple(proxy.identities):
             return
         for identity in proxy.identities.keys() - set(identities):

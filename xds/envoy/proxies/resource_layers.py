@@ -22,7 +22,13 @@ Name = tuple[str, str]
 
 
 class Layer:
-    """Named resources, each with the item that describes it. `users`: the proxies that use the layer."""
+    """A set of Envoy resources that belongs to one proxy, or is shared by many.
+
+    Attributes:
+        items: The plan item that describes each resource.
+        resources: The encoded resources, by type URL and name.
+        users: The proxies whose snapshots include the layer.
+    """
 
     __slots__ = ("items", "resources", "users")
 
@@ -32,7 +38,7 @@ class Layer:
         self.users: dict[Any, None] = {}
 
     def plan(self, items: Iterable[Item]) -> tuple[dict[Name, Item], dict[Name, Item]]:
-        """Set what the layer consists of. Returns the added or changed names, and the removed or changed ones."""
+        """Replace the layer's plan items, and return (added, removed). A changed item appears in both."""
         wanted: dict[Name, Item] = {}
         for item in items:
             wanted.setdefault((item.type_url, item.name), item)

@@ -41,7 +41,11 @@ class Work(NamedTuple):
 
 
 class Scheduler:
-    """The queues and slices of one source. Without `later`, all work is done at once."""
+    """Queues a source's changed plans and groups, and processes them in bounded slices of work.
+
+    Args:
+        later: Schedules the next slice. Without it, all work is done synchronously.
+    """
 
     def __init__(self, engine: Engine, layers: DerivedLayers, later: Later | None, work: Work) -> None:
         self._engine = engine
@@ -66,8 +70,10 @@ class Scheduler:
         self._slice_scheduled = False
 
     def advance(self, view: Reader, changes: Changes) -> None:
-        """Move to a newer view, at once or after older changes. Proxies are notified slice by slice, those whose own
-        resource changed first."""
+        """Move to a newer view, immediately or after older changes are finished.
+
+        Proxies are notified slice by slice, starting with those whose own resource has changed.
+        """
         is_unaffected = self._later is not None and self.settled and not self._engine.reads_any(changes)
         self._pending_views.offer(view, changes)
         self._move_to_newest()
@@ -81,7 +87,7 @@ class Scheduler:
             self._arm()
 
     def resume(self) -> None:
-        """Continue after the mesh was halted."""
+        """Resume deriving configuration after the mesh was halted."""
         self._move_to_newest()
         self.schedule()
 
@@ -128,7 +134,7 @@ class Scheduler:
         self._changed_groups.pop(query, None)
 
     def apply_at_once(self, query: Query) -> bool:
-        """Apply the plan of a proxy that connects, if this iteration's budget is not used up."""
+        """Apply a connecting proxy's plan within this event-loop iteration's budget. Returns whether it finished."""
         if self._later is None:
             return self._work.apply(query, math.inf)
         if not self._slice_scheduled:

@@ -1,4 +1,4 @@
-"""Assignments: the endpoints of a cluster for clients in a certain locality."""
+"""Derive each cluster's load assignment (EDS) for clients in a given locality."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from xds.types import Encoded
 def assignment(
     ctx: Context, cluster: str, kind: str, mesh: str, name: str, port: int, place: ClientLocality
 ) -> Encoded:
-    """Return the assignment of one port of a destination."""
+    """Return the load assignment for one destination port, as seen from the client's locality."""
     if kind == "MeshExternalService":
         endpoints = external_endpoints(ctx, mesh, name, place.zone, False)
     else:
@@ -44,7 +44,7 @@ def outside_assignment(ctx: Context, cluster: str, record: str, place: ClientLoc
 
 @derivation
 def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place: ClientLocality) -> Encoded:
-    """Return the assignment of a service known by tags."""
+    """Return the load assignment for the inbounds that match a service tag and optional subset tags."""
     endpoints = service_endpoints_for_zone(ctx, mesh, tags, place.zone, place.cross_zone)
     for service in place.unmeshed:
         split = tagged_split(ctx, mesh, dict(tags)[SERVICE_TAG])
@@ -61,5 +61,5 @@ def _in_networks(endpoints: tuple[Endpoint, ...], networks: tuple[str, ...]) -> 
 
 @derivation
 def name_of(ctx: Context, query: Query) -> str:
-    """Return the name of the assignment that a query derives. Its cluster depends on that, but not on the endpoints."""
+    """Return a load assignment's name, so that its cluster can depend on the name but not on the endpoints."""
     return str(ctx.derive(query).name)

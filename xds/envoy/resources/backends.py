@@ -78,9 +78,12 @@ GATEWAY_BUFFER_BYTES = 32_768
 
 
 class Item(NamedTuple):
-    """A resource of a proxy: its type, its name, and its derivation. origin: by which a MeshProxyPatch selects it, if
-    it differs from that of other resources with the same derivation. own: the proxy's fields, if it shares the rest of
-    this listener."""
+    """An entry in a proxy's plan: an Envoy resource's type and name, and the query that derives it.
+
+    Attributes:
+        origin: The origin by which a MeshProxyPatch selects it, if that differs from its derivation's default.
+        own: The proxy-specific fields of a listener whose other fields are shared.
+    """
 
     type_url: str
     name: str
@@ -90,17 +93,24 @@ class Item(NamedTuple):
 
 
 class Profile(msgspec.Struct, frozen=True, cache_hash=True):
-    """What the outbounds of a client depend on.
+    """The client settings that determine its outbound resources. Proxies with equal profiles share those resources.
 
-    policies: those that select it. proxy: policy configs for the client as a whole that affect listeners. source:
-    the name of the client in logs, only set if a policy logs. tls_config: its MeshTLS. client_tags: tags that
-    requests contain. tags: of the client, only set if a policy uses them for load balancing or health checks.
-    gateway: for a builtin gateway, the tags of its listener, which has its own clusters. zone_first: prefer endpoints
-    of the own zone even without a policy. kafka: whether Envoy supports the protocol. is_3_0: the rules of Kuma 3.0
-    apply. log_dirs: in which policies may write logs.
-    direct: the external services that name it as a client that connects to them itself.
-    namespace_tags: the tags that it sends only to the namespaces that inject faults by tags.
-    proxyless: whether it is a gRPC library, and not Envoy. networks: its container networks (ADR 246).
+    Attributes:
+        policies: The policies that select the client.
+        proxy: The proxy-wide policy configs that affect listeners.
+        source: The client's identity in telemetry; set only if a policy needs it.
+        tls_config: Its MeshTLS config.
+        client_tags: The tags that it sends with requests.
+        tags: Its tags; set only if a policy uses them for load balancing or health checks.
+        zone_first: Whether it prefers endpoints in its own zone even without a policy.
+        gateway: For a builtin gateway, the tags of its listener, which has its own clusters.
+        kafka: Whether its Envoy has the Kafka filter.
+        is_3_0: Whether the rules of Kuma 3.0 apply.
+        log_dirs: The directories in which policies may write logs.
+        direct: The external services that list it as a client that may connect directly.
+        proxyless: Whether it is a gRPC library instead of Envoy.
+        namespace_tags: The tags that it sends only to the namespaces that inject faults by tags.
+        networks: Its container networks (ADR 246).
     """
 
     mesh: str
@@ -134,18 +144,18 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
-    """Return the cluster of one port of a destination."""
+    """Return a client's cluster name for a destination port. A gateway's includes a hash of its listener tags."""
     name = shared_cluster_name(facts, port, unified=profile.unified and profile.gateway is None)
     return tagged_cluster_name({SERVICE_TAG: name}, dict(profile.gateway or ()))
 
 
 def instance_cluster_name(balanced_cluster: str) -> str:
-    """Return the cluster that leads to the called instance of a destination, given the one that chooses an instance."""
+    """Return the name of the original-destination cluster that corresponds to a load-balanced cluster."""
     return tagged_cluster_name({SERVICE_TAG: balanced_cluster}, {"address": "original"})
 
 
 def shared_cluster_name(facts: Destination, port: DestinationPort, *, unified: bool) -> str:
-    """Return the cluster of one port of a destination, at all proxies but builtin gateways."""
+    """Return the cluster name that all proxies except builtin gateways use for a destination port."""
     if unified:
         return with_section(facts.envoy_kri, port.section)
     return naming.cluster_name(facts.envoy_identifier, port.number)
@@ -169,7 +179,7 @@ class Backends:
 
     def __init__(self, ctx: Context, profile: Profile, *, legacy: bool) -> None:
         self._ctx = ctx
-        # Without what only listeners depend on, so that more clients share the clusters.
+        # Clear the fields that affect only listeners, so that more clients share the clusters.
         self._profile = msgspec.structs.replace(
             profile,
             bind=True,
@@ -203,7 +213,11 @@ class Backends:
             yield from items
 
     def add_port(self, facts: Destination, port: DestinationPort, *, keeps_address: bool = False) -> str:
-        """Return the cluster of one port of a destination. With `keeps_address`, it leads to the called instance."""
+        """Add the cluster for a destination port, and return its name.
+
+        Args:
+            keeps_address: Whether to connect to the address that the client called, instead of load balancing.
+        """
         name = cluster_name(facts, port, self._profile)
         derive_items = backend_items
         if keeps_address:
@@ -216,7 +230,7 @@ class Backends:
         return name
 
     def add_service(self, tags: Pairs) -> str:
-        """Return the cluster for inbounds with these tags."""
+        """Add the cluster for the inbounds with these tags, and return its name."""
         named = dict(tags)
         self._namespaces.add(ServiceKey.from_tag(self._profile.mesh, named.get(SERVICE_TAG, "")).namespace)
         name = tagged_cluster_name(named, dict(self._profile.gateway or ()))
@@ -226,7 +240,7 @@ class Backends:
         return name
 
     def add_outside(self, ref: Mapping[str, Any]) -> str:
-        """Return a gateway's cluster for a Kubernetes Service outside the mesh; "" if a backendRef names none."""
+        """Add a gateway's cluster for a Kubernetes Service outside the mesh; return its name, or "" if none fits."""
         record = record_name(ref)
         if self._profile.gateway is None or not outside_protocol(self._ctx, record):
             return ""
@@ -237,8 +251,12 @@ class Backends:
         return cluster
 
     def add_ref(self, kri: str, ref: Mapping[str, Any], *, http: bool = False) -> str:
-        """The cluster of a backendRef in the route policy `kri`; "" if its destination does not exist. http: only if
-        the destination understands HTTP requests."""
+        """Add the cluster for a route's backendRef, and return its name; "" if the destination does not exist.
+
+        Args:
+            kri: The identifier of the route policy that contains the reference.
+            http: Whether to accept only HTTP destinations.
+        """
         if self._by_tags(ref):
             service = ref.get("name") or ""
             if http and not is_http(service_protocol(self._ctx, self._profile.mesh, service)):
@@ -256,7 +274,11 @@ class Backends:
         return ""
 
     def _by_tags(self, ref: Mapping[str, Any]) -> bool:
-        """Whether a reference is to a service known by tags: without a port or labels, if there is such a service."""
+        """Return whether a backendRef names a `kuma.io/service` tag instead of a resource.
+
+        A MeshServiceSubset always does. A reference without port and labels does if such a service exists, or if the
+        outbound itself is tag-based.
+        """
         if ref["kind"] == "MeshServiceSubset":
             return True
         if not may_be_tag(ref):
@@ -266,7 +288,7 @@ class Backends:
 
 @derivation
 def _route_meta(ctx: Context, mesh: str, kri: str) -> Meta:
-    """The route with a KRI, on whose origin its references depend: names refer to resources of the same origin."""
+    """Return a route policy's metadata by its KRI. Its backendRef names resolve to resources of the same origin."""
     # Not parse_kri: names of meshes and display names may contain underscores.
     parts = kri.removesuffix("_").split("_")
     for kind in sorted(ROUTE_KINDS):
@@ -350,9 +372,9 @@ def _backend(
 def _with_fallbacks(
     profile: Profile, backend: Backend, place: ClientLocality, *, is_local: bool
 ) -> tuple[Backend, ClientLocality]:
-    """Activate the fallback policies, if the destination's endpoints are all instances in the client's zone."""
+    """Enable default outlier detection and load balancing, if all endpoints are instances in the client's zone."""
     if not is_local:
-        return backend, place  # a zone proxy stands for many instances, so one of them must not eject it
+        return backend, place  # one failing instance must not eject a zone proxy that serves many
     if profile.proxyless:
         return backend, place  # gRPC has neither these detectors nor a panic mode
     configs, kinds = activate_fallbacks(backend.configs, backend.protocol)
@@ -361,7 +383,7 @@ def _with_fallbacks(
 
 
 def eds_items(ctx: Context, backend: Backend, assignment: Query) -> tuple[Item, Item]:
-    """Return a cluster and its assignment."""
+    """Return the plan items for an EDS cluster and its load assignment, with health checks if the latter needs them."""
     name = assignments.name_of(ctx, assignment)
     if name != backend.name:
         backend = msgspec.structs.replace(backend, checked=True)
@@ -369,8 +391,10 @@ def eds_items(ctx: Context, backend: Backend, assignment: Query) -> tuple[Item, 
 
 
 def _http2(profile: Profile, protocol: str, *, external: bool = False) -> bool | None:
-    """Whether a cluster uses HTTP/2; None if it does not carry requests. Proxies of the mesh use it between each other,
-    gateways only if the service supports it."""
+    """Return whether a cluster uses HTTP/2; None if it carries no HTTP.
+
+    Sidecars always use HTTP/2 between each other. Gateways use it only if the service supports it.
+    """
     if profile.gateway is None:
         return not external or protocol in HTTP2_PROTOCOLS
     return protocol in HTTP2_PROTOCOLS if is_http(protocol) else None
@@ -398,13 +422,15 @@ def _upstream_tls(
 
 
 def _client_tags(profile: Profile, policies: KindConfigs, protocol: str) -> Pairs:
-    """The tags that health checks of a destination contain."""
+    """Return the client tags that a destination's health checks send; empty unless they are HTTP checks."""
     return profile.tags if sends_requests(policies, protocol) else ()
 
 
 def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str, ...] | None:
-    """The identities of the servers for an external service: the egresses that verify clients, whether or not there
-    are any. None if the sidecar connects to it itself."""
+    """Return the egress SPIFFE IDs that a client accepts for an external service, even if no egress exists yet.
+
+    Returns None if the sidecar connects to the service directly.
+    """
     if _is_direct(ctx, profile, facts):
         return None
     if _has_own_egress(ctx, profile):
@@ -414,7 +440,7 @@ def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str
 
 
 def _has_own_egress(ctx: Context, profile: Profile) -> bool:
-    """Whether a client's egresses are Dataplanes of its mesh: if there are any, or if no ZoneEgress can serve it."""
+    """Return whether a client uses its mesh's egress Dataplanes, because some exist or no ZoneEgress can serve it."""
     if profile.security is None:
         return False
     return not profile.security.has_mesh_ca or bool(egress_ids(ctx, profile.mesh, profile.zone))
@@ -534,7 +560,7 @@ def outside_backend_items(ctx: Context, profile: Profile, cluster: str, record: 
 
 
 def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
-    """Return the locality of the client, as far as the endpoints of a destination depend on it."""
+    """Return the client's zone and locality-aware load balancing settings, which shape a destination's assignment."""
     config = policy_config.raw_config("MeshLoadBalancingStrategy", policies)
     awareness = (config or {}).get("localityAwareness")
     cross_zone = profile.security is not None

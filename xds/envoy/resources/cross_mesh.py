@@ -1,4 +1,4 @@
-"""Traffic between meshes: what the proxies of a mesh need to reach the cross-mesh listeners of others."""
+"""Generate the resources with which proxies reach the cross-mesh gateway listeners of other meshes."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def cross_mesh_items(
 
 
 def cross_mesh_cluster_name(target: CrossMeshListener) -> str:
-    """Return the cluster by which proxies of other meshes reach a listener."""
+    """Return the name of the cluster through which other meshes reach a cross-mesh gateway listener."""
     tags = {SERVICE_TAG: target.service, MESH_TAG: target.mesh, "kuma.io/port": str(target.port)}
     return tagged_cluster_name(tags)
 
@@ -132,7 +132,7 @@ def cross_mesh_assignment(ctx: Context, cluster: str, target: CrossMeshListener,
 
 
 def open_to_all(ctx: Context, own_mesh: str, security: Security, *, unified: bool) -> tuple[Security, Item]:
-    """The security of a cross-mesh listener, which accepts proxies of any mesh, and the secret with their CAs."""
+    """Return the mTLS settings with which a cross-mesh listener accepts all meshes, and the secret with their CAs."""
     name = naming.ca_secret_name(ALL_MESHES, unified=unified)
     prefixes = tuple(naming.domain_prefix(mesh) for mesh in secured_meshes(ctx))
     revoked = []

@@ -58,7 +58,11 @@ def all_destinations(ctx: Context, profile: Profile, ipv6: bool) -> tuple[Item, 
 def some_destinations(
     ctx: Context, profile: Profile, wanted: tuple[tuple[str, str, int], ...], ipv6: bool
 ) -> tuple[Item, ...]:
-    """As `all_destinations`, only for certain (kind, stored name, port or 0)."""
+    """Return the outbound resources for the virtual IPs of selected destinations.
+
+    Args:
+        wanted: (kind, stored name, port) for each destination. Port 0 selects all ports.
+    """
     return tuple(
         item for kind, name, port in wanted for item in at_vips(ctx, profile, kind, name, ipv6, port)
     )
@@ -67,14 +71,18 @@ def some_destinations(
 def at_vips(
     ctx: Context, profile: Profile, kind: str, name: str, ipv6: bool, only: int = 0
 ) -> Iterator[Item]:
-    """Yield the resources for the virtual addresses of a destination. only: one of its ports, or 0 for all."""
+    """Yield the outbound resources for a destination's virtual IPs.
+
+    Args:
+        only: The port to include, or 0 for all.
+    """
     facts = destination(ctx, kind, profile.mesh, name)
     if facts is None or kubernetes.is_instance(facts):
         return
     if profile.bind and is_of_service(dict(facts.labels)):  # no host can listen on a cluster IP
         return
     for port in facts.ports:
-        for position, vip in enumerate(each for each in facts.vips if ipv6 or ":" not in each):
+        for position, vip in enumerate(address for address in facts.vips if ipv6 or ":" not in address):
             if only in (0, port.number):
                 named = (
                     replace(profile, unified=False) if position else profile
@@ -85,7 +93,10 @@ def at_vips(
 
 
 def _second_listener(ctx: Context, profile: Profile, name: str, address: str, port: int) -> tuple[Item, ...]:
-    """A listener for an external service that stands for a tag. Its unified name is taken by its own listener."""
+    """Return an additional outbound for a MeshExternalService that clients address by a `kuma.io/service` tag.
+
+    The listener is named by its address, because the service's main listener has the unified name.
+    """
     facts = destination(ctx, "MeshExternalService", profile.mesh, name)
     if facts is None:
         return ()
@@ -96,7 +107,11 @@ def _second_listener(ctx: Context, profile: Profile, name: str, address: str, po
 
 @derivation
 def service_destinations(ctx: Context, profile: Profile, wanted: tuple[str, ...]) -> tuple[Item, ...]:
-    """Listeners on the virtual addresses of services known by tags. wanted: their names; () for all."""
+    """Return the outbound resources for the virtual IPs of tag-based services.
+
+    Args:
+        wanted: The service names; empty for all.
+    """
     return tuple(
         item
         for service, address in vips.service_vips(ctx, profile.mesh, profile.zone)
@@ -107,15 +122,18 @@ def service_destinations(ctx: Context, profile: Profile, wanted: tuple[str, ...]
 
 @derivation
 def cluster_ip_destinations(ctx: Context, profile: Profile, reach: Reach, ipv6: bool) -> tuple[Item, ...]:
-    """Listeners on the cluster IPs of services known by tags, unless that of a MeshService has the address."""
+    """Return the outbound resources for the cluster IPs of tag-based services, except where a MeshService listens."""
     known = kubernetes.tagged_cluster_ips(ctx, profile.mesh, profile.zone)
-    return tuple(item for each in known for item in at_cluster_ip(ctx, profile, reach, ipv6, each))
+    return tuple(item for tagged in known for item in at_cluster_ip(ctx, profile, reach, ipv6, tagged))
 
 
 def at_cluster_ip(
     ctx: Context, profile: Profile, reach: Reach, ipv6: bool, tagged: kubernetes.Tagged
 ) -> tuple[Item, ...]:
-    """Return the part of `cluster_ip_destinations` for one service and address."""
+    """Return the outbound resources for one tag-based service's cluster IP.
+
+    The result is empty if the proxy may not reach the service, or already has a MeshService listener there.
+    """
     service, address, port, *_ = tagged
     if (reach.services is not None and service not in reach.services) or (":" in address and not ipv6):
         return ()
@@ -131,10 +149,12 @@ def at_cluster_ip(
 def instance_destinations(
     ctx: Context, profile: Profile, reach: Reach, ipv6: bool, own: str
 ) -> tuple[Item, ...]:
-    """Listeners on the addresses of the pods of headless Services.
+    """Return the outbound resources for the pod IPs of headless Services.
 
-    Envoy refuses a second listener on an address, so there is none on `own`, which the proxy's inbounds have, and only
-    one if several Services have a pod.
+    Envoy rejects a second listener on an address, so a pod in several Services gets only one per port.
+
+    Args:
+        own: The proxy's own address, which is skipped because its inbounds listen there.
     """
     by_address: dict[tuple[str, int], tuple[Item, ...]] = {}
     for name in kubernetes.mesh_service_instances(ctx, profile.mesh):
@@ -166,7 +186,7 @@ def outbound_items(
     ctx: Context, profile: Profile, kind: str, name: str, port_number: int, address: str, listen_port: int
 ) -> tuple[Item, ...]:
     """Return the listener for one port of a destination at an address, with the resources to which it refers."""
-    # With redirection, a destination has the same address for all clients: a result of its own would not be shared.
+    # With redirection, all clients use the same address for a destination, so memoizing this step gains nothing.
     resolve = unplaced_outbound if profile.bind else unplaced_outbound.fn
     if (unplaced := resolve(ctx, profile, kind, name, port_number)) is None:
         return ()
@@ -181,7 +201,11 @@ def outbound_items(
 def unplaced_outbound(
     ctx: Context, profile: Profile, kind: str, name: str, port_number: int
 ) -> tuple[Outbound, tuple[Item, ...]] | None:
-    """An outbound without its name and address, and its clusters: clients declare one destination at many ports."""
+    """Return a destination port's Outbound without listener name and address, and its clusters.
+
+    Clients that declare the destination on different local ports share this result. It is None if the port does not
+    exist or has no routes.
+    """
     facts = destination(ctx, kind, profile.mesh, name)
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
@@ -274,7 +298,11 @@ def _source(
     if profile.source is None or profile.proxy:
         return profile.source
     configs = (policies, *(route.configs for route in http_routes))
-    return profile.source if any(meshaccesslog.KIND.name in dict(each) for each in configs) else None
+    return (
+        profile.source
+        if any(meshaccesslog.KIND.name in dict(kind_configs) for kind_configs in configs)
+        else None
+    )
 
 
 def _listener_items(outbound: Outbound) -> Iterator[Item]:
@@ -302,8 +330,12 @@ def routes_to(
     own: routes.Split,
     backends: Backends,
 ) -> tuple[tuple[routes.Route, ...], tuple[routes.Split, ...] | None]:
-    """The HTTP routes, and the splits of a TCP route (None without one). backends: collects the destinations to which
-    they refer."""
+    """Return an outbound's HTTP routes, and the weighted clusters of its MeshTCPRoute (None without one).
+
+    Args:
+        own: The destination's own cluster, for traffic that no backendRef redirects.
+        backends: Collects the clusters to which backendRefs refer.
+    """
     http = policy_config.raw_config("MeshHTTPRoute", policies) if is_http(protocol) else None
     if http is not None:
         rules = _rules(ctx, profile, policies, http, own, backends)
@@ -355,7 +387,7 @@ def _rules(
 
 
 def _failing_percentage(refs: Sequence[Mapping[str, Any]]) -> float:
-    """The share of the requests that goes to FAILING_BACKEND, which other zones know by labels."""
+    """Return the percentage of a rule's weight that goes to UNRESOLVED_BACKEND, which other zones name by a label."""
     failing = sum(
         ref.get("weight", 1)
         for ref in refs
@@ -366,7 +398,11 @@ def _failing_percentage(refs: Sequence[Mapping[str, Any]]) -> float:
 
 
 def _route_configs(ctx: Context, profile: Profile, base: KindConfigs, kri: str) -> Iterator[tuple[str, str]]:
-    """The configs for one MeshHTTPRoute. base: those for its destination."""
+    """Yield (policy kind, JSON config) for the policies that target one MeshHTTPRoute.
+
+    Args:
+        base: The configs for the route's destination.
+    """
     for kind in POLICY_KINDS:
         if kind in hooks.ROUTE.kinds and (names := policy_sets.members_of_kind(ctx, profile.policies, kind)):
             text = policy_config.config_of_route(
@@ -392,7 +428,7 @@ def _splits(
 def mirrors_of(
     backends: Backends, kri: str, filters: Iterable[Mapping[str, Any]]
 ) -> Iterator[tuple[str, str]]:
-    """(cluster, percentage) of each mirror in the filters of a rule."""
+    """Add the clusters for a route rule's request mirrors, and yield (cluster name, percentage) for each."""
     for route_filter in filters:
         mirror = route_filter.get("requestMirror")
         cluster = (

@@ -45,9 +45,17 @@ _LABELS_OF_NAMES = {"kuma_workload": WORKLOAD, "k8s_kuma_io_namespace": K8S_NAME
 
 @dataclass(frozen=True, slots=True)
 class Dynamic:
-    """What the listener depends on. metrics, otel: the documents `/meshmetric` and `/otel`, "" for none. names: what
-    `/dns` lists, None if there is none. labels: of the metrics about names. asking: None if `/dns` lists all.
-    opa: whether there is the document `/opa`. lists_stopped: whether `/dns` lists the stopped services."""
+    """The inputs of the listener from which the runner fetches its configuration.
+
+    Attributes:
+        metrics: The `/meshmetric` document, or "".
+        names: The inputs of the `/dns` document; None to omit it.
+        labels: The labels for the runner's DNS metrics.
+        otel: The `/otel` document, or "".
+        asking: The DNS names that are loaded on demand; None if `/dns` lists all.
+        opa: Whether to serve `/opa`.
+        lists_stopped: Whether `/dns` lists the stopped services.
+    """
 
     socket: str
     metrics: str
@@ -66,7 +74,7 @@ class Dynamic:
 
 @derivation
 def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
-    """Return the listener for the requests of the runner."""
+    """Return the Unix socket listener that serves the runner its DNS, metrics, OpenTelemetry and OPA configuration."""
     documents = {}
     if value.names is not None:
         documents["dns"] = _names_document(ctx, value, value.names)
@@ -104,7 +112,7 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
 
 
 def has_same_settings(before: str, after: str, *, loads_more: bool) -> bool:
-    """Return whether two versions of the listener differ only by the names that are loaded on demand.
+    """Return whether two versions of the runner's configuration listener differ only in on-demand DNS names.
 
     Args:
         loads_more: The later one has further destinations, so the host names cannot be compared.
@@ -117,7 +125,10 @@ def has_same_settings(before: str, after: str, *, loads_more: bool) -> bool:
 
 
 def _add_name_request_route(manager: Draft) -> None:
-    """Let the runner ask for a name: Envoy subscribes to the cluster in a header. The answer is a new `/dns`."""
+    """Add the route through which the runner requests a DNS name on demand.
+
+    Envoy subscribes to the cluster that a request header names, and the control plane responds by updating `/dns`.
+    """
     source = {"odcds": {"source": holding.SOURCE, "timeout": duration_ns(1_000_000)}}
     hcm.insert_http_filter(manager, named_extension("envoy.filters.http.on_demand", _ON_DEMAND, source))
     is_name_request = {
@@ -162,7 +173,7 @@ def _names_document(ctx: Context, value: Dynamic, names: Names) -> str:
 
 @derivation
 def name_records(ctx: Context, names: Names) -> str:
-    """The names of destinations with their virtual addresses, as a JSON list. It is long, and many proxies share it."""
+    """Return the DNS records for destinations as a JSON list. It is memoized because it is long and widely shared."""
     return _records(addresses_by_name(ctx, names))
 
 
@@ -171,7 +182,7 @@ def _records(by_name: Iterable[tuple[str, tuple[str, ...]]]) -> str:
 
 
 def name_labels(facts: DataplaneFacts) -> Pairs:
-    """Return the labels of the runner's metrics about names."""
+    """Return the labels for the runner's DNS metrics."""
     known = dict(facts.labels)
     labels = {label: known.get(key, "") for label, key in _LABELS_OF_NAMES.items()} | {"mesh": facts.mesh}
     return tuple((label, labels[label]) for label in sorted(labels) if labels[label])
@@ -186,9 +197,14 @@ def metric_document(
     piped: Container[str] = (),
     counts_traffic: bool = False,
 ) -> str:
-    """Return the metrics of Envoy and of applications that the runner exposes, and their recipients; "" without a
-    MeshMetric. piped: endpoints in the document `/otel`. counts_traffic: Envoy has statistics for the control plane,
-    which are left out."""
+    """Return the `/meshmetric` JSON document, which tells the runner which metrics to expose, and to whom.
+
+    Returns "" without a MeshMetric backend.
+
+    Args:
+        piped: The collector endpoints to omit, because the `/otel` document covers them.
+        counts_traffic: Whether Envoy keeps traffic statistics for the control plane, which are then excluded.
+    """
     config = config_of(meshmetric.KIND, proxy)
     if config is None or not config.backends:
         return ""
@@ -223,11 +239,11 @@ def _application(application: Any) -> dict[str, Any]:
 
 
 def _backends(found: Iterable[Any], work_dir: str, piped: Container[str]) -> Iterator[dict[str, Any]]:
-    """Whether Prometheus scrapes the metrics, and the collectors to which they are pushed."""
+    """Yield the `/meshmetric` backends: one for all Prometheus scrapers, and one per OpenTelemetry collector."""
     backends = list(found)
     if any(backend.type == "Prometheus" for backend in backends):
         yield {"type": "Prometheus"}
-    for backend in (each for each in backends if each.type == "OpenTelemetry"):
+    for backend in (candidate for candidate in backends if candidate.type == "OpenTelemetry"):
         if backend.open_telemetry.endpoint in piped:
             continue
         name = otel_collector(backend.open_telemetry.endpoint).name
@@ -270,8 +286,11 @@ def _role(facts: DataplaneFacts) -> str:
 
 
 def tag_labels(tags: Pairs) -> dict[str, str]:
-    """Tags as labels of metrics, each also with all its values: `version`, and `versions` = ",v1,v2,". tags: sorted, so
-    that a tag `versions` takes precedence over the values of `version`."""
+    """Convert tags to metric labels. Each tag also gets a plural label with all its values: `versions=",v1,v2,"`.
+
+    Args:
+        tags: Must be sorted, so that a tag `versions` takes precedence over the plural of `version`.
+    """
     values: dict[str, list[str]] = {}
     for key, value in tags:
         values.setdefault(key, []).append(value)

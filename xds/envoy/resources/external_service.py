@@ -1,7 +1,7 @@
-"""MeshExternalService: destinations outside the mesh, which are reached through the zone's egress.
+"""MeshExternalService: generate the clusters, endpoints and secrets for destinations outside the mesh.
 
-Sidecars do not connect to them directly: they connect to the egress of their zone, with the server name of the
-service. The egress authenticates the client and connects to the external service, with TLS if required.
+Unless a sidecar may connect directly, it connects to its zone's egress with the service's SNI. The egress authenticates
+the client and connects to the external service, with TLS if required.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], 
 def egress_ids(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
     """Return the SPIFFE IDs that the egresses of a mesh in a zone may present, of a MeshIdentity or of `Mesh.mtls`."""
     names = dict.fromkeys(name for name, _, _ in egresses(ctx, mesh, zone))
-    ids = [each for name in names for each in spiffe_ids_of(ctx, mesh, name, zone)]
+    ids = [spiffe_id for name in names for spiffe_id in spiffe_ids_of(ctx, mesh, name, zone)]
     settings = mesh_facts(ctx, mesh)
     for facts in (dataplane_facts(ctx, mesh, name) for name in names if settings and settings.ca):
         ids += [service_id(mesh, service) for service in facts.services] if facts else []
@@ -74,8 +74,10 @@ def egress_ids(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
 
 @derivation
 def has_namesake(ctx: Context, mesh: str, name: str) -> bool:
-    """Whether an external service of the local zone has the name of one of Global. Their hashed server names may be
-    equal, so the ZoneEgress and its clients use the readable one for it."""
+    """Return whether a zone's own MeshExternalService has the same display name as another, such as one from Global.
+
+    Their hashed SNIs may collide, so the ZoneEgress and its clients use the readable SNI for the zone's service.
+    """
     facts = destination(ctx, "MeshExternalService", mesh, name)
     if facts is None or dict(facts.labels).get(ORIGIN) == "global":
         return False
@@ -88,8 +90,11 @@ def external_endpoints(
 ) -> tuple[Endpoint, ...]:
     """Return the endpoints at which a sidecar reaches an external service: the egresses of its zone.
 
-    Egresses of the mesh have priority over those of all meshes. Without any, those of the zone to which the service is
-    assigned are used. from_outside: for calls of other zones, whose clients only know the identity of a ZoneEgress.
+    The mesh's egress Dataplanes take precedence over ZoneEgresses. Without either, traffic goes to the ingresses of the
+    zone to which the service is assigned.
+
+    Args:
+        from_outside: Whether the calls come from other zones, whose clients accept only a ZoneEgress's identity.
     """
     facts = destination(ctx, "MeshExternalService", mesh, name)
     if facts is None:
@@ -107,12 +112,12 @@ def external_endpoints(
     )
 
 
-# --- the way out ---------------------------------------------------------------------------------
+# --- clusters and secrets ------------------------------------------------------------------------
 
 
 @derivation
 def external_cluster(ctx: Context, external: External) -> Encoded | None:
-    """Return the cluster through which an egress connects to an external service."""
+    """Return the cluster that connects to a MeshExternalService; None if the service is missing or unusable."""
     resource = MESH_EXTERNAL_SERVICE.get(ctx, external.mesh, external.service)
     facts = destination(ctx, "MeshExternalService", external.mesh, external.service)
     if resource is None or facts is None:
@@ -127,7 +132,7 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
         )
         return None
     ca = verification.ca_cert if verification is not None else None
-    if ca is not None and not any(each.strip() for each in certificates(ctx, external.mesh, ca).values()):
+    if ca is not None and not any(pem.strip() for pem in certificates(ctx, external.mesh, ca).values()):
         log.warning(
             "MeshExternalService %s in mesh %s is not sent to proxies: its caCert contains no certificate",
             external.service,
@@ -197,7 +202,7 @@ def _has_client_key(verification: Verification | None) -> bool:
 
 
 def _missing_secret(ctx: Context, mesh: str, verification: Verification | None) -> str | None:
-    """The first Secret without content to which the TLS settings of a service refer. Envoy would refuse them."""
+    """Return the name of the first missing or empty Secret in a service's TLS settings, which Envoy would reject."""
     if verification is None:
         return None
     sources = (verification.ca_cert, verification.client_cert, verification.client_key)
@@ -233,7 +238,7 @@ def _priorities(endpoints: Any, labels: Pairs) -> Iterator[Draft]:
         }
 
 
-# --- TLS of the outside world --------------------------------------------------------------------
+# --- TLS origination -----------------------------------------------------------------------------
 
 
 def _socket(ctx: Context, external: External, tls: Tls, first_address: str) -> Draft:
@@ -272,7 +277,7 @@ def _verification(
 
 
 def _names(names: Iterable[SubjectAltName], server_name: str) -> list[Draft]:
-    """The accepted names of the server: those of the policy, else the requested server name."""
+    """Return the SAN matchers for an external server: the configured names, or else the requested server name."""
     matchers = [{("prefix" if san.type == "Prefix" else "exact"): san.value} for san in names]
     matchers = matchers or [{"exact": server_name}]
     kinds = ("DNS", "IP_ADDRESS") if not names else ("DNS", "URI", "IP_ADDRESS")

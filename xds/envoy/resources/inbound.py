@@ -54,7 +54,7 @@ def inbound_cluster(ctx: Context, inbound: Inbound) -> Encoded:
 
 
 def _reduced(inbound: Inbound, address: str, application: str, tags: Pairs) -> Inbound:
-    """An inbound with only these of its addresses and tags, so that more proxies share what is derived from it."""
+    """Return an inbound with its addresses and tags replaced, so that more proxies share the derived resources."""
     own = inbound.facts
     facts = InboundFacts(
         address, own.port, application, own.service_port, own.protocol, own.section, own.named, tags, True
@@ -89,7 +89,7 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
 
 @derivation
 def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
-    """Return the listener of an inbound: its name, address and tags, and what all instances of its service share."""
+    """Return an inbound's listener, combining its own name, address and tags with the fields that instances share."""
     own, common = own_fields(ctx, inbound), common_part(inbound)
     if inbound.shares_parts:
         encoded = with_own_fields(shared_listener(ctx, common), own)
@@ -108,7 +108,7 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
 def instance_listener(ctx: Context, inbound: Inbound, choice: Query) -> Encoded:
     """Return the same as `inbound_listener`, under a query that stays equal when the inbound's policies change.
 
-    Connected proxies do not run this one by one, but follow the choice together (xds/envoy/proxies/instances.py).
+    Connected proxies do not run this individually, but are updated together (xds/envoy/proxies/instances.py).
 
     Args:
         inbound: Has no policy configs.
@@ -118,7 +118,7 @@ def instance_listener(ctx: Context, inbound: Inbound, choice: Query) -> Encoded:
 
 
 def choice_of(listener: Query) -> Query | None:
-    """Return the choice of an `instance_listener`; None for any other query."""
+    """Return the query that selects the shared listener behind an `instance_listener`; None for any other query."""
     return cast(Query, listener.args[1]) if listener.derivation is instance_listener else None
 
 
@@ -132,7 +132,11 @@ def common_part(inbound: Inbound) -> Inbound:
 
 @derivation
 def shared_listener(ctx: Context, inbound: Inbound) -> Encoded:
-    """Return the listener of a `common_part`, which is split once for all instances of a service."""
+    """Return the inbound listener that a service's instances share, so that it is split for ECDS only once.
+
+    Args:
+        inbound: A result of `common_part`.
+    """
     listener = serialized(hcm.LISTENER, _listener_draft(inbound) | {"traffic_direction": "INBOUND"})
     prefix = shared_prefix(inbound.listener_name)
     return encode_listener(prefix, listener, _split_options(inbound)._replace(prefix=prefix))
@@ -151,7 +155,7 @@ def _split_options(inbound: Inbound) -> SplitOptions:
 
 
 def own_fields(ctx: Context, inbound: Inbound) -> OwnFields:
-    """Return the fields of an inbound's listener that depend on no policy."""
+    """Return an inbound listener's instance-specific fields (name, address and tags), which no policy affects."""
     return _listener_head(ctx, inbound.listener_name, inbound.facts, inbound.envoy_zone)
 
 
@@ -164,7 +168,7 @@ def _listener_head(ctx: Context, name: str, facts: InboundFacts, envoy_zone: str
 
 @derivation
 def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
-    """The other fields."""
+    """Serialize the fields that instances share in an inbound listener: all but name, address, direction and tags."""
     return serialized(hcm.LISTENER, _listener_draft(inbound))
 
 
@@ -197,9 +201,10 @@ def _listener_draft(inbound: Inbound) -> Draft:
 
 
 def _add_check_chain(draft: Draft) -> None:
-    """Complete the handshake of a liveness check (`cluster.set_checks`) without connecting to the application.
+    """Add a filter chain that completes a liveness check's TLS handshake without connecting to the application.
 
-    The chain needs no policies, because it leads nowhere: its filter has no routes, and only closes the connection.
+    The checks come from `cluster.set_checks`. The chain needs no policies, because its filter has no routes and only
+    closes the connection.
     """
     secured = next(chain for chain in draft["filter_chains"] if "transport_socket" in chain)
     manager = hcm.system_manager(CHECK_STATS, hcm.route_config(CHECK_STATS, CHECK_STATS, []))
@@ -213,7 +218,7 @@ def _add_check_chain(draft: Draft) -> None:
 
 
 def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
-    """The filter chains: TLS only, or any traffic in permissive mode."""
+    """Return an inbound's filter chains for its mTLS mode. Permissive mode also accepts plain text and non-mesh TLS."""
     security = inbound.security
     if security is None:
         return [chain]
@@ -221,7 +226,7 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     protocols = [ALPN_MESH]
     if security.offers_h2 and inbound.facts.protocol in HTTP2_PROTOCOLS:
         offer_h2(secured["transport_socket"])
-        protocols.append(ALPN_H2)  # no foreign TLS is lost: the filter for HTTP could not read it
+        protocols.append(ALPN_H2)  # safe for non-mesh TLS, which the HTTP filter could not read anyway
     if not meshtls.permissive(inbound):
         return [secured]
     hcm.add_tls_inspector(draft)
@@ -236,7 +241,7 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
 def _tcp_filter(inbound: Inbound) -> Draft:
     proxy = hcm.tcp_proxy(inbound.cluster_name, inbound.cluster_name, TCP_IDLE_S)
     if inbound.original_source and not inbound.in_container_network:
-        # A cluster member would repeat a refused connection, but its own has succeeded already (ADR 248).
+        # A clustered application would retry a refused connection, but its proxy has already accepted it (ADR 248).
         interval = duration(CONNECT_INTERVAL)
         proxy["typed_config"] |= {
             "max_connect_attempts": wrap_value(CONNECT_ATTEMPTS),

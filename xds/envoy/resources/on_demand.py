@@ -2,8 +2,9 @@
 
     application --> holding chain --asks--> answer (a cluster) --> way back (a listener) --> the destination's listener
 
-Only a connection that arrives before the destination's listener takes this way. The way back is a Unix socket: where
-connections are tracked, Envoy would replace the address of the PROXY header by that of a TCP socket.
+Only a connection that arrives before the destination's listener exists takes this path. The return listener
+(`way_back`) uses a Unix socket: with connection tracking, Envoy would replace the PROXY header's address with that of a
+TCP socket.
 """
 
 from __future__ import annotations
@@ -34,13 +35,13 @@ _PROXY_PROTOCOL = "envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProt
 def loaded_destinations(
     ctx: Context, profile: Profile, reach: Reach, ipv6: bool, places: tuple[Place, ...]
 ) -> tuple[Item, ...]:
-    """Return the resources of some destinations, as far as the proxy reaches them."""
+    """Return the outbound resources for the destinations that a proxy has loaded on demand and may reach."""
     return tuple(item for place in places for item in place_items(ctx, profile, reach, ipv6, place))
 
 
 @derivation
 def place_items(ctx: Context, profile: Profile, reach: Reach, ipv6: bool, place: Place) -> tuple[Item, ...]:
-    """Return the resources of one destination: the same that a proxy has which loads all of them."""
+    """Return the outbound resources for one on-demand destination. They equal those of a proxy that loads all."""
     return tuple(
         item for port in ports_in(reach, place) for item in _at(ctx, profile, reach, ipv6, place, port)
     )
@@ -51,8 +52,8 @@ def _at(ctx: Context, profile: Profile, reach: Reach, ipv6: bool, place: Place, 
         yield from at_vips(ctx, profile, place.kind, place.name, ipv6, port)
     elif known := tagged_addresses(ctx, profile.mesh, profile.zone, place.name):
         yield from service_items(ctx, profile, ((SERVICE_TAG, place.name),), known[0].address, known[0].port)
-        for each in known[1:]:
-            yield from at_cluster_ip(ctx, profile, reach, ipv6, each)
+        for cluster_ip in known[1:]:
+            yield from at_cluster_ip(ctx, profile, reach, ipv6, cluster_ip)
 
 
 @derivation
@@ -64,13 +65,13 @@ def listeners_of(ctx: Context, profile: Profile, reach: Reach, ipv6: bool, place
 
 @derivation
 def without_listeners(ctx: Context, group: Query) -> tuple[Item, ...]:
-    """Return what the connections of a group's listeners need while Envoy drains them."""
+    """Return a group's resources except its listeners. Open connections still need them while the listeners drain."""
     return tuple(item for item in ctx.derive(group) if item.type_url != LISTENER)
 
 
 @derivation
 def way_back(ctx: Context, socket: str, counting: Counting) -> Encoded:
-    """Return the listener that hands a held connection to the listener of its address, or else closes it."""
+    """Return the Unix socket listener that hands a held connection to its destination's listener, or else closes it."""
     draft = {
         "name": WAY_BACK,
         "address": {"pipe": {"path": socket, "mode": 0o600}},
@@ -86,7 +87,11 @@ def way_back(ctx: Context, socket: str, counting: Counting) -> Encoded:
 
 @derivation
 def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> Encoded:
-    """Return the cluster that answers an on-demand request. listeners: those that its connections need."""
+    """Return the cluster that satisfies an on-demand request, by forwarding held connections to the return listener.
+
+    Args:
+        listeners: The names of the destination listeners that those connections need.
+    """
     plain = plain_socket()
     limits = dict.fromkeys(("max_connections", "max_pending_requests"), wrap_value(cluster.UNLIMITED))
     draft: Draft = cluster.static(name, socket, 0) | {
@@ -106,6 +111,6 @@ def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> 
 
 @derivation
 def marker(ctx: Context) -> Encoded:
-    """Return the cluster `demand_requests.MARKER`."""
+    """Return the empty marker cluster, by which a reconnecting proxy shows that it loads destinations on demand."""
     draft = cluster.nowhere(demand_requests.STATS) | {"name": demand_requests.MARKER}
     return encode(CLUSTER, demand_requests.MARKER, serialized(cluster.CLUSTER, draft))

@@ -1,4 +1,4 @@
-"""What a proxy with a MeshOPA needs beside the filter in its listeners (ADR 125, 126).
+"""Generate the adapter listener, clusters and secret that connect MeshOPA's ext_authz filter to OPA (ADR 125, 126).
 
     listener --ext_authz--> adapter (a listener of the same Envoy, opa.lua) --REST--> OPA, a child of the runner
     control plane --SDS--> Envoy --GET /opa--> runner
@@ -34,10 +34,9 @@ from xds.types import CLUSTER, LISTENER, SECRET, Encoded
 
 AGENT = "system_opa_agent"
 DOCUMENT = "system_opa_document"
-# Of all modules and the configuration of one proxy. Envoy copies them for each request of the runner, once a second.
+# Limits for one proxy's Rego modules and OPA configuration. Envoy copies them each time the runner polls, every second.
 DOCUMENT_BYTES_MAX = 512 << 10
 MODULES_MAX = 4 * meshopa.MODULES_MAX
-# The limit of requests in flight is that of the listeners: an overflow here would count as a failure of the agent.
 
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 _INJECTOR = "envoy.extensions.filters.http.credential_injector.v3.CredentialInjector"
@@ -78,10 +77,15 @@ def opa_items(mesh: str, proxy: KindConfigs, names: Names, client: Client) -> It
 
 @derivation
 def local_cluster(ctx: Context, name: str, socket: str) -> Encoded:
-    """Return the cluster of the adapter or the agent. socket: "" for none."""
+    """Return the cluster for the OPA adapter or the OPA agent.
+
+    Args:
+        socket: The path of its Unix socket; "" for a cluster without endpoints.
+    """
     draft = cluster.static(name, socket, 0)
     if not socket:
         draft["load_assignment"]["endpoints"] = []
+    # Only the listeners limit the requests in flight: an overflow here would count as a failure of the agent.
     cluster.remove_default_limits(draft)
     cluster.set_http_version(draft, http2=name == ADAPTER)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
@@ -89,7 +93,7 @@ def local_cluster(ctx: Context, name: str, socket: str) -> Encoded:
 
 @derivation
 def adapter_listener(ctx: Context, socket: str, auth: AuthConfig) -> Encoded:
-    """Return the listener that responds to check requests. It accepts more than any listener that asks it."""
+    """Return the listener that translates ext_authz checks to OPA queries. Its size limits exceed its callers'."""
     body = auth.request_body or RequestBody()
     settings = (
         f'local SETTINGS = {{cluster = "{AGENT}", timeout_ms = {parse_ns(auth.timeout or TIMEOUT) // 10**6}, '
@@ -115,7 +119,7 @@ def adapter_listener(ctx: Context, socket: str, auth: AuthConfig) -> Encoded:
 
 
 def serve_document(manager: Draft) -> None:
-    """Let the listener for the runner respond to `/opa` with the secret."""
+    """Make the runner's configuration listener serve `/opa` from the SDS secret with the Rego and OPA's settings."""
     generic = {"credential": {"name": DOCUMENT, "sds_config": ADS}, "header": "x-opa-document"}
     injector = {
         "overwrite": True,
@@ -133,7 +137,11 @@ def _lua(code: str) -> Draft:
 
 @derivation
 def document_secret(ctx: Context, mesh: str, names: Names) -> Encoded:
-    """Return the secret with the document of dp/opa/agent.py, for policies in ascending order of priority."""
+    """Return the SDS secret with a proxy's Rego modules and OPA configuration, in the format of dp/opa/agent.py.
+
+    Args:
+        names: The MeshOPAs, by ascending priority.
+    """
     try:
         document = msgspec.json.encode(_document(ctx, mesh, names))
         if len(document) > DOCUMENT_BYTES_MAX:
@@ -148,14 +156,19 @@ def document_secret(ctx: Context, mesh: str, names: Names) -> Encoded:
 
 
 def _document(ctx: Context, mesh: str, names: Names) -> dict[str, Any]:
-    """Raises ValueError if a source cannot be read: a decision without one of its modules could allow too much."""
+    """Collect the Rego modules and the agent configuration from MeshOPAs.
+
+    Raises:
+        ValueError: There are too many modules, or a source is unreadable or invalid. A decision without one of the
+            modules could allow too much.
+    """
     policies = [policy for name in names if (policy := KIND.get(ctx, mesh, name)) is not None]
     modules: list[dict[str, Any]] = []
     config = ""
     secret = partial(secret_value, ctx, mesh)
-    if sum(len(each.spec.default.append_policies or ()) for each in policies) > MODULES_MAX:
+    if sum(len(resource.spec.default.append_policies or ()) for resource in policies) > MODULES_MAX:
         raise ValueError(f"its MeshOPAs have more than {MODULES_MAX} modules; join some")
-    configuring = [each for each in policies if each.spec.default.agent_config is not None][-1:]
+    configuring = [resource for resource in policies if resource.spec.default.agent_config is not None][-1:]
     sandboxed = []
     for policy in policies:
         default, where = policy.spec.default, f"MeshOPA {policy.display_name}"

@@ -60,7 +60,7 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
 
 
 def _flow_control(backend: Backend) -> transparency.FlowControl:
-    """A stream carries one window in each round trip, so the way to another zone needs a larger one."""
+    """Choose a cluster's HTTP/2 windows. A stream carries one per round trip, so other zones need larger ones."""
     if backend.buffer_limit_bytes:
         return transparency.TO_SAME_ZONE if backend.remote else transparency.AT_GATEWAY
     return transparency.TO_OTHER_ZONE if backend.remote else transparency.TO_SAME_ZONE
@@ -90,7 +90,7 @@ def outbound_routes(ctx: Context, outbound: Outbound) -> Encoded | None:
 
 @derivation
 def _parts(ctx: Context, outbound: Outbound) -> _Parts:
-    """Creates listener and routes together, so that policies edit them in the same way in both cases."""
+    """Build an outbound's listener and routes together, so that policies edit inline and RDS routes in the same way."""
     draft = hcm.listener(outbound.name, outbound.address, outbound.port, "OUTBOUND")
     if not outbound.bind:
         draft["bind_to_port"] = wrap_value(False)
@@ -105,7 +105,7 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
             transparency.pool_upgrades_apart(manager)
     addressed = outbound.route_config if outbound.resource else outbound.service
     traffic_stats.count_traffic(draft, outbound.counting, traffic_stats.OUTBOUND, addressed)
-    if outbound.lean_stats and not outbound.kafka:  # that filter exists for its statistics
+    if outbound.lean_stats and not outbound.kafka:  # statistics are the Kafka filter's purpose
         lean_stats.limit_stats(draft)
     routes = None
     if outbound.dynamic_routes and outbound.http:
@@ -125,7 +125,7 @@ def _filters(outbound: Outbound) -> list[Draft]:
 
 
 def _filter(outbound: Outbound) -> Draft:
-    """The last filter. Only destinations that are resources have timeouts without a MeshTimeout."""
+    """Return an outbound's HTTP connection manager or TCP proxy. Tag-based services get no default timeouts."""
     if not outbound.http:
         return _tcp(outbound)
     drafts = []

@@ -21,21 +21,25 @@ from xds.types import CLUSTER, Encoded
 
 
 def servers_of(configs: KindConfigs) -> tuple[Server, ...]:
-    """Return the servers that the filters for some configs call."""
+    """Return the servers that these policies' HTTP filters call, such as JWKS endpoints and rate limit services."""
     servers: list[Server] = []
     hooks.SERVERS.apply(servers, configs)
     return tuple(dict.fromkeys(servers))
 
 
 def server_items(servers: tuple[Server, ...], client: Client) -> Iterator[Item]:
-    """Yield the clusters of servers as parts of a plan."""
+    """Yield a plan item for the cluster of each server that an HTTP filter calls."""
     for server in servers:
         yield Item(CLUSTER, server.cluster, server_cluster.query(server, client.system_ca_path, client.ipv6))
 
 
 @derivation
 def server_cluster(ctx: Context, server: Server, system_ca: str, ipv6: bool) -> Encoded:
-    """Return the cluster of a server. system_ca: the file with the CAs of the proxy's host, if it has reported one."""
+    """Return the cluster for a server that an HTTP filter calls.
+
+    Args:
+        system_ca: The path of the CA bundle on the proxy's host; "" if the proxy has not reported one.
+    """
     draft = cluster.static(server.cluster, server.host, server.port)
     if not is_ip(server.host):
         draft |= {"type": "STRICT_DNS", "dns_lookup_family": "V4_PREFERRED" if ipv6 else "V4_ONLY"}

@@ -1,4 +1,4 @@
-"""The cases in which endpoint weights alone would not give the versions of a service their shares (ADR 203)."""
+"""Adjust clusters where endpoint weights alone would not give each canary version its traffic share (ADR 203)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ RECONNECT_STANDBY_S = 10
 def with_split(
     backend: Backend, place: ClientLocality, split: VersionSplit | None, *, spans_zones: bool = False
 ) -> tuple[Backend, ClientLocality]:
-    """Return a backend and its client's locality as a version split needs them.
+    """Adapt a cluster's inputs and its client's locality settings to a canary's traffic split between versions.
 
     Args:
         spans_zones: The split also applies to instances behind the ingresses of other zones.
@@ -37,7 +37,10 @@ def with_split(
 
 
 def complete_cluster(draft: Draft, backend: Backend) -> None:
-    """Edit a cluster after its policies."""
+    """Make a cluster follow a canary's traffic split, after its policies have been applied.
+
+    As needed, this makes the load balancer respect endpoint weights, and limits the duration of connections.
+    """
     if backend.needs_weights and draft.get("lb_policy") == "RANDOM":
         draft["lb_policy"] = "ROUND_ROBIN"  # the random load balancer ignores weights
     if backend.needs_weights and draft.get("lb_policy") == "LEAST_REQUEST":

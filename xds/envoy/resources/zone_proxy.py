@@ -44,33 +44,34 @@ from xds.model.zone_proxy import Chain, ZoneListener
 from xds.types import CLUSTER, ENDPOINT, LISTENER, Encoded, HttpDiscovery, SplitOptions
 
 DIRECT_RESPONSE = "envoy.extensions.filters.network.direct_response.v3.Config"
-# Making the names, chain and items of one destination. The engine must know it to decide when to start a plan again.
+# The work units for one destination's names, filter chain and items. The engine uses them to decide when to restart a
+# plan.
 _WORK_PER_DESTINATION = 24
 
 
 @derivation
 def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
-    """The listener of an ingress or egress. Envoy refuses a listener without filter chains, so there is always one."""
+    """Return a zone ingress or egress listener with a filter chain per SNI, or a placeholder, as Envoy requires one."""
     draft = hcm.listener(value.name, value.address, value.port, "INBOUND")
     draft["enable_reuse_port"] = wrap_value(value.reuse_port)
     draft["stat_prefix"] = value.name
     hcm.add_tls_inspector(draft)
-    # It also refuses two with one server name, which services of different zones may have. The first one gets it.
+    # Envoy rejects two chains with the same SNI, which services in different zones may have. The first one wins.
     chains = (next(same) for _, same in groupby(value.chains, key=lambda chain: chain.sni))
-    draft["filter_chains"] = [_chain(value, chain) for chain in chains] or [_nothing(value)]
+    draft["filter_chains"] = [_chain(value, chain) for chain in chains] or [_placeholder_chain(value)]
     transparency.complete_last_hop(draft)
     if value.listener_keepalive:
         transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.ZONE, str(value.port))
     body = serialized(hcm.LISTENER, draft)
-    # A zone proxy for all meshes applies no policy to the connections that it only passes on.
+    # A ZoneIngress or ZoneEgress applies no policy to the connections that it only forwards.
     options = SplitOptions(
         HttpDiscovery.FILTERS, only_tls_chains=not value.mesh, denies_early=value.denies_early
     )
     return encode_listener(value.name, body, options)
 
 
-def _nothing(value: ZoneListener) -> Draft:
+def _placeholder_chain(value: ZoneListener) -> Draft:
     text = json.dumps({"proxy": value.proxy_name, "zone": value.zone}, separators=(",", ":"))
     config = {"response": {"inline_string": text}}
     return {"filters": [named_extension("envoy.filters.network.direct_response", DIRECT_RESPONSE, config)]}
@@ -105,7 +106,7 @@ def _filter(chain: Chain) -> Draft:
 
 @derivation
 def passed_cluster(ctx: Context, name: str, checked: bool, caps_rto: bool) -> Encoded:
-    """Return a cluster for proxies of the zone. The bytes are already encrypted."""
+    """Return a zone proxy's EDS cluster for TLS passthrough. It needs no TLS, as the bytes are already encrypted."""
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
     transparency.complete_cluster(draft, caps_rto=caps_rto)
     plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
@@ -189,7 +190,8 @@ def _ingress(
         rules = policy_config.sni_rules_by_client(ctx, facts.mesh, names, sni)
         known = (*tls.readable_snis(target, port), *([tls.hashed_sni(target, port)] if hashed else []))
         chains += [
-            Chain(each, name, configs=of_name, rules=rules, service=target.display_name) for each in known
+            Chain(server_name, name, configs=of_name, rules=rules, service=target.display_name)
+            for server_name in known
         ]
         query = assignments.assignment.query(
             name, target.kind, target.mesh, target.name, port.number, ClientLocality(facts.zone)

@@ -19,7 +19,7 @@ _DIGITS = 16
 
 
 class Certificate(NamedTuple):
-    """The location of a certificate and its key: a Secret, or `pem`."""
+    """A gateway certificate with its private key, given as a Secret's name or as inline PEM."""
 
     secret: str = ""
     pem: bytes = b""
@@ -45,13 +45,13 @@ def _decoded(text: str) -> bytes:
 
 @derivation
 def certificate_pem(ctx: Context, mesh: str, certificate: Certificate) -> bytes:
-    """Return the PEM blocks, concatenated; b"" if there are none."""
+    """Return a gateway certificate's chain and key in PEM, from its Secret or inline data; b"" if it is missing."""
     return secret_value(ctx, mesh, certificate.secret) if certificate.secret else certificate.pem
 
 
 @derivation
 def certificate_name(ctx: Context, mesh: str, certificate: Certificate) -> str:
-    """Return the name by which a gateway refers to a certificate: from the type of its key and its location."""
+    """Return a gateway certificate's SDS name, built from its key type and its Secret's name or content hash."""
     _, keys = split_pem(certificate_pem(ctx, mesh, certificate))
     kind = "ecdsa" if keys and _is_elliptic(keys[0]) else "rsa"
     if certificate.secret:
@@ -67,7 +67,7 @@ def _is_elliptic(key: bytes) -> bool:
 
 
 def secret_items(ctx: Context, mesh: str, certificates: Iterable[Certificate]) -> Iterator[Item]:
-    """Yield the secrets of some certificates."""
+    """Yield the plan items for the SDS secrets with a gateway's certificates."""
     for certificate in certificates:
         yield Item(
             SECRET, certificate_name(ctx, mesh, certificate), user_certificate.query(mesh, certificate)
@@ -76,7 +76,7 @@ def secret_items(ctx: Context, mesh: str, certificates: Iterable[Certificate]) -
 
 @derivation
 def user_certificate(ctx: Context, mesh: str, certificate: Certificate) -> Encoded | None:
-    """Return a certificate with its key; None if it does not exist."""
+    """Return the SDS secret with a user-provided gateway certificate and its key; None if it is missing."""
     pem = certificate_pem(ctx, mesh, certificate)
     if not pem:
         return None

@@ -21,8 +21,6 @@ from xds.model.inputs.policy_config import KindConfigs, Names
 from xds.model.inputs.policy_sets import exactly
 from xds.model.routes import Split
 
-"""A cluster that does not exist: the share of a missing destination is answered with 500."""
-
 ORIGIN = "gateway"
 
 Selected = tuple[tuple[str, Names], ...]
@@ -38,7 +36,7 @@ class Destinations:
         self._backends: dict[tuple[Selected, Pairs, KindConfigs], Backends] = {}
 
     def backends(self, names: Selected, tags: Pairs, tls_config: KindConfigs) -> Backends:
-        """Return the destinations of listeners with the same tags and policies."""
+        """Return the backendRef resolver that gateway listeners with the same tags and policies share."""
         key = (names, tags, tls_config)
         if key not in self._backends:
             policies = exactly(self._profile.mesh, names)
@@ -59,7 +57,7 @@ class Destinations:
 def shares(backends: Backends, origin: str, refs: Sequence[Mapping[str, Any]]) -> tuple[Split, ...]:
     """Return the clusters of backendRefs with their weights, sorted by name; () if no destination gets traffic.
 
-    A destination that does not exist keeps its share.
+    A destination that does not exist keeps its share, which goes to a nonexistent cluster and gets status 500.
     """
     weights: dict[str, int] = {}
     for ref in refs:
@@ -69,7 +67,7 @@ def shares(backends: Backends, origin: str, refs: Sequence[Mapping[str, Any]]) -
 
 
 def _cluster(backends: Backends, origin: str, ref: Mapping[str, Any]) -> str:
-    """The cluster of a backendRef. A service known by its tag keeps its cluster while no proxy offers it."""
+    """Return a backendRef's cluster name. A tag-based service keeps its cluster even while it has no instances."""
     if cluster := backends.add_ref(origin, ref) or backends.add_outside(ref):
         return cluster
     return (

@@ -1,4 +1,4 @@
-"""The messages of a builtin gateway: listeners, route configurations and a runtime layer."""
+"""Build a builtin gateway's Envoy resources: listeners, route configurations and a runtime layer."""
 
 from __future__ import annotations
 
@@ -50,8 +50,14 @@ MISDIRECTED_STATUS = 421
 
 
 class Host(NamedTuple):
-    """A virtual host. routes: groups of routes; each takes precedence over those after it. configs: policies for its
-    destinations. misdirected: its requests belong to another listener. listener: the host name of its listener."""
+    """The inputs of a gateway's virtual host.
+
+    Attributes:
+        routes: Groups of routes, in descending order of precedence.
+        configs: The policy configs for its destinations.
+        misdirected: Whether its requests belong to another listener, and so get status 421.
+        listener: The host name of its MeshGateway listener.
+    """
 
     name: str
     routes: tuple[tuple[Route, ...], ...]
@@ -62,9 +68,14 @@ class Host(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """What a route configuration of a gateway depends on. tags: of the gateway. secure: served with TLS only.
-    sends_tags: some server may inject faults by the tags of its clients. listeners: the host names of the listeners,
-    if there are several that share a filter chain."""
+    """The inputs of a gateway's route configuration.
+
+    Attributes:
+        tags: The gateway's tags.
+        secure: Whether the routes require TLS.
+        sends_tags: Whether to send the tags upstream, because a server may inject faults by client tags.
+        listeners: The host names of the MeshGateway listeners, if several share a filter chain.
+    """
 
     name: str
     hosts: tuple[Host, ...]
@@ -114,16 +125,18 @@ def _virtual_host(value: Routes, host: Host) -> Draft:
     own = (listener for listener in value.listeners if normalize_hostname(listener) == host.listener)
     draft["typed_per_filter_config"] = _switch_filters(own, {"config": {}})
     pairs = [pair for group in host.routes for pair in sorted(routes.route_drafts(group), key=_position)]
-    return draft | {"routes": [_route(route, each, value, host) for route, each in pairs]}
+    return draft | {"routes": [_route(route, route_draft, value, host) for route, route_draft in pairs]}
 
 
 _PATHS = ("path", "prefix", "safe_regex")
 
 
 def _position(pair: tuple[Route, Draft]) -> tuple[Any, ...]:
-    """Sort key of one of Envoy's routes: exact paths, the longest prefixes, then regular expressions; a match without a
-    path is one for all paths. For equal paths, the route with the most conditions is first, and an exact path before
-    the same path as a prefix."""
+    """Return an Envoy route's sort key: exact paths, then the longest prefixes, then regular expressions.
+
+    A match without a path counts as the prefix `/`. For equal paths, the route with the most conditions comes first,
+    and an exact path precedes the same path as a prefix.
+    """
     route, match = pair[0], pair[1]["match"]
     conditions = precedence(msgspec.json.decode(route.match), is_3_0=True)
     kind = next(name for name in _PATHS if name in match)
@@ -153,11 +166,11 @@ def _route(route: Route, draft: Draft, value: Routes, host: Host) -> Draft:
 
 @derivation
 def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
-    """Return the listener of one port."""
+    """Return the Envoy listener for one port of a builtin gateway."""
     draft = hcm.listener(value.name, value.address, value.port, "INBOUND")
     draft["enable_reuse_port"] = wrap_value(value.reuse_port)
     draft["per_connection_buffer_limit_bytes"] = wrap_value(GATEWAY_BUFFER_BYTES)
-    if value.protocol != "TCP":  # the inspector would wait for a client that waits for the server
+    if value.protocol != "TCP":  # the inspector would stall server-first protocols
         hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
     hooks.GATEWAY_LISTENER.apply(draft, value)

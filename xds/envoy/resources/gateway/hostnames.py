@@ -15,14 +15,14 @@ def normalize_hostname(hostname: str) -> str:
 
 
 def covers(pattern: str, hostname: str) -> bool:
-    """Return whether `pattern` stands for every name for which `hostname` stands."""
+    """Return whether `pattern` matches every name that `hostname` matches. Both may be wildcards."""
     if pattern in (ANY_HOST, hostname):
         return True
     return pattern.startswith("*.") and hostname.endswith(pattern[1:])
 
 
 def intersection(one: str, other: str) -> str | None:
-    """The host name that stands for what both have in common: the more specific one; None if there is nothing."""
+    """Return the more specific of two host name patterns if they overlap, otherwise None."""
     if covers(one, other):
         return other
     return one if covers(other, one) else None

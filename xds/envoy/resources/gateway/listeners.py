@@ -1,4 +1,4 @@
-"""What a MeshGateway defines for one Dataplane: an element per host name and port."""
+"""Read the listeners that a MeshGateway defines for one Dataplane."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from xds.model.inputs.facts import Pairs, pairs
 
 
 class Entry(NamedTuple):
-    """One element of a MeshGateway's listeners: a host name on a port.
+    """A MeshGateway listener: one host name on one port.
 
-    tags: those of the Dataplane, the MeshGateway and the element, by which policies select it.
+    Attributes:
+        tags: The merged tags of the Dataplane, the MeshGateway and the listener, by which policies select it.
     """
 
     hostname: str
@@ -29,7 +30,7 @@ class Entry(NamedTuple):
 
 
 class Gateway(NamedTuple):
-    """The MeshGateway that a Dataplane serves. name: its display name."""
+    """The display name and the listeners of the MeshGateway that a Dataplane serves."""
 
     name: str
     entries: tuple[Entry, ...]

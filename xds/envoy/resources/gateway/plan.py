@@ -72,7 +72,7 @@ def gateway_items(
         name = f"{gateway.name}:{entries[0].protocol}:{port}"
         if limit := max(entry.connection_limit for entry in entries):
             limits.append((name, limit))
-        if entries[0].cross_mesh and not _may_cross(profile):
+        if entries[0].cross_mesh and not _supports_cross_mesh(profile):
             continue
         listener, items = planner.listener(name, port, entries, proxy, source)
         if listener.leads_somewhere:
@@ -82,15 +82,17 @@ def gateway_items(
     yield Item(RUNTIME, RUNTIME_LAYER, runtime_layer.query(tuple(limits)))
 
 
-def _may_cross(profile: Profile) -> bool:
+def _supports_cross_mesh(profile: Profile) -> bool:
     """Whether a gateway can authenticate itself to proxies of other meshes, and verify them."""
     return profile.security is not None and not profile.security.spiffe
 
 
-class _Served(NamedTuple):
-    """The policies for one element of a MeshGateway's listeners.
+class _ListenerPolicies(NamedTuple):
+    """The policies, routes and backends for one MeshGateway listener.
 
-    route_configs: of MeshHTTPRoute, one for each host name. routes: those already made from them, by position.
+    Attributes:
+        route_configs: The merged MeshHTTPRoute configs, one per host name.
+        routes: A cache of the routes that were built from them, by index.
     """
 
     entry: Entry
@@ -101,7 +103,7 @@ class _Served(NamedTuple):
     routes: dict[int, tuple[routes.Route, ...]]
 
     def hostnames(self) -> list[tuple[str, int]]:
-        """Return the positions of the route configs by their host names."""
+        """Return (host name, index) for each MeshHTTPRoute config."""
         return [
             (normalize_hostname("".join(config.get("hostnames") or ())), position)
             for position, config in enumerate(self.route_configs)
@@ -118,7 +120,7 @@ class _Planner:
     profile: Profile
     matched: Matched
     destinations: Destinations
-    # Most listeners have the same routes: their configs, by their JSON.
+    # A cache of decoded MeshHTTPRoute configs by their JSON, because most listeners have the same routes.
     decoded: dict[str, Sequence[Mapping[str, Any]]] = field(default_factory=dict)
 
     def listener(
@@ -147,7 +149,7 @@ class _Planner:
             proxy=proxy,
             source=source,
             certificates=tuple((entry.hostname, self._certificates(entry)) for entry in entries),
-            hosts=tuple(filter(None, map(self._filtered, entries))),
+            hosts=tuple(filter(None, map(self._host_with_filters, entries))),
         )
         items = [
             item for entry in entries for item in secret_items(self.ctx, self.facts.mesh, entry.certificates)
@@ -179,8 +181,8 @@ class _Planner:
             items.append(Item(ROUTE, value.name, gateway_routes.query(value)))
         return replace(listener, route_configs=tuple(route_configs)), items
 
-    def _filtered(self, entry: Entry) -> GatewayHost | None:
-        """The host name of an entry, if policies add filters for it."""
+    def _host_with_filters(self, entry: Entry) -> GatewayHost | None:
+        """Return the inputs of a MeshGateway listener's host-specific HTTP filters; None if no policy adds any."""
         names = self.matched.of_inbound(self.facts.address, entry.port, entry.hostname)
         relevant = [pair for pair in names if pair[0] in hooks.GATEWAY_HOST.kinds]
         if not (configs := policy_config.listener_configs(self.ctx, self.facts.mesh, relevant)):
@@ -196,23 +198,30 @@ class _Planner:
     def _hosts(
         self, listener: GatewayListener, entries: Sequence[Entry]
     ) -> Iterator[tuple[str, tuple[Host, ...]]]:
-        """The virtual hosts of each route configuration, by host name: one for all listeners of the port, or with
-        HTTPS, one for each."""
+        """Yield (host name, virtual hosts) for each route configuration: one per port, or per listener with HTTPS."""
         served = {normalize_hostname(entry.hostname): self._served(entry) for entry in entries}
-        hosts = virtual_hosts([ListenerRoutes(name, each.hostnames()) for name, each in served.items()])
+        hosts = virtual_hosts(
+            [ListenerRoutes(name, entry_policies.hostnames()) for name, entry_policies in served.items()]
+        )
         if listener.has_one_chain:
-            yield ANY_HOST, tuple(self._host(each, served[each.listener]) for each in hosts)
+            yield (
+                ANY_HOST,
+                tuple(self._host(virtual_host, served[virtual_host.listener]) for virtual_host in hosts),
+            )
             return
-        for name, each in served.items():
+        for name, entry_policies in served.items():
             own = [host for host in hosts if host.listener == name]
             others = [
                 Host(host.hostname, (), misdirected=host.listener != name, listener=host.listener)
                 for host in unrouted_hosts(name, list(served), own)
             ]
-            yield each.entry.hostname, (*(self._host(host, each) for host in own), *others)
+            yield (
+                entry_policies.entry.hostname,
+                (*(self._host(host, entry_policies) for host in own), *others),
+            )
 
-    def _host(self, virtual_host: VirtualHost[int], served: _Served) -> Host:
-        """A virtual host with its routes. Only here are destinations added, so routes that serve nobody add none."""
+    def _host(self, virtual_host: VirtualHost[int], served: _ListenerPolicies) -> Host:
+        """Build a virtual host with its routes. Clusters are added only here, so unattached routes add none."""
         for position in virtual_host.routes:
             if position not in served.routes:
                 rules = self._rules(served, served.route_configs[position])
@@ -221,7 +230,7 @@ class _Planner:
         configs = policy_config.only(served.policies, hooks.outbound_kinds() | hooks.GATEWAY_ROUTE.kinds)
         return Host(virtual_host.hostname, groups, configs, listener=virtual_host.listener)
 
-    def _rules(self, served: _Served, config: Mapping[str, Any]) -> Iterator[routes.Rule]:
+    def _rules(self, served: _ListenerPolicies, config: Mapping[str, Any]) -> Iterator[routes.Rule]:
         for rule in config["rules"]:
             matches = rule.get("matches") or []
             default = rule.get("default") or {}
@@ -234,7 +243,7 @@ class _Planner:
             configs = dict(hashing) | dict(self._configs_of_route(served, origin))
             yield routes.Rule(matches, filters, splits, mirrors, "", tuple(configs.items()))
 
-    def _configs_of_route(self, served: _Served, kri: str) -> KindConfigs:
+    def _configs_of_route(self, served: _ListenerPolicies, kri: str) -> KindConfigs:
         """The configs of the policies for one MeshHTTPRoute."""
         base = dict(served.policies)
         configs = (
@@ -252,7 +261,7 @@ class _Planner:
     # --- TCP and TLS ---
 
     def _splits(self, entries: Sequence[Entry]) -> Iterator[tuple[str, tuple[routes.Split, ...]]]:
-        """The destinations of connections by server name. Connections without TLS have none."""
+        """Yield (SNI, weighted clusters) for a port's listeners. Plain TCP has no SNI, so only the first counts."""
         for entry in entries if entries[0].protocol == "TLS" else entries[:1]:
             served = self._served(entry)
             config = policy_config.raw_config("MeshTCPRoute", served.policies)
@@ -262,7 +271,7 @@ class _Planner:
 
     # --- policies ---
 
-    def _served(self, entry: Entry) -> _Served:
+    def _served(self, entry: Entry) -> _ListenerPolicies:
         names = self.matched.of_inbound(self.facts.address, entry.port, entry.hostname)
         inbound = policy_config.inbound_configs(self.ctx, self.facts.mesh, names)
         policies = policy_config.listener_configs(self.ctx, self.facts.mesh, names)
@@ -271,7 +280,7 @@ class _Planner:
         if text not in self.decoded:
             spend(len(text) // 16)
             self.decoded[text] = msgspec.json.decode(text)["confs"] if text else ()
-        return _Served(
+        return _ListenerPolicies(
             entry,
             names,
             policies,

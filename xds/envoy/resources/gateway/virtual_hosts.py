@@ -19,14 +19,22 @@ Routes = TypeVar("Routes")
 
 
 class ListenerRoutes(NamedTuple, Generic[Routes]):
-    """The routes of the listener for one host name. routes: by their own host name, each of which occurs once."""
+    """The routes that are attached to a gateway listener.
+
+    Attributes:
+        routes: (route host name, routes) pairs. Each host name occurs once.
+    """
 
     hostname: str
     routes: Sequence[tuple[str, Routes]]
 
 
 class VirtualHost(NamedTuple, Generic[Routes]):
-    """The routes for one host name, those to try first in front. listener: the host name of their listener."""
+    """The routes that serve one host name, in match order.
+
+    Attributes:
+        listener: The host name of their gateway listener.
+    """
 
     hostname: str
     listener: str
@@ -51,7 +59,7 @@ def virtual_hosts(listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHo
 
 
 def _hosts_of(listener: ListenerRoutes[Routes]) -> Iterator[VirtualHost[Routes]]:
-    """The virtual hosts of a listener on its own."""
+    """Yield a listener's virtual hosts, ignoring the port's other listeners."""
     routes = sorted(listener.routes, key=lambda pair: specificity(pair[0]))
     spend(len(routes))
     common = {intersection(hostname, listener.hostname) for hostname, _ in routes}
@@ -74,7 +82,7 @@ def unrouted_hosts(
     spend(len(listeners))
     others = [hostname for hostname in listeners if hostname != own]
     yield from (VirtualHost(hostname, hostname, ()) for hostname in others)
-    # Its own requests that no route serves must not pass for those of a wider listener.
+    # This listener's unrouted requests must not be attributed to a less specific listener.
     is_served = any(host.hostname == own for host in hosts)
     if not is_served and any(covers(hostname, own) for hostname in others):
         yield VirtualHost(own, own, ())
@@ -83,8 +91,7 @@ def unrouted_hosts(
 def foreign_hosts(
     listeners: Sequence[str], hosts: Sequence[VirtualHost[Routes]]
 ) -> Iterator[VirtualHost[Routes]]:
-    """Virtual hosts without routes for the listeners whose requests would otherwise reach one of `hosts`, which belong
-    to less specific listeners."""
+    """Yield an empty virtual host for each listener whose requests would otherwise reach a less specific listener."""
     served = {host.hostname for host in hosts}
     spend(len(listeners) * len(served) // 2)
     for hostname in listeners:

@@ -43,7 +43,7 @@ _SET_FILTER_STATE = "envoy.extensions.filters.network.set_filter_state.v3.Config
 
 Address = tuple[str, int]
 Shard = tuple[tuple[Address, tuple[str, ...]], ...]
-"""Addresses, each with the names of its Dataplanes. It has several while that of its former owner still exists."""
+"""Inbound addresses with their Dataplanes' names. A reused address has several until the old Dataplane is deleted."""
 
 # A proxy has no listener on its own addresses, so it cannot share the group that contains them. A large service is
 # split into shards, of which each of its instances shares all but one.
@@ -55,9 +55,9 @@ class Instances(NamedTuple):
     """The instances that a proxy calls by their addresses.
 
     Attributes:
-        services: Those that its Dataplane names, or ANY_SERVICE.
-        namespace: It also calls the pods of this namespace; "" for none.
-        reach: Its destinations, among which headless Services have their own listeners at these addresses.
+        services: The direct-access services that its Dataplane lists, or ANY_SERVICE.
+        namespace: A namespace whose pods it also calls; "" for none.
+        reach: Its reachable destinations. Headless Services among them already have listeners on their pod IPs.
         calls_reached: Whether it also calls the pods of all its destinations, as an ingress controller does.
     """
 
@@ -183,7 +183,10 @@ def _shards(ctx: Context, instances: Instances) -> tuple[Shard, ...]:
 
 
 def _implied_pods(ctx: Context, instances: Instances) -> Iterator[str]:
-    """Yield the names of the Dataplanes that a pod calls by address without having asked for it."""
+    """Yield the Dataplanes to which a pod has direct access by default, by name.
+
+    These are the pods in its namespace and, for an ingress controller, those behind its destinations.
+    """
     mesh, reach = instances.mesh, instances.reach
     if instances.namespace:
         yield from candidates(ctx, mesh, Selector(labels=((K8S_NAMESPACE, instances.namespace),)))
@@ -202,12 +205,14 @@ def _implied_pods(ctx: Context, instances: Instances) -> Iterator[str]:
 def _instance_addresses(
     ctx: Context, mesh: str, name: str, service: str, reach: Reach
 ) -> tuple[Address, ...]:
-    """Return the addresses of one instance, ready or not: a cluster member gets ready by talking to its peers."""
+    """Return an instance's inbound addresses even if it is unready, as it may need its peers to become ready."""
     facts = dataplane_facts(ctx, mesh, name)
     if facts is None:
         return ()
     ports = (
-        (each.advertised, each.port) for each in facts.inbounds if service in (ANY_SERVICE, each.service)
+        (inbound.advertised, inbound.port)
+        for inbound in facts.inbounds
+        if service in (ANY_SERVICE, inbound.service)
     )
     if not facts.is_pod:
         return tuple(ports)
@@ -244,7 +249,11 @@ def direct_listener(
     counting: Counting,
     ids: tuple[str, ...] | None,
 ) -> Encoded:
-    """Return the listener that forwards connections to one proxy, which must have one of the IDs if there are any."""
+    """Return the direct-access listener for one instance's address.
+
+    Args:
+        ids: The SPIFFE IDs of which the server must present one; empty or None to accept any proxy in the mesh.
+    """
     name = listener_name(address, port)
     draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
     filters = [] if ids is None else [_server_ids_filter(ids)]
@@ -256,7 +265,10 @@ def direct_listener(
 
 
 def _server_ids_filter(ids: tuple[str, ...]) -> Draft:
-    """Return the filter that overrides the cluster's SANs. It also exists without IDs, so that its chain stays."""
+    """Return the filter that overrides the SANs that the cluster accepts.
+
+    It is present even without IDs, so that the filter chain need not be replaced when they appear.
+    """
     state = {
         "object_key": "envoy.network.upstream_subject_alt_names",
         "format_string": {"text_format_source": {"inline_string": ",".join(ids).replace("%", "%%")}},

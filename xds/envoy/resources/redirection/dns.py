@@ -17,7 +17,7 @@ LOOPBACK = "127.0.0.1"
 
 
 def dns_name(*, unified: bool) -> str:
-    """Return the name of the listener."""
+    """Return the DNS listener's name in the unified or the legacy naming scheme."""
     return "system_dns" if unified else "kuma:dns"
 
 

@@ -39,7 +39,9 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     if (held := passthrough.holding) is not None:
         is_ipv6 = passthrough.ip_version == 6
-        listed = [each for each in listed_addresses(ctx, *held) if (":" in each) == is_ipv6]
+        listed = [
+            held_address for held_address in listed_addresses(ctx, *held) if (":" in held_address) == is_ipv6
+        ]
         holding.hold_connections(draft, listed, in_range=not (is_ipv6 or held.lists_all))
     traffic_stats.count_traffic(
         draft, passthrough.counting, traffic_stats.PASSTHROUGH, names_chains=held is not None
@@ -58,7 +60,10 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
 
 
 def _chains(passthrough: Passthrough) -> list[Draft]:
-    """None of them authenticates a client. Envoy closes a connection that matches no chain."""
+    """Return a passthrough listener's filter chains, which forward or close connections by destination port.
+
+    None of them authenticates the client. Envoy closes a connection that matches no chain.
+    """
 
     def chain(target: str, port: int = 0) -> Draft:
         match = {"filter_chain_match": {"destination_port": wrap_value(port)}} if port else {}
@@ -95,6 +100,6 @@ def matched_cluster(ctx: Context, name: str, http2: bool | None, caps_rto: bool)
 
 @derivation
 def no_destination_cluster(ctx: Context) -> Encoded:
-    """Return the cluster for inbound traffic that is refused."""
+    """Return the cluster without endpoints that closes inbound connections to disallowed ports."""
     name = naming.NO_DESTINATION_INBOUND
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.nowhere(name)))
