@@ -1,4 +1,4 @@
-"""The faults of hosts. It imports no kind, because the data-plane runner needs only their names."""
+"""The host conditions that runners report. It imports no resource kind, because the runner needs only the names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Return the validation errors of resources, and their form in API responses.
+"""Defines the validation errors of resources, and their form in API responses.
 
 All errors of a document are collected and reported at once, each with the path of its field.
 The JSON is Kuma's: RFC 7807 members, `invalid_parameters`, and the same facts in the older
@@ -50,8 +50,11 @@ def problem(
 ) -> dict[str, Any]:
     """Return the JSON body of an error response.
 
-    status: HTTP status; title: the step that failed, e.g. "Could not process a resource";
-    detail: one sentence; instance: trace id, if there is one.
+    Args:
+        status: The HTTP status code.
+        title: The step that failed, such as "Could not process a resource".
+        detail: A one-sentence explanation.
+        instance: The trace ID, if there is one.
     """
     body: dict[str, Any] = {"type": "/std-errors", "status": status, "title": title, "detail": detail}
     if instance:
@@ -68,6 +71,6 @@ def closest(word: str, known: Iterable[str]) -> str:
     """Return the known word that `word` probably misspells, for "did you mean"; "" if none is similar."""
     import difflib
 
-    by_lower = {each.lower(): each for each in known if each != word}
+    by_lower = {candidate.lower(): candidate for candidate in known if candidate != word}
     matches = difflib.get_close_matches(word[:100].lower(), by_lower, n=1, cutoff=0.65)
     return by_lower[matches[0]] if matches else ""

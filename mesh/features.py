@@ -39,7 +39,10 @@ class Gate(Enum):
 
 
 class Feature(Gate):
-    """The features. A member is deleted, with its checks, when OLDEST reaches its version."""
+    """The features that need a minimum cluster version. Delete one, with its checks, when OLDEST reaches its version.
+
+    A member's value is that version and its name in messages.
+    """
 
     WATERMARKS = 4, "noticing reverted disks"
     ZONE_REVOCATIONS = 4, "revoking an instance in a zone"
@@ -64,5 +67,5 @@ NEWEST = max((feature.version for feature in Feature), default=OLDEST)
 
 
 def version_record(version: int = NEWEST) -> Resource:
-    """Return the record of a cluster version; by default of one that has all features."""
+    """Return the internal record that stores a cluster version; by default the newest, which enables all features."""
     return CLUSTER_VERSION.resource(version)

@@ -42,9 +42,10 @@ def selects(generator: Resource[HostnameGenerator], service: Resource, labels: M
 
 
 def render(generator: Resource[HostnameGenerator], service: Resource, zone: str) -> str:
-    """Return the host name that a generator gives to a service. zone: used if the service has none.
+    """Return the host name that a generator gives to a service. Raises TemplateError.
 
-    Raises TemplateError.
+    Args:
+        zone: The zone to use if the service has none.
     """
     fields = {
         "Name": service.name,

@@ -43,7 +43,13 @@ again for each new one."""
 
 @dataclass(frozen=True, slots=True)
 class Index:
-    """parts: the arguments of `lookup`, in order. kinds: the indexed kinds; None for all."""
+    """The declaration of one secondary index.
+
+    Attributes:
+        parts: The names of the arguments of `lookup`, in order.
+        kinds: The indexed resource kinds; None for all.
+        rule: Computes the keys under which a resource is listed.
+    """
 
     name: str
     parts: Parts
@@ -78,7 +84,7 @@ def _by_outbound_tag(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
 
 
 def inbound_addresses(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
-    """(mesh, address, port) at which other proxies reach each inbound, as declared."""
+    """Yield the mesh, address and port at which other proxies reach each inbound, as the Dataplane declares them."""
     networking = dataplane.spec.networking
     if networking is None:
         return
@@ -93,14 +99,14 @@ def _by_workload(dataplane: Resource) -> Iterable[Parts]:
 
 
 def _by_headless_address(resource: Resource) -> Iterable[Parts]:
-    """The addresses of pods to which headless Services lead, and "" for all of them."""
+    """Return the index keys for the pod addresses of a headless Service. The address "" lists all such resources."""
     addresses = []
     if MESH_SERVICE.owns(resource):
         if is_of_headless(resource.labels) and resource.status is not None:
             addresses = [vip.ip for vip in resource.status.vips if vip.ip]
     elif is_pod(resource) and any(map(is_headless_inbound, resource.spec.tag_sets)):
         addresses = [resource.spec.networking.address]
-    return [(resource.mesh, each) for each in ("", *addresses)] if addresses else ()
+    return [(resource.mesh, address) for address in ("", *addresses)] if addresses else ()
 
 
 def _unreachable(insight: Resource) -> Iterable[Parts]:
@@ -132,8 +138,11 @@ ANY_PROXY = ("", "")
 
 
 def target_term(policy: Resource) -> tuple[str, str] | None:
-    """A label or tag that all proxies have which a policy selects, or else ANY_PROXY. None for a general policy: one
-    that selects proxies by their zone, namespace and type at most."""
+    """Return a label or tag that every proxy selected by a policy has, under which the policy can be indexed.
+
+    The result is ANY_PROXY if there is no such pair. It is None for a general policy, which selects proxies at most by
+    their zone, namespace and type.
+    """
     ref = policy.spec.target_ref
     if ref is None or ref.kind == "Mesh":
         return None
@@ -172,10 +181,10 @@ def _by_selected(resource: Resource) -> Iterable[Parts]:
 
 
 def _selectors(resource: Resource) -> Iterator[Mapping[str, str] | None]:
-    """The labels and tags by which a resource selects proxies; their names as the label DISPLAY_NAME."""
+    """Yield the label and tag selectors by which a resource selects proxies. A name becomes a DISPLAY_NAME label."""
     spec = resource.spec
     if MESH_GATEWAY.owns(resource):
-        yield from (each.match for each in spec.selectors)
+        yield from (selector.match for selector in spec.selectors)
     elif MESH_IDENTITY.owns(resource):
         yield spec.selector.dataplane.match_labels if spec.selector and spec.selector.dataplane else None
     elif MESH_SERVICE.owns(resource):
@@ -191,16 +200,16 @@ def _selectors(resource: Resource) -> Iterator[Mapping[str, str] | None]:
 
 
 def _references(policy: Any) -> Iterator[Any]:
-    """The target of a policy, its clients, and the backends of its routes."""
+    """Yield a policy's top-level targetRef, the targetRefs in its `from`, and its routes' backendRefs."""
     yield policy.target_ref
-    yield from (each.target_ref for each in getattr(policy, "from_", None) or ())
+    yield from (entry.target_ref for entry in getattr(policy, "from_", None) or ())
     for to in getattr(policy, "to", None) or ():
         for rule in getattr(to, "rules", None) or ():
             yield from getattr(rule.default, "backend_refs", None) or ()
 
 
 def _charged_to_namespace(resource: Resource) -> Iterable[Parts]:
-    """The resources that count towards the budget of a namespace (ADR 157)."""
+    """Index a resource by its namespace if it counts towards that namespace's proxy memory budget (ADR 157)."""
     if MESH_SERVICE.owns(resource):
         is_charged = len(resource.spec.ports) > FREE_PORTS
     else:
@@ -210,7 +219,7 @@ def _charged_to_namespace(resource: Resource) -> Iterable[Parts]:
 
 
 def _service_by_port_count(service: Resource) -> Iterable[Parts]:
-    """The services of a namespace by their number of ports, without those ports that its budget pays for."""
+    """Index a MeshService by namespace and port count, up to FREE_PORTS. Further ports are charged to the budget."""
     if service.namespace:
         yield service.mesh, service.zone, service.namespace, str(min(len(service.spec.ports), FREE_PORTS))
 
@@ -281,7 +290,9 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
 @cache
 def _rules(kind: str) -> tuple[tuple[Parts, Rule], ...]:
     return tuple(
-        ((each.name,), each.rule) for each in INDEXES.values() if each.kinds is None or kind in each.kinds
+        ((index.name,), index.rule)
+        for index in INDEXES.values()
+        if index.kinds is None or kind in index.kinds
     )
 
 

@@ -136,7 +136,7 @@ def _service_stat(insight: Resource) -> ServiceStat:
 
 
 def service_insight(reader: Reader, mesh: str) -> Resource:
-    """Return the ServiceInsight of a mesh: the services by tags of its proxies, by name.
+    """Return a mesh's ServiceInsight, which summarizes each service that a `kuma.io/service` tag defines.
 
     A mesh that has only MeshServices has none but its delegated gateways, which get no MeshService.
     """
@@ -220,7 +220,11 @@ def _zones(dataplane: Resource[Dataplane], service: str) -> Iterator[str]:
 
 
 def global_insight(reader: Reader, now: str) -> Json:
-    """Return the body of `/global-insight`. now: the time of the response, RFC 3339."""
+    """Return the body of `/global-insight`.
+
+    Args:
+        now: The time of the response, in RFC 3339 format.
+    """
     meshes = [mesh_insight(reader, mesh.name).spec for mesh in MESH.list(reader)]
     services = [service_insight(reader, mesh.name).spec for mesh in MESH.list(reader)]
     resources = _added((insight.resources for insight in meshes), reader)
@@ -230,13 +234,15 @@ def global_insight(reader: Reader, now: str) -> Json:
         "zones": _zones_json(reader),
         "dataplanes": _dataplanes_json(meshes),
         "services": _services_json(services),
-        "policies": {"total": sum(stat.total for each in meshes for stat in (each.policies or {}).values())},
+        "policies": {
+            "total": sum(stat.total for summary in meshes for stat in (summary.policies or {}).values())
+        },
         "resources": {kind: {"total": resources[kind]} for kind in sorted(resources)},
     }
 
 
 def _added(counted: Iterable[Mapping[str, Stat] | None], reader: Reader) -> Counter[str]:
-    """The number of resources in all meshes and of global scope."""
+    """Count the resources of each kind across all meshes, including the kinds of global scope."""
     totals: Counter[str] = Counter()
     for stats in counted:
         totals.update({kind: stat.total for kind, stat in (stats or {}).items()})
@@ -249,7 +255,7 @@ def _added(counted: Iterable[Mapping[str, Stat] | None], reader: Reader) -> Coun
 def _zones_json(reader: Reader) -> Json:
     def count(kind: str) -> Json:
         resources = reader.list(kind)
-        online = sum(_is_online(each, insight_of(each, reader)) for each in resources)
+        online = sum(_is_online(resource, insight_of(resource, reader)) for resource in resources)
         return {"online": online, "total": len(resources)}
 
     return {
@@ -265,16 +271,18 @@ def _is_online(resource: Resource, insight: Resource | None) -> bool:
 
 
 def _dataplanes_json(meshes: Iterable[MeshInsight]) -> Json:
-    """The states of all proxies, as in Kuma 3.0, and by their type, as in 2.14."""
+    """Count the proxies in each status: in total, as in Kuma 3.0, and by proxy type, as in 2.14."""
     by_type = [insight.dataplanes_by_type or DataplanesByType() for insight in meshes]
     stats = (
-        stat for each in by_type for stat in (each.standard, each.gateway_builtin, each.gateway_delegated)
+        stat
+        for counts in by_type
+        for stat in (counts.standard, counts.gateway_builtin, counts.gateway_delegated)
     )
     return {
         **_sum(stats),
-        "standard": _sum(each.standard for each in by_type),
-        "gatewayBuiltin": _sum(each.gateway_builtin for each in by_type),
-        "gatewayDelegated": _sum(each.gateway_delegated for each in by_type),
+        "standard": _sum(counts.standard for counts in by_type),
+        "gatewayBuiltin": _sum(counts.gateway_builtin for counts in by_type),
+        "gatewayDelegated": _sum(counts.gateway_delegated for counts in by_type),
     }
 
 

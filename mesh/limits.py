@@ -34,7 +34,7 @@ TEMPLATE_CHARS_MAX = 4_096
 REGEX_CHARS_MAX = 8_192
 REGEX_UNICODE_CLASSES_MAX = 100
 REGEX_INSTRUCTIONS_MAX = 100_000
-# Of a name or of tags that raftmesh itself turns into a pattern: more than a certificate or a header can hold.
+# The length of a name or tags that raftmesh turns into a pattern: more than a certificate or a header can hold.
 REGEX_LITERAL_CHARS_MAX = 131_072
 # Units of work for all patterns of a MeshMetric, whose copies from other clusters are validated without a budget.
 REGEX_WORK_MAX = 200_000

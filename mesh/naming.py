@@ -83,7 +83,7 @@ def identify(kind: str, mesh: str, name: str, labels: Mapping[str, str], section
 
 
 def identifier_of(resource: Resource, section: str = "") -> Kri:
-    """`identify` for a resource."""
+    """Return the parts of a resource's Kuma resource identifier (KRI)."""
     return identify(resource.kind, resource.mesh, resource.name, resource.labels, section)
 
 
@@ -93,7 +93,10 @@ def kri_of(resource: Resource, section: str = "") -> str:
 
 
 def envoy_zone_in(labels: Mapping[str, str]) -> str:
-    """Return the zone in the names of Envoy's resources. Naming a cluster does not change it for its own proxies."""
+    """Return the zone to use in Envoy resource names, given a resource's labels.
+
+    A cluster that was named while in use keeps `default` for its own resources, so that their names do not change.
+    """
     is_kept = ENVOY_ZONE in labels and labels.get(ORIGIN) == "zone"
     return UNNAMED_ZONE if is_kept else zone_in(labels)
 
@@ -132,7 +135,7 @@ def parse_kri(text: str) -> Kri:
 
 
 def hashed_name(mesh: str, display_name: str, *, zone: str = "", namespace: str = "") -> str:
-    """Return the name under which a copy is stored, at most 253 characters. Kuma computes the same one.
+    """Return the name under which other clusters store a resource: the same as in Kuma, and at most 253 characters.
 
     It is not unique: the parts are joined without a separator, and the hash is not cryptographic.
     """
@@ -141,7 +144,7 @@ def hashed_name(mesh: str, display_name: str, *, zone: str = "", namespace: str 
 
 
 def copy_name(resource: Resource) -> str:
-    """`hashed_name` of a resource, from its labels."""
+    """Return the hashed name under which other clusters store a resource, computed from its labels."""
     return hashed_name(resource.mesh, resource.display_name, zone=resource.zone, namespace=resource.namespace)
 
 
@@ -149,7 +152,7 @@ def copy_name(resource: Resource) -> str:
 
 
 def domain_prefix(trust_domain: str) -> str:
-    """Return how all SPIFFE IDs of a trust domain begin. The trust domain of `Mesh.mtls` is the name of its mesh."""
+    """Return the SPIFFE ID prefix of a trust domain. With `Mesh.mtls`, the trust domain is the mesh's name."""
     return f"spiffe://{trust_domain}/"
 
 
@@ -164,7 +167,7 @@ _OLD_SNI_KINDS: Mapping[str, str] = {"msvc": "ms", "extsvc": "mes", "mzsvc": "mz
 
 
 def sni_of_tags(tags: Mapping[str, str], mesh: str = "") -> str:
-    """Return the old form for a set of tags: `<service>` or `<service>{key=value,...}`, keys sorted."""
+    """Return the legacy SNI for a set of tags: `<service>` or `<service>{key=value,...}`, with sorted keys."""
     service = tags.get(SERVICE_TAG, "")
     pairs = {key: value for key, value in tags.items() if key != SERVICE_TAG}
     if mesh:
@@ -175,7 +178,7 @@ def sni_of_tags(tags: Mapping[str, str], mesh: str = "") -> str:
 
 
 def hashed_sni(destination: Kri, port: int) -> str:
-    """Return the 2.14 form for a destination: `a<hash>.<name>.<port>.<mesh>.<ms|mes|mzms>`.
+    """Return a destination's SNI in the format of Kuma 2.14: `a<hash>.<name>.<port>.<mesh>.<ms|mes|mzms>`.
 
     The name of a MeshService in a namespace is `<name>.<namespace>`, as Kubernetes zones store it.
     """
@@ -188,7 +191,7 @@ def hashed_sni(destination: Kri, port: int) -> str:
 
 
 def sni(destination: Kri, section: str) -> str:
-    """Return the new form: `sni.<short>.<mesh>[.<zone>[.<namespace>]].<name>.<section>`."""
+    """Return a destination's SNI in the new format: `sni.<short>.<mesh>[.<zone>[.<namespace>]].<name>.<section>`."""
     place = filter(None, (destination.zone, destination.zone and destination.namespace))
     return ".".join(("sni", destination.short, destination.mesh, *place, destination.name, section))
 
@@ -205,13 +208,16 @@ def snis(resource: Resource) -> list[dict[str, Any]]:
 
 
 def cluster_name(destination: Kri, port: int) -> str:
-    """Return the cluster of a port, unless names are KRIs: `<mesh>_<name>_<namespace>_<zone>_<short>_<port>`."""
+    """Return the Envoy cluster name for a destination's port: `<mesh>_<name>_<namespace>_<zone>_<short>_<port>`.
+
+    It does not apply where clusters are named by their KRIs.
+    """
     short, mesh, zone, namespace, name, _ = destination
     return "_".join((mesh, name, namespace, zone, short, str(port)))
 
 
 def local_cluster_name(port: int, section: str = "", *, unified: bool = False) -> str:
-    """Return the cluster of the application behind an inbound."""
+    """Return the name of the Envoy cluster for the application behind an inbound."""
     return contextual("inbound", section_of(section, port)) if unified else f"localhost:{port}"
 
 
@@ -232,7 +238,7 @@ def outbound_route_name(service: str) -> str:
 
 
 def passthrough_name(direction: str, ip_version: int, *, unified: bool = False) -> str:
-    """Listener and cluster of unmatched traffic; direction is "inbound" or "outbound"."""
+    """Return the name of the listener and cluster for unmatched "inbound" or "outbound" traffic."""
     if unified:
         return f"self_transparentproxy_passthrough_{direction}_ipv{ip_version}"
     return f"{direction}:passthrough:ipv{ip_version}"
@@ -271,7 +277,7 @@ RETRIABLE_HEADER = "x-raftmesh-retriable"
 FAILING_HEADER = "x-raftmesh-failing"
 """A sidecar adds it to the 4xx responses of an application that sends nothing but errors."""
 NO_DESTINATION_INBOUND = "self_transparentproxy_no_destination_inbound"
-# How the names of a proxy's own certificates begin, and those of the CAs that it trusts.
+# The name prefixes of the secrets for a proxy's own certificates, and for the CAs that it trusts.
 MESH_IDENTITY_SECRET = "kri_mid_"
 IDENTITY_SECRETS = (identity_secret_name(""), identity_secret_name("", unified=True), MESH_IDENTITY_SECRET)
 CA_SECRETS = (ca_secret_name(""), ca_secret_name("", unified=True), TRUST_BUNDLE_SECRET)
@@ -282,7 +288,7 @@ def admin_name(*, unified: bool = False) -> str:
 
 
 def draining_name(*, unified: bool = False) -> str:
-    """Return the health check that passes while Envoy is being stopped."""
+    """Return the name of the health check that passes while Envoy is being stopped."""
     return "system_envoy_draining" if unified else "kuma:envoy:draining"
 
 

@@ -13,7 +13,7 @@ from mesh.resource import Resource, ResourceKey
 
 
 class Reader(Protocol):
-    """Reads of one state of the mesh. Resources of global scope have mesh ""."""
+    """Read access to one snapshot of all resources. Resources of global scope have the mesh ""."""
 
     def get(self, kind: str, mesh: str, name: str) -> Resource | None:
         """Return the resource with that key; depends on the key."""

@@ -3,7 +3,7 @@
 Kinds declare which of their fields hold keys and which refer to Secrets (`KeyMaterial`, `FreeText`,
 `FreeForm`, `SecretName` in mesh/kinds/base.py). Everything here follows these declarations:
 
-    redacted(resource)            the resource as every reader may see it, also in histories and diffs
+    redact_resource(resource)     the resource as every reader may see it, also in histories and diffs
     secret_references(resource)   the Secrets that it refers to: its author must be allowed to read them
     hidden_fields(resource)       where a client sent the placeholder of a hidden value
 
@@ -59,7 +59,7 @@ def without_keys(text: str | bytes) -> str | bytes:
 
 
 def _hidden_key(text: str) -> str:
-    """Replace a key. Certificates in base64 have the same beginning, and are not secret."""
+    """Return the placeholder for a matched key or token. A base64 certificate matches too, but is left as it is."""
     if not text.startswith("LS0tLS1CRUdJTi"):
         return HIDDEN
     encoded = re.sub(r"\\[rn]|[\s=]", "", text)
@@ -75,7 +75,8 @@ def may_hold_keys(kind: str) -> bool:
 def redact_resource(resource: Resource, *, stays_valid: bool = False) -> Resource:
     """Return the resource without key material; the same object if it has none.
 
-    stays_valid: the placeholder is in base64 where a data source needs that.
+    Args:
+        stays_valid: Whether to encode the placeholder in base64 where a data source requires that.
     """
     walk = _walk_of(KINDS[resource.kind].model)
     if walk is None:
@@ -88,7 +89,7 @@ def redact_resource(resource: Resource, *, stays_valid: bool = False) -> Resourc
 
 
 def redacted_document(document: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The same for the flat form of a resource; a document that is not a resource is returned unchanged."""
+    """Return a flat document without key material. A document that is not a resource is returned unchanged."""
     kind = KINDS.get(document.get("type", ""))
     walk = _walk_of(kind.model) if kind is not None else None
     if kind is None or walk is None:
@@ -100,7 +101,7 @@ def redacted_document(document: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def secret_references(resource: Resource) -> list[tuple[str, str]]:
-    """(path of the field, name of the Secret) of each reference."""
+    """Return the field path and the Secret's name for each reference to a Secret in a resource."""
     return [(path, text) for declared, path, text in _marked(resource) if declared == _REFERENCE and text]
 
 
@@ -142,7 +143,7 @@ def _marked(resource: Resource) -> Iterator[tuple[str, str, str]]:
 
 @cache
 def _walk_of(declared: Any) -> Walk | None:
-    """A function that visits the declared texts in a JSON value of that type; None if it can have none.
+    """Return a function that visits the key material and Secret references in a type's JSON; None if it has none.
 
     It returns the value itself if nothing in it changes.
     """
@@ -150,7 +151,11 @@ def _walk_of(declared: Any) -> Walk | None:
 
 
 def _compiled(info: mi.Type, *, strict: bool) -> Walk | None:
-    """strict: inside a free-form mapping that is read as a struct: fields unknown to the struct are hidden."""
+    """Build the function that visits the sensitive strings in values of a type; None if it has none.
+
+    Args:
+        strict: Whether unknown fields are hidden too, as in a free-form mapping that is read as a struct.
+    """
     if isinstance(info, mi.Metadata):
         extra = info.extra or {}
         if "refers" in extra:
@@ -160,10 +165,10 @@ def _compiled(info: mi.Type, *, strict: bool) -> Walk | None:
             return _compiled(info.type, strict=strict)
         return _texts(how) if isinstance(how, str) else _compiled(mi.type_info(how), strict=True)
     if isinstance(info, mi.UnionType):
-        return next(filter(None, (_compiled(each, strict=strict) for each in info.types)), None)
+        return next(filter(None, (_compiled(option, strict=strict) for option in info.types)), None)
     if isinstance(info, mi.StructType):
         return _fields(
-            {each.encode_name: _compiled(each.type, strict=strict) for each in info.fields}, strict
+            {field.encode_name: _compiled(field.type, strict=strict) for field in info.fields}, strict
         )
     inner = None
     if isinstance(info, mi.VarTupleType | mi.ListType):
@@ -174,7 +179,7 @@ def _compiled(info: mi.Type, *, strict: bool) -> Walk | None:
 
 
 def _texts(declared: str) -> Walk:
-    """Visits every text in a value of any form."""
+    """Return a function that visits every string in a JSON value, and treats each as the declared class of content."""
 
     def walk(value: Any, path: str, visit: Visit) -> Any:
         return visit(declared, path, value) if isinstance(value, str) else elements(value, path, visit)
@@ -186,9 +191,11 @@ def _texts(declared: str) -> Walk:
 def _elements(walk: Walk) -> Walk:
     def elements(value: Any, path: str, visit: Visit) -> Any:
         if isinstance(value, dict):
-            return _changed(value, {key: walk(each, f"{path}.{key}", visit) for key, each in value.items()})
+            return _changed(
+                value, {key: walk(member, f"{path}.{key}", visit) for key, member in value.items()}
+            )
         if isinstance(value, list):
-            return _changed(value, [walk(each, f"{path}[{n}]", visit) for n, each in enumerate(value)])
+            return _changed(value, [walk(member, f"{path}[{n}]", visit) for n, member in enumerate(value)])
         return value
 
     return elements
@@ -203,9 +210,11 @@ def _fields(fields: Mapping[str, Walk | None], strict: bool) -> Walk | None:
         if not isinstance(value, dict):
             return value if unknown is None else unknown(value, path, visit)
         shown = {}
-        for name, each in value.items():
+        for name, member in value.items():
             inner = fields.get(name, unknown)
-            shown[name] = each if inner is None else inner(each, f"{path}.{name}" if path else name, visit)
+            shown[name] = (
+                member if inner is None else inner(member, f"{path}.{name}" if path else name, visit)
+            )
         return _changed(value, shown)
 
     return walk

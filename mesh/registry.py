@@ -95,7 +95,7 @@ def _policies() -> list[PolicyKind]:
 
 
 def policies_with(fact: Callable[[PolicyKind], object]) -> tuple[str, ...]:
-    """Return the sorted names of the policies for which a fact of their declaration is true."""
+    """Return the sorted names of the policy kinds that satisfy a predicate."""
     return tuple(kind.name for kind in _policies() if fact(kind))
 
 

@@ -67,7 +67,7 @@ def display_name_in(labels: Mapping[str, str], stored_name: str) -> str:
 
 
 def zone_in(labels: Mapping[str, str]) -> str:
-    """Return the zone in the identity of a resource; "" if it has none."""
+    """Return the value of the label `kuma.io/zone`; "" if it is absent."""
     return labels.get(ZONE, "")
 
 
@@ -103,10 +103,11 @@ class ResourceKey(NamedTuple):
 class Resource(Generic[Spec_co, Status_co]):
     """One resource at one version: `Resource[Dataplane]`, or plain `Resource` for one of any kind.
 
-    The second parameter is the type of the status, as in `Resource[MeshService, MeshServiceStatus]`.
+    The second type parameter is that of the status, as in `Resource[MeshService, MeshServiceStatus]`.
 
-    version: the log index that wrote it; 0 if it is not stored.
-    created_ms, modified_ms: Unix milliseconds; 0 means unknown and is rendered as the year 1.
+    Attributes:
+        version: The log index that wrote it; 0 if it is not stored.
+        created_ms, modified_ms: Unix milliseconds; 0 means unknown and is rendered as the year 1.
     """
 
     kind: str
@@ -130,7 +131,7 @@ class Resource(Generic[Spec_co, Status_co]):
 
     @property
     def origin(self) -> str:
-        """ "global", "zone", or "" when the label is absent."""
+        """Where the resource was written: "global", "zone", or "" if the origin label is absent."""
         return self.labels.get(ORIGIN, "")
 
     @property

@@ -21,7 +21,7 @@ LOCAL = "local"  # in the name of a token key that a zone under Global has for i
 KNOWN_TO_ZONE = "raftmesh.io/known-to-zone"
 # On a signing key that is about to be deleted, whose tokens are signed again: the ID of the rotation (ADR 259).
 RETIRING = "raftmesh.io/retiring"
-# Their fields name the key of a CA, which is the purpose of such a Secret.
+# These kinds configure a CA, so they may refer to the Secret with its key.
 _CAS = ("Mesh", "MeshIdentity")
 
 

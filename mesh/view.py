@@ -33,7 +33,7 @@ _T = TypeVar("_T")
 KIND: Final = "kind"
 # If a larger share of the members changed, sorting is cheaper than patching.
 _PATCH_SHARE = 8
-# Up to so many keys under an index key are a sorted tuple: most have one, and a bucket is five times as large.
+# An index entry with at most this many keys is a sorted tuple: most have one, and a bucket is five times as large.
 _FEW = 16
 
 
@@ -76,7 +76,11 @@ class _Bucket:
         self._cache = (base, pending)
 
     def with_members(self, changed: Mapping[Any, Any]) -> _Bucket:
-        """`changed` maps a sort key to its new member, or to None for a removed one."""
+        """Return a new bucket with some members added, replaced or removed.
+
+        Args:
+            changed: The new member for each sort key, or None to remove it.
+        """
         with self.members.mutate() as draft:
             for key, member in changed.items():
                 if member is None:
@@ -126,7 +130,7 @@ def _first(pair: Any) -> Any:
 
 
 class _Resources(Sequence[Resource]):
-    """The members of sorted pairs as a sequence, without a copy."""
+    """A sequence of the resources in sorted (key, resource) pairs, which avoids copying them."""
 
     __slots__ = ("_pairs",)
 
@@ -156,7 +160,7 @@ _Listed = _Bucket | tuple[ResourceKey, ...]
 
 
 class View:
-    """The resources at `index`. Implements `mesh.reader.Reader`."""
+    """An immutable snapshot of all resources at one Raft log index. Implements `mesh.reader.Reader`."""
 
     __slots__ = ("__weakref__", "_entries", "_kinds", "_records", "index")
 
@@ -202,7 +206,7 @@ class View:
         return _Resources(self._kinds.get((kind, mesh), _EMPTY_BUCKET).ordered())
 
     def count(self, kind: str, mesh: str | None = None) -> int:
-        """Return the length of `list`."""
+        """Return the number of resources of a kind, in one mesh or in all."""
         return len(self._kinds.get((kind, mesh), _EMPTY_BUCKET).members)
 
     def lookup(self, index: str, *parts: str) -> tuple[ResourceKey, ...]:
@@ -214,16 +218,16 @@ class View:
         return listed if isinstance(listed, tuple) else tuple(key for key, _ in listed.ordered())
 
     def count_listed(self, index: str, *parts: str) -> int:
-        """Return the length of the result of `lookup`, without sorting it."""
+        """Return the number of resources under a secondary index key, without sorting them."""
         listed = self._entries.get((INDEXES[index].name, *parts), ())
         return len(listed if isinstance(listed, tuple) else listed.members)
 
     def is_listed(self, index: str, *parts: str) -> bool:
-        """Return whether `lookup` has a result, without sorting it."""
+        """Return whether any resource is listed under a secondary index key."""
         return (INDEXES[index].name, *parts) in self._entries
 
     def listed(self, index: str) -> Sequence[tuple[str, ...]]:
-        """Return all parts for which `lookup` has a result, sorted. Takes time in proportion to all indexes."""
+        """Return the sorted keys of a secondary index. It takes time in proportion to the size of all indexes."""
         name = INDEXES[index].name
         return sorted([key[1:] for key in self._entries if key[0] == name])
 
@@ -232,7 +236,7 @@ class View:
         return self._records.keys()
 
     def everything(self) -> Changes:
-        """Return the difference from the empty view."""
+        """Return a set of changes in which every resource and index key of this view counts as changed."""
         kinds = ((KIND, *bucket) for bucket in self._kinds)
         return Changes(frozenset(self._records), frozenset((*kinds, *self._entries)))
 
@@ -260,8 +264,13 @@ class View:
         return other.with_changes(self.index, ((key, self._records.get(key)) for key in keys))[1]
 
     def release_order(self, lists: Iterable[tuple[str, str]]) -> None:
-        """Free the sorted form of these lists, given as (kind, mesh), which a newer view does not share. It is as long
-        as the list, however little has changed. The next read sorts again."""
+        """Free the cached sort order of some resource lists. The next read sorts again.
+
+        Each cache is as large as its list, however little has changed.
+
+        Args:
+            lists: The (kind, mesh) of the lists that a newer view does not share.
+        """
         for kind, mesh in lists:
             for name in ((kind, mesh), (kind, None)):
                 self._kinds.get(name, _EMPTY_BUCKET).release_order()
@@ -329,7 +338,11 @@ def _apply(
     changed: Mapping[Any, Mapping[Any, Any]],
     following: Callable[[_T | None, Mapping[Any, Any]], _T | None],
 ) -> Map[Any, _T]:
-    """following: a group after changes of its members. None is a group without members."""
+    """Return a map of groups with the changes to their members applied, and without groups that became empty.
+
+    Args:
+        following: Returns a group after the changes to its members. None stands for an empty group.
+    """
     if not changed:
         return groups
     draft = groups.mutate()

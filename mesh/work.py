@@ -21,9 +21,11 @@ class Overrun(BaseException):
 
 
 class Meter:
-    """The work of one function. name: for messages; never contains the contents of a resource.
+    """Counts the work that one function does against its budget.
 
-    cpu_s: the CPU time that the watchdog has seen the function use; it catches loops that do not call `spend`.
+    Attributes:
+        name: The description for messages. It never contains the contents of a resource.
+        cpu_s: The CPU time that the watchdog has seen the function use. It catches loops that do not call `spend`.
     """
 
     __slots__ = ("cpu_s", "limit", "name", "spent")
@@ -35,7 +37,7 @@ class Meter:
         self.cpu_s = 0.0
 
     def spend(self, units: int) -> None:
-        """Count work. Raises Overrun."""
+        """Charge work units to this budget. Raises Overrun if it is exceeded."""
         self.spent += units
         if self.spent > self.limit:
             raise Overrun(f"needs more than its budget of {self.limit:,} units of work")

@@ -1,4 +1,4 @@
-"""Hooks by kind, and those that run for every write of a resource, whoever writes it (ADR 87).
+"""Tables of write hooks by resource kind, and the hooks that run for every writer (ADR 87).
 
 Two planners turn changes into transactions: cp/write/planner.py those of clients, and kds/apply/batch.py the copies
 from other clusters. Each adds its own hooks to the tables of this module.
@@ -44,7 +44,7 @@ class Hooks(Generic[F]):
 
 
 class Draft(Protocol):
-    """A transaction under construction, to which hooks add. What they add runs no further hooks."""
+    """A transaction under construction, to which hooks can add writes. Those writes trigger no further hooks."""
 
     @property
     def view(self) -> View:
@@ -69,14 +69,18 @@ class Draft(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """A resource that is created or replaced. previous: None if it is created."""
+    """A resource that is created or replaced.
+
+    Attributes:
+        previous: The stored version; None if the resource is new.
+    """
 
     previous: Resource | None
     resource: Resource
 
 
 def _begin_mtls_rollout(draft: Draft, update: Update) -> None:
-    """Write the first step together with the Mesh if running proxies have to switch mTLS on or off."""
+    """Add the first mTLS rollout step to a Mesh's transaction if running proxies have to switch mTLS on or off."""
     if update.previous is None or draft.is_global:  # Global serves no proxies, so nothing would end the step
         return
     key = MTLS_STEP.key(update.resource.name)

@@ -44,14 +44,15 @@ class Sent(NamedTuple):
 class AdmissionResult:
     """The result of admitting a document.
 
-    resource: as it will be stored, unless there are errors; None if the document cannot be decoded.
-    previous: the resource that is stored under the same key.
-    faults: errors of single fields; if the document cannot be decoded, only those that prevent it.
-    refusal: the reason if the document is refused as a whole, else "".
-    step: the first step that found errors, which determines the title of the response: "document" (decoding, and the
-    labels as they were sent), "resource" (comparison with the stored resource, and validation), or "request" for a
-    label error that Kuma reports as a malformed request.
-    sent: the client's input, for the analyzers that warn its author.
+    Attributes:
+        resource: The resource as it will be stored, unless there are errors; None if the document cannot be decoded.
+        previous: The resource that is stored under the same key.
+        faults: The field errors. If the document cannot be decoded, only the decoding errors.
+        refusal: The reason if the document is rejected as a whole, else "".
+        step: The first step that found errors, which determines the title of the response: "document" (decoding, and
+            the labels as they were sent), "resource" (comparison with the stored resource, and validation), or
+            "request" for a label error that Kuma reports as a malformed request.
+        sent: The client's input, for the analyzers that warn its author.
     """
 
     resource: Resource | None = None
@@ -70,10 +71,12 @@ def admit_document(
     own: bool = False,
     is_labelled: bool = False,
 ) -> AdmissionResult:
-    """Decode a document, complete it and check it.
+    """Decode a document, add the fields that the control plane sets, and validate the result.
 
-    reader: reads the state before the write. Without it, checks against other resources are skipped. own: the control
-    plane itself wrote the document. is_labelled: it has computed the labels (mesh/admission/custom_resources.py).
+    Args:
+        reader: The state before the write. Without it, checks against other resources are skipped.
+        own: Whether the control plane itself wrote the document.
+        is_labelled: Whether the control plane has already computed the labels (mesh/admission/custom_resources.py).
     """
     try:
         decoded = decode(document)
@@ -85,14 +88,15 @@ def admit_document(
     sent = Sent(document, decoded)
     decoded = in_named_zone(before, decoded)
     previous = before.get(*decoded.key)
-    # First, as all other checks take time. What is stored may be written again: a running proxy registers anew.
+    # Sizes come first, as all other checks take time. An oversized resource that is already stored may be written
+    # again, because a running proxy registers anew.
     if (too_large := sizes.size_errors(decoded)) and not (previous and sizes.is_no_larger(decoded, previous)):
         return AdmissionResult(faults=too_large)
     # Clients cannot set the status: the control plane observes it.
     status = previous.status if previous is not None else None
     resource = replace(complete(decoded, control_plane, previous), status=status)
     if MESH.owns(resource) and resource.spec.compatibility is None:
-        resource = _with_line(resource, previous, control_plane)
+        resource = _with_kuma_version(resource, previous, control_plane)
     try:
         errors = list(_name_errors(decoded, control_plane))
         errors += () if is_labelled else labels.check(decoded, control_plane)
@@ -108,7 +112,7 @@ def admit_document(
     if previous is not None and not errors and not is_labelled:
         errors = labels.immutability(previous.labels, resource.labels)
     if validation_errors := validate(resource, reader):
-        # Perhaps only because a field is misspelled. In a mesh of Kuma 3.0, such fields are errors already.
+        # A misspelled field may be the cause, so report unknown fields too, as a Kuma 3.0 mesh always does.
         errors = list(dict.fromkeys([*errors, *validation_errors, *kuma_versions.unknown(document)]))
     return AdmissionResult(
         resource=resource,
@@ -120,10 +124,13 @@ def admit_document(
 
 
 def complete(resource: Resource, control_plane: ControlPlane, stored: Resource | None = None) -> Resource:
-    """The resource with the fields that the control plane itself sets: labels, the name of the zone, the states of
-    inbounds that are probed, the services behind an ingress, and the settings of a mesh's backends.
+    """Return the resource with the fields that the control plane itself sets.
 
-    stored: the resource that it replaces.
+    These are labels, the zone name, the states of probed inbounds, an ingress's available services, and a mesh's
+    backend settings.
+
+    Args:
+        stored: The resource that it replaces.
     """
     if control_plane.probes_services:
         resource = with_probed_states(resource, stored)
@@ -135,20 +142,28 @@ def complete(resource: Resource, control_plane: ControlPlane, stored: Resource |
     return with_zone(labelled, control_plane.zone) if control_plane.mode == "zone" else labelled
 
 
-def _with_line(mesh: Resource[Mesh], previous: Resource | None, control_plane: ControlPlane) -> Resource:
-    """The mesh with its Kuma version. A document without one does not change it, because Kuma's clients drop it."""
+def _with_kuma_version(
+    mesh: Resource[Mesh], previous: Resource | None, control_plane: ControlPlane
+) -> Resource:
+    """Fill in a Mesh's Kuma version: the stored one, or the control plane's default for a new mesh.
+
+    A document without a version must not change it, because Kuma's clients drop the field.
+    """
     version = control_plane.compatibility if previous is None else previous.spec.compatibility
     return replace(mesh, spec=msgspec.structs.replace(mesh.spec, compatibility=version))
 
 
 def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[FieldError]:
-    """On Global, a resource of a zone is named `<zone>.<name>`, which must not be too long either."""
+    """Yield an error if the name would be too long on Global, which names a zone's resource `<zone>.<name>`."""
     if control_plane.federated and len(f"{control_plane.zone}.{resource.name}") >= NAME_CHARS_MAX:
         yield FieldError("name", "the length of the name must be shorter")
 
 
 def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
-    """A ZoneIngress, or a MeshZoneAddress that has not changed, with the stored label of mesh/proxies/serving.py."""
+    """Carry the stored SERVING label over to a ZoneIngress, or to a MeshZoneAddress whose spec is unchanged.
+
+    See mesh/proxies/serving.py for the label. Other resources are returned unchanged.
+    """
     keeps = ZONE_INGRESS.owns(resource) or (MESH_ZONE_ADDRESS.owns(resource) and resource.spec == stored.spec)
     if not keeps or SERVING not in stored.labels:
         return resource
@@ -156,7 +171,7 @@ def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
 
 
 def with_available_services(resource: Resource, stored: Resource | None) -> Resource:
-    """Return a ZoneIngress that names no services with those that are stored. Others are returned unchanged.
+    """Keep the stored `availableServices` if a ZoneIngress lists none. Other resources are returned unchanged.
 
     A proxy sends its document each time that it connects, without the services; other zones must not lose them then.
     """

@@ -1,4 +1,4 @@
-"""The settings of a Mesh's backends as they are stored: in plain form, and complete for Prometheus.
+"""Normalizes the `conf` of a Mesh's backends before it is stored, and fills in the Prometheus defaults.
 
 A Mesh declares `conf` as free-form JSON, since it depends on the type of the backend. Readers, and the redaction of
 keys, need to know one spelling of its fields only.
@@ -33,14 +33,14 @@ _SETTINGS: Mapping[str, Mapping[str, type[Model]]] = {
 
 
 def with_backend_settings(resource: Resource) -> Resource:
-    """Return a Mesh whose backends have settings in plain form. Other kinds are returned unchanged."""
+    """Return a Mesh with each backend's `conf` normalized. Other kinds are returned unchanged."""
     if not MESH.owns(resource):
         return resource
     changed = {}
     for section, declared in _SETTINGS.items():
         settings = getattr(resource.spec, section)
         if settings is not None and settings.backends:
-            backends = tuple(_rewritten(each, declared.get(each.type)) for each in settings.backends)
+            backends = tuple(_rewritten(backend, declared.get(backend.type)) for backend in settings.backends)
             changed[section] = msgspec.structs.replace(settings, backends=backends)
     return replace(resource, spec=msgspec.structs.replace(resource.spec, **changed)) if changed else resource
 

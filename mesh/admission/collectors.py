@@ -1,4 +1,4 @@
-"""Refuses a telemetry collector with a mesh hostname, at which nothing would arrive.
+"""Rejects a telemetry collector address that is a mesh hostname, because no telemetry would arrive there.
 
 A proxy's own lookups and connections are not redirected. If they were, the collector's sidecar would trace and log each
 upload, and send that to the collector in turn.
@@ -17,7 +17,7 @@ from mesh.reader import Reader
 from mesh.registry import policies_with
 from mesh.resource import Resource
 
-# The field of each kind below which its collectors are.
+# For each kind, the path segment under which collectors are configured.
 _SECTIONS = {
     **dict.fromkeys(policies_with(lambda kind: kind.has_otel_backends), ".backends["),
     "MeshOpenTelemetryBackend": ".endpoint.",

@@ -1,4 +1,4 @@
-"""From an object of Kubernetes (a custom resource, or a Secret) to the document of its resource (ADR 108).
+"""Converts a Kubernetes object (a custom resource or a Secret) to a resource document (ADR 108).
 
 The name of a namespaced object is `NAME.NAMESPACE`. Its namespace decides what it may configure, so the labels that say
 so are computed here each time, whatever the object has: the result does not depend on a webhook having run.
@@ -45,7 +45,7 @@ _FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec", "status"})
 
 
 def is_custom(kind: Kind) -> bool:
-    """Return whether users write a kind as custom resources. Proxies and observations are in the log only."""
+    """Return whether users write a kind as custom resources. Proxies and read-only kinds exist only in the Raft log."""
     return bool(kind.path) and not (kind.read_only or kind.name in _PROXIES or kind.name in SECRET_TYPES)
 
 
@@ -58,12 +58,12 @@ def kind_of(obj: Json) -> Kind | None:
 
 
 def labels_of(obj: Json) -> Json:
-    """Return the labels that an object has."""
+    """Return the `metadata.labels` of a Kubernetes object; {} if they are missing or malformed."""
     return _map(_map(obj.get("metadata")).get("labels"))
 
 
 def namespace_of(obj: Json) -> str:
-    """Return the namespace of an object; "" for one of the cluster."""
+    """Return the namespace of an object; "" if it is cluster-scoped."""
     return str(_map(obj.get("metadata")).get("namespace") or "")
 
 
@@ -91,7 +91,10 @@ def placement_refusal(obj: Json, kind: Kind, control_plane: ControlPlane) -> str
 
 
 def is_ignored_label(label: str, obj: Json, control_plane: ControlPlane) -> bool:
-    """Return whether a label of an object is not copied. Those of raftmesh steer controllers and commands."""
+    """Return whether a Kubernetes object's label is left out of its resource.
+
+    That applies to computed labels, and to a tenant's `raftmesh.io/` labels, which steer controllers and commands.
+    """
     if label == ALLOW_UNENFORCED:
         return False  # it only concerns the admission of its own object
     return label in _NOT_OF_USERS or (label.startswith("raftmesh.io/") and _is_of_tenant(obj, control_plane))
@@ -112,7 +115,7 @@ def to_document(obj: Json, kind: Kind, control_plane: ControlPlane, reader: Read
     labels = {"labels": _labels(obj, kind, control_plane, reader)}
     if kind.name in SECRET_TYPES:
         return {**head, **labels, "data": _map(obj.get("data")).get("value") or ""}
-    # With a dot, no kind has such a field, so it is reported as unknown.
+    # No field name begins with a dot, so the prefix gets a misplaced top-level field reported as unknown.
     known = _FIELDS if kind.wrapped else _FIELDS | {"mesh"}
     misplaced = {f".{field}": value for field, value in obj.items() if field not in known}
     return {**misplaced, **({"spec": spec or {}} if kind.wrapped else spec or {}), **head, **labels}
@@ -123,9 +126,12 @@ def _is_of_tenant(obj: Json, control_plane: ControlPlane) -> bool:
 
 
 def _selecting_in(namespace: str, spec: Json) -> Json:
-    """The spec of a MeshService that, like a Service, selects only in its namespace. Raises Invalid.
+    """Return a MeshService spec whose selector is restricted to its namespace, like that of a Service.
 
     Otherwise, a producer policy for it could make all proxies send requests to any pod, with their identities.
+
+    Raises:
+        Invalid: The selector names another namespace.
     """
 
     def refusal(field: str) -> Invalid:
@@ -181,7 +187,7 @@ def _labels(obj: Json, kind: Kind, control_plane: ControlPlane, reader: Reader) 
 
 
 def _role(spec: Json, namespace: str, is_3_0: bool) -> str:
-    """The role of a policy outside the system namespace. Only that of a producer applies in other namespaces."""
+    """Return the role of a policy outside the system namespace. Only a producer policy applies in other namespaces."""
     to = spec.get("to")
     if not to or not isinstance(to, list):
         return "workload-owner"
@@ -199,7 +205,7 @@ def _role(spec: Json, namespace: str, is_3_0: bool) -> str:
 
 
 def _is_own(target: Json, namespace: str, is_3_0: bool) -> bool:
-    """Whether a target is one resource in the namespace. Kuma 3.0 names it by labels."""
+    """Return whether a targetRef names a single resource in the namespace. Kuma 3.0 names it by labels."""
     if target.get("kind") not in TARGET_KINDS:
         return False
     if labels := _map(target.get("labels")):
@@ -213,5 +219,5 @@ def _is_own(target: Json, namespace: str, is_3_0: bool) -> bool:
 
 
 def _map(value: object) -> Json:
-    """A value that should be an object. If it is not, decoding reports that."""
+    """Return a value if it is a JSON object, else {}. Decoding reports the wrong type later."""
     return value if isinstance(value, Mapping) else {}

@@ -72,7 +72,7 @@ def _default_entries(kind: str, spec: Mapping[str, Any]) -> Iterator[tuple[_Scop
 
 
 def _is_default(policy: Resource) -> bool:
-    """Return whether a policy is a default one with an ancestor in Kuma, which the fallback policies lack."""
+    """Return whether a policy is a default one that Kuma also creates, which excludes the fallback policies."""
     key = (policy.kind, policy.mesh, policy.display_name)
     return is_default_policy(*key) and not is_fallback_policy(*key)
 
@@ -106,7 +106,7 @@ def is_outdated(policy: Resource) -> bool:
     if not _is_default(policy):
         return False
     entries = list(_default_entries(policy.kind, plain(policy.spec)))
-    # Kuma's MeshRetry does harm by what it lacks, however many of its values a user has changed.
+    # Kuma's MeshRetry is harmful because it names no retry conditions, whatever else a user has changed.
     if policy.kind == "MeshRetry" and any(_has_implicit_conditions(entry["default"]) for _, entry in entries):
         return True
     old = sum(_count_equal(entry["default"], _OLD[scope]) for scope, entry in entries)
@@ -124,7 +124,7 @@ def updated_defaults(mesh: Resource[Mesh], policies: Sequence[Resource]) -> list
     updates = []
     for policy in filter(is_outdated, defaults):
         updated = _updated(mesh, policy, policies)
-        # Nothing changes if the user's own policies set all that it lacks.
+        # Nothing changes if the user's own policies already set all the missing fields.
         if updated.spec != policy.spec:
             updates.append(updated)
 

@@ -26,7 +26,7 @@ RESPONSE_TIMEOUT = "1m"
 
 
 def default_mesh(name: str = DEFAULT_MESH, mode: MeshServicesMode = "Disabled") -> Resource:
-    """The mesh that is created at the first start. With the mode Disabled it has no `meshServices`, as in Kuma."""
+    """Return the mesh that is created at the first start. In mode Disabled it has no `meshServices`, as in Kuma."""
     services = {} if mode == "Disabled" else {"meshServices": {"mode": mode}}
     return decode({"type": "Mesh", "name": name, **services})
 
@@ -118,7 +118,7 @@ _RETRY = {
             "tcp": {"maxConnectAttempt": 5},
             "http": {
                 "numRetries": 2,
-                # It ends with the response headers, and none of the conditions retries it.
+                # This timeout stops when the response headers arrive, and no condition below retries it.
                 "perTryTimeout": RESPONSE_TIMEOUT,
                 "backOff": {"baseInterval": "25ms", "maxInterval": "250ms"},
                 "retryOn": ["ConnectFailure", "RefusedStream"],
@@ -180,11 +180,13 @@ _POLICIES_3_0: tuple[tuple[str, str, dict[str, Any]], ...] = (
 
 
 def default_access() -> list[Resource]:
-    """Return the role that allows everything, the binding that gives it to the administrators, and the marker that this
-    was done: a binding that is deleted later is not created again after a restart."""
+    """Return the all-access role, its binding to the administrators, and a marker that both were created.
+
+    The marker keeps a restart from recreating a binding that was deleted.
+    """
     administrators = [{"type": "Group", "name": "mesh-system:admin"}]
     # TAP is implied, and an older replica could not read it.
-    access = [each for each in get_args(AccessKind) if each != "TAP"]
+    access = [action for action in get_args(AccessKind) if action != "TAP"]
     role = {"type": "AccessRole", "name": "admin", "rules": [{"access": access}]}
     binding = {"type": "AccessRoleBinding", "name": "default", "subjects": administrators, "roles": ["admin"]}
     return [decode(role), decode(binding), ADMINISTRATORS_BOUND.resource(True)]

@@ -1,8 +1,8 @@
-"""The state of inbounds with a `serviceProbe`, which the control plane owns: it is what the probe found.
+"""Protects the state of inbounds with a `serviceProbe`, which the control plane sets from the probe's result.
 
-A document cannot set it: somebody who writes a Dataplane again, and a proxy that sends its own each time that it
-connects, do not know whether the application answers. So what was found stays, and a new inbound gets no traffic
-until its probe has succeeded.
+A document cannot set it: neither a user who reapplies a Dataplane nor a proxy that sends its own on each connection
+knows whether the application responds. So the last result is kept, and a new inbound gets no traffic until its probe
+has succeeded.
 """
 
 from __future__ import annotations
@@ -32,8 +32,13 @@ def with_probed_states(resource: Resource, stored: Resource | None) -> Resource:
 
 
 def states_without_effect(sent: Resource, resource: Resource, *, are_probed: bool) -> Iterator[str]:
-    """One sentence for each state that a document sets in vain, or each probe if Envoys run none. sent: the decoded
-    document, resource: what is stored."""
+    """Yield a warning for each inbound state that a service probe overrides, and for each probe that never runs.
+
+    Args:
+        sent: The decoded document.
+        resource: The resource as it will be stored.
+        are_probed: Whether Envoys run service probes (`dpServer.hds.enabled`).
+    """
     if not DATAPLANE.owns(sent) or sent.spec.networking is None:
         return
     pairs = zip(sent.spec.networking.inbound, resource.spec.networking.inbound, strict=True)
@@ -62,5 +67,5 @@ def _probed(stored: Resource | None) -> dict[tuple[str, int, str, int], Any]:
 
 
 def _identity(inbound: Inbound) -> tuple[str, int, str, int]:
-    """What a probe's result is about: the port of the proxy, and that of the application."""
+    """Return the key under which a probe result stays valid: the proxy's and the application's address and port."""
     return inbound.address, inbound.port, inbound.service_address, inbound.service_port

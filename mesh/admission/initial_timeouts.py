@@ -20,7 +20,7 @@ _FLAG = "isChosen"
 
 
 def flag_timeouts(policy: Item) -> Item:
-    """Return the policy with the flag in each `to` element that sets one of the two timeouts."""
+    """Mark each `to` entry that sets `requestTimeout` or `perTryTimeout` with whether a user chose the value."""
     if policy.meta.kind not in _FIELDS or not elements(policy, "to"):
         return policy
     return replace(

@@ -69,7 +69,7 @@ _POLICIES: tuple[tuple[str, str, dict[str, Any]], ...] = (
 
 
 def kuma_default_policies(mesh: str) -> list[dict[str, Any]]:
-    """Return the documents of these policies for a mesh."""
+    """Return the documents of Kuma 2.14's initial policies for a mesh."""
     return [
         {"type": kind, "mesh": mesh, "name": f"{prefix}-{mesh}", "spec": spec}
         for kind, prefix, spec in _POLICIES

@@ -53,7 +53,11 @@ def kuma_version_of(resource: Resource, reader: Reader, default: KumaVersion) ->
 def validation_errors(
     document: Mapping[str, Any], resource: Resource, previous: Resource | None
 ) -> Iterator[FieldError]:
-    """Yield why Kuma 3.0 refuses a decoded document. resource: as it will be stored."""
+    """Yield the errors for which Kuma 3.0 rejects a document.
+
+    Args:
+        resource: The decoded document, as it will be stored.
+    """
     if KINDS[resource.kind].wrapped:  # it drops unknown fields of the old kinds
         yield from unknown(document)
     stored = previous.labels if previous is not None else {}
@@ -72,9 +76,9 @@ def validation_errors(
 
 
 def _changed_templates(resource: Resource, previous: Resource | None) -> Iterator[str]:
-    """The parts of a MeshIdentity's SPIFFE ID that a write changes."""
+    """Yield the field paths of the SPIFFE ID templates that an update of a MeshIdentity changes."""
     if resource.kind == "MeshIdentity" and previous is not None:
-        old, new = (each.spec.spiffe_id or SpiffeId() for each in (previous, resource))
+        old, new = (identity.spec.spiffe_id or SpiffeId() for identity in (previous, resource))
         if old.trust_domain != new.trust_domain:
             yield "spec.spiffeID.trustDomain"
         if old.path != new.path:
@@ -82,7 +86,7 @@ def _changed_templates(resource: Resource, previous: Resource | None) -> Iterato
 
 
 def edit_warnings(resource: Resource, previous: Resource | None) -> Iterator[str]:
-    """Changes that only Kuma 2.14 accepts."""
+    """Yield a warning for each change to a MeshIdentity's SPIFFE ID templates, which only Kuma 2.14 accepts."""
     for path in _changed_templates(resource, previous):
         effect = (
             "requests may fail until all proxies know the new IDs"

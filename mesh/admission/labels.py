@@ -50,14 +50,16 @@ _NOT_A_WORKLOAD = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControlPlane:
-    """The control plane that a resource is written through; its labels depend on it.
+    """The control plane that a resource is written through, which determines the resource's labels.
 
-    zone: name of the local zone, unused on Global. federated: the zone has a Global above it.
-    origin_required: off for `multizone.zone.disableOriginLabelValidation`.
-    compatibility: the Kuma version that new meshes get.
-    probes_services: off if `dpServer.hds.enabled` is false.
-    keeps_envoy_names: the zone was named while it was in use (ADR 191).
-    system_namespace: on Kubernetes, that of the mesh's operators.
+    Attributes:
+        zone: The name of the local zone; unused on Global.
+        federated: Whether the zone is connected to a global control plane.
+        origin_required: False if `multizone.zone.disableOriginLabelValidation` is set.
+        compatibility: The Kuma version that new meshes get.
+        probes_services: The setting `dpServer.hds.enabled`.
+        keeps_envoy_names: Whether the zone was named while in use, so that Envoy's names must not change (ADR 191).
+        system_namespace: On Kubernetes, the namespace of the mesh's operators.
     """
 
     mode: Mode
@@ -138,7 +140,7 @@ def _well_formed(labels: Mapping[str, str]) -> Iterator[FieldError]:
 def inherit_labels(
     resource: Resource, stored: Resource | None, control_plane: ControlPlane
 ) -> Mapping[str, str]:
-    """Return the labels of a document, and those that it cannot know.
+    """Return a document's labels, plus those that it inherits from the stored resource.
 
     A zone that has left its Global may change the copies that it got from there, whose labels still have their origin
     and their name there. On a Global that was taken over from Kuma, resources have the labels from which the zones
@@ -184,7 +186,10 @@ def compute_labels(resource: Resource, control_plane: ControlPlane) -> dict[str,
 
 
 def with_envoy_zone(kind: str, labels: Mapping[str, str], control_plane: ControlPlane) -> dict[str, str]:
-    """Return labels that have ENVOY_ZONE exactly if the resource needs it, whatever a client has sent."""
+    """Set or remove the label ENVOY_ZONE, whatever a client has sent, and return the resulting labels.
+
+    It keeps Envoy's resource names stable in a zone that was named while in use.
+    """
     computed = {label: value for label, value in labels.items() if label != ENVOY_ZONE}
     if control_plane.keeps_envoy_names and kind in _NAMED_IN_ENVOY and labels.get(ORIGIN) == "zone":
         computed[ENVOY_ZONE] = UNNAMED_ZONE
@@ -192,8 +197,10 @@ def with_envoy_zone(kind: str, labels: Mapping[str, str], control_plane: Control
 
 
 def only_sent(labels: Mapping[str, str], document: Mapping[str, Any]) -> dict[str, str]:
-    """Those of the labels to store that the document has, and the origin. For resources of another control plane, whose
-    copies in zones would change with their labels."""
+    """Drop the labels that the document did not contain, except the origin label.
+
+    This is for resources from another control plane, whose copies in zones would change with their labels.
+    """
     sent = document.get("labels") or {}
     return {label: value for label, value in labels.items() if label in sent or label == ORIGIN}
 

@@ -1,4 +1,4 @@
-"""Forms of documents that Kuma 3.0 removed. Here they stay in effect, also in meshes of that version.
+"""Finds the kinds, fields and values that Kuma 3.0 removed. They stay in effect here, even in 3.0 meshes.
 
 So a mesh can change its version first and its documents later. Each warning names a field that a Kuma 3.0 would refuse
 or ignore, for whoever shares the documents with one.
@@ -40,7 +40,7 @@ _FIELDS: Mapping[str, tuple[str, ...]] = {
 
 
 def find_removed_forms(resource: Resource) -> Iterator[tuple[str, str]]:
-    """(path, reason) of each removed form in a resource."""
+    """Yield the field path and reason for each part of a resource that Kuma 3.0 has removed."""
     kind = KINDS[resource.kind]
     if kind.name in _KINDS:
         yield "type", f"Kuma 3.0 does not have the kind {kind.name}"
@@ -55,7 +55,7 @@ def find_removed_forms(resource: Resource) -> Iterator[tuple[str, str]]:
 
 
 def _reference(path: str, value: Any) -> tuple[str, str] | None:
-    """What Kuma 3.0 refuses in a reference of a policy: the field and the reason."""
+    """Return the field and reason if a value is a targetRef or backendRef that Kuma 3.0 rejects, else None."""
     if (
         not isinstance(value, Mapping)
         or re.split(r"[.\[]", re.sub(r"\[\d+\]$", "", path))[-1] not in _SELECTORS
@@ -72,11 +72,11 @@ def _reference(path: str, value: Any) -> tuple[str, str] | None:
 
 
 def _members(value: Any, path: str) -> Iterator[tuple[str, Any]]:
-    """(path, value) of everything inside a JSON value."""
+    """Yield the path and value of each member of a JSON value, recursively."""
     if isinstance(value, Mapping):
-        inside = [(f"{path}.{name}" if path else name, each) for name, each in value.items()]
+        inside = [(f"{path}.{name}" if path else name, child) for name, child in value.items()]
     elif isinstance(value, list):
-        inside = [(f"{path}[{index}]", each) for index, each in enumerate(value)]
+        inside = [(f"{path}[{index}]", child) for index, child in enumerate(value)]
     else:
         return
     for where, member in inside:

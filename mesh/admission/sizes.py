@@ -39,19 +39,19 @@ GENERATED = frozenset({"availableServices"})
 
 
 def size_errors(resource: Resource) -> tuple[FieldError, ...]:
-    """Return what is too large in a resource; () if nothing is."""
+    """Return errors for the first few size limits that a resource exceeds; () if there are none."""
     excess = islice(_excess(resource), _ERRORS_MAX)
     return tuple(FieldError(field, reason) for field, _, reason in excess)
 
 
 def is_no_larger(resource: Resource, stored: Resource) -> bool:
-    """Return whether all that is too large in a resource is at least as large in the stored one."""
+    """Return whether no oversized field of a resource has grown, compared with the stored resource."""
     before = {field: size for field, size, _ in _excess(stored)}
     return all(size <= before.get(field, 0) for field, size, _ in _excess(resource))
 
 
 def _excess(resource: Resource) -> Iterator[tuple[str, int, str]]:
-    """(field, its size, reason) for each limit that is exceeded."""
+    """Yield the field path, its size and an error message for each limit that is exceeded."""
     root = "spec" if KINDS[resource.kind].wrapped else ""
     pending: list[tuple[str, str, Any]] = [("labels", "", resource.labels), (root, "", plain(resource.spec))]
     values = 0
@@ -62,15 +62,15 @@ def _excess(resource: Resource) -> Iterator[tuple[str, int, str]]:
             if len(value) > MAP_ENTRIES_MAX:
                 yield path, len(value), _too_many(len(value), "entries", MAP_ENTRIES_MAX, "remove some")
             pending += [
-                (f"{path}.{key}" if path else key, key, each)
-                for key, each in value.items()
-                if isinstance(each, (dict, list, tuple)) and key not in GENERATED
+                (f"{path}.{key}" if path else key, key, child)
+                for key, child in value.items()
+                if isinstance(child, (dict, list, tuple)) and key not in GENERATED
             ]
         else:
             if len(value) > (limit := LONG_LISTS.get(name, LIST_ITEMS_MAX)):
                 yield path, len(value), _too_many(len(value), "items", limit, _SPLIT)
             pending += [
-                (f"{path}[{at}]", "", each) for at, each in enumerate(value) if isinstance(each, dict)
+                (f"{path}[{at}]", "", child) for at, child in enumerate(value) if isinstance(child, dict)
             ]
     if values > RESOURCE_VALUES_MAX:
         yield root or "(document)", values, _too_many(values, "values", RESOURCE_VALUES_MAX, _SPLIT)
@@ -88,7 +88,10 @@ def _too_many(count: int, what: str, limit: int, remedy: str) -> str:
 
 
 def _route_entries(route: Any) -> int:
-    """Envoy has a route for each host name and match, and each lists all backends."""
+    """Count the combinations of host name, match and backend in a MeshHTTPRoute.
+
+    Envoy has a route for each host name and match, and each route lists all backends.
+    """
     return sum(
         max(len(to.hostnames or ()), 1)
         * max(len(rule.matches or ()), 1)

@@ -37,8 +37,9 @@ NAMED_AS_LABELS = frozenset({"Mesh", "Zone", "MeshService", "MeshExternalService
 def validate(resource: Resource, reader: Reader | None = None) -> list[FieldError]:
     """Return all errors of a resource that is about to be written, [] when there are none.
 
-    `reader` reads the state before the write: an update is compared with the stored resource of the
-    same key.  Without a reader, checks against other resources are skipped.
+    Args:
+        reader: The state before the write: an update is compared with the stored resource of the same key. Without it,
+            checks against other resources are skipped.
     """
     kind = KINDS[resource.kind]
     before = NoResources() if reader is None else reader
@@ -85,14 +86,14 @@ def _meta(resource: Resource, reader: Reader) -> Iterator[FieldError]:
         yield FieldError("name", "cannot be empty")
     elif len(resource.name) > NAME_CHARS_MAX:
         yield FieldError("name", f"value length must less or equal {NAME_CHARS_MAX}")
-    elif not is_1123_subdomain(resource.name) and not _known(resource, reader):
+    elif not is_1123_subdomain(resource.name) and not _has_stored_legacy_name(resource, reader):
         yield FieldError("name", _NOT_A_NAME)
     if kind.scope == "mesh" and not resource.mesh:
         yield FieldError("mesh", "cannot be empty")
 
 
-def _known(resource: Resource, reader: Reader) -> bool:
-    """Existing names of older versions, which allowed "_", remain valid."""
+def _has_stored_legacy_name(resource: Resource, reader: Reader) -> bool:
+    """Return whether a resource is already stored under a legacy name, which may contain "_" and remains valid."""
     return bool(_OLD_NAME.fullmatch(resource.name)) and reader.get(*resource.key) is not None
 
 
@@ -102,7 +103,7 @@ def chosen_name(resource: Resource) -> str:
 
 
 def warnings(resource: Resource) -> list[str]:
-    """Deprecations in the resource, as sentences for its author."""
+    """Return the deprecation warnings for a resource's author."""
     result = []
     if resource.kind in NAMED_AS_LABELS:
         errors = label_1035_errors(chosen_name(resource))

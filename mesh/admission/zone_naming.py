@@ -70,7 +70,7 @@ def client_entries(resource: Resource) -> tuple[Any, ...]:
 
 
 def for_both_names(entries: Sequence[Any], old: str, new: str) -> tuple[Any, ...]:
-    """Return `from` entries in which each one for the zone `old` is next to an equal one for `new`.
+    """Return `from` entries in which each entry for the old zone name has an adjacent copy for the new name.
 
     A client presents the old tag until it has a new certificate and a new connection. The two entries must be
     adjacent, because the last matching entry decides.

@@ -48,7 +48,7 @@ class Found(NamedTuple):
 
     @property
     def source(self) -> str:
-        """The place for messages. It reveals nothing that a reader of the resource cannot see."""
+        """The certificates' location, for messages. It reveals nothing that a reader of the resource cannot see."""
         return f"Secret {self.secret} in {self.path}" if self.secret else self.path
 
     @property

@@ -211,7 +211,7 @@ def diagnose_counters(
     """
     suspects = (name for name, count in statistics.items() if count and name.endswith(_ALL_NAMES))
     for name in islice(suspects, MATCHED_MAX):
-        for symptom in (each for each in SYMPTOMS if name.endswith(each.names)):
+        for symptom in (known for known in SYMPTOMS if name.endswith(known.names)):
             if match := re.fullmatch(f"{symptom.scope}(?:{'|'.join(map(re.escape, symptom.names))})", name):
                 cluster = match[1] if symptom.scope.startswith(r"cluster\.") else ""
                 yield Diagnostic(

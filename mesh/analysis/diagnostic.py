@@ -56,4 +56,6 @@ def problem_id(problem: Diagnostic) -> str:
 
 def by_urgency(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
     """Sort diagnostics with the most severe first. The order of the table CODES breaks ties."""
-    return sorted(diagnostics, key=lambda each: (_SEVERITIES.index(each.severity), _RANKS[each.code]))
+    return sorted(
+        diagnostics, key=lambda problem: (_SEVERITIES.index(problem.severity), _RANKS[problem.code])
+    )

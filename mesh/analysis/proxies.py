@@ -91,7 +91,9 @@ def zone_of(resource: Resource, own_zone: str) -> str:
 def _current_stream(insight: Resource | None) -> DiscoverySubscription:
     """Return a proxy's newest open xDS stream, or else its newest closed one, or else an empty placeholder."""
     streams = insight.spec.subscriptions if insight is not None else ()
-    candidates = [each for each in streams if each.connect_time and not each.disconnect_time] or streams
+    candidates = [
+        stream for stream in streams if stream.connect_time and not stream.disconnect_time
+    ] or streams
     return candidates[-1] if candidates else DiscoverySubscription()
 
 
@@ -104,8 +106,8 @@ def rejections_of(status: DiscoverySubscriptionStatus) -> tuple[RejectedResource
     counted = {"Cluster": status.cds, "Endpoints": status.eds, "Listener": status.lds, "Routes": status.rds}
     return status.rejections or tuple(
         RejectedResource(name, "(all responses)", message="see the control plane's log for Envoy's error")
-        for name, each in counted.items()
-        if each and each.responses_rejected not in _NONE and each.responses_acknowledged in _NONE
+        for name, counts in counted.items()
+        if counts and counts.responses_rejected not in _NONE and counts.responses_acknowledged in _NONE
     )
 
 
@@ -117,7 +119,7 @@ def _of_dataplane(proxy: Resource, closed: ClosedPorts) -> dict[str, Any]:
     networking, tag_sets, services = proxy.spec.networking, proxy.spec.tag_sets, proxy.spec.services
     if networking is None:
         return {"role": "sidecar", "status": "online", "tags": _pairs(proxy.labels), "caller": proxy.name}
-    inbounds = [each for each in networking.inbound if each.state != "Ignored"]
+    inbounds = [declared for declared in networking.inbound if declared.state != "Ignored"]
     unready = []
     ready_services = set()
     for inbound in inbounds:
@@ -132,9 +134,9 @@ def _of_dataplane(proxy: Resource, closed: ClosedPorts) -> dict[str, Any]:
         "caller": caller_name(proxy),
         "calls": _destinations(networking),
         "services": services,
-        "unready_services": tuple(sorted({each.service for each in unready} - ready_services)),
-        "ports": tuple(each.port for each in inbounds),
-        "unready_ports": tuple(each.port for each in unready),
+        "unready_services": tuple(sorted({entry.service for entry in unready} - ready_services)),
+        "ports": tuple(active.port for active in inbounds),
+        "unready_ports": tuple(entry.port for entry in unready),
         "unready_reasons": tuple(unready),
     }
 
@@ -150,13 +152,16 @@ def _zone_role(kind: str) -> str:
 
 
 def _destinations(networking: Networking) -> tuple[str, ...]:
-    names = {each.backend_ref.name if each.backend_ref else each.service for each in networking.outbound}
+    names = {
+        outbound.backend_ref.name if outbound.backend_ref else outbound.service
+        for outbound in networking.outbound
+    }
     if redirected := networking.transparent_proxying:
         names.update(redirected.reachable_services)
         if redirected.reachable_backends:
-            names.update(each.name for each in redirected.reachable_backends.refs)
+            names.update(ref.name for ref in redirected.reachable_backends.refs)
     return tuple(sorted(names - {""}))
 
 
 def _pairs(*mappings: Any) -> tuple[str, ...]:
-    return tuple(sorted({f"{name}={value}" for each in mappings for name, value in each.items()}))
+    return tuple(sorted({f"{name}={value}" for mapping in mappings for name, value in mapping.items()}))

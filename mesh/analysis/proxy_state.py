@@ -257,13 +257,13 @@ def _untrusted_on_global(
     trusted: dict[str, set[tuple[str, bytes]]] = {}
     for trust in trusts:
         pems = (bundle.pem.value.encode() for bundle in trust.spec.ca_bundles if bundle.pem is not None)
-        cas = {(trust.spec.trust_domain, each) for each in certificates_in(*pems)}
+        cas = {(trust.spec.trust_domain, certificate) for certificate in certificates_in(*pems)}
         trusted.setdefault(trust.zone if trust.origin == "zone" else "", set()).update(cas)
     shared = trusted.pop("", set())
     by_all = shared | set.intersection(*trusted.values()) if trusted else shared
     for zone, own in trusted.items():
         # A zone creates its CA even if it has no proxies, but then no request can fail.
-        if own - by_all and any(each.zone == zone for each in reader.list("Dataplane", mesh)):
+        if own - by_all and any(dataplane.zone == zone for dataplane in reader.list("Dataplane", mesh)):
             yield from ((zone, domain) for domain, _ in own - by_all)
 
 
@@ -276,7 +276,7 @@ def _untrusted_in_zone(
     """
     known = {trust.spec.trust_domain for trust in trusts}
     for service in MESH_SERVICE.list(reader, mesh):
-        ids = (each.value for each in service.spec.identities or () if each.type == "SpiffeID")
-        domains = {each.removeprefix("spiffe://").partition("/")[0] for each in ids}
+        ids = (identity.value for identity in service.spec.identities or () if identity.type == "SpiffeID")
+        domains = {spiffe_id.removeprefix("spiffe://").partition("/")[0] for spiffe_id in ids}
         if service.zone not in ("", zone) and known.isdisjoint(domains):
             yield from ((service.zone, domain) for domain in domains)

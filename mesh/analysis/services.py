@@ -99,7 +99,7 @@ def services_of(
 
 
 def kubernetes_port(service: ServiceSummary) -> tuple[str, int]:
-    """Return the SERVICE.NAMESPACE for which a service may stand, else "", and its port, or 0 for all."""
+    """Return the Kubernetes Service (NAME.NAMESPACE, or "") and port (0 for all) that a service may correspond to."""
     if service.type == MESH_SERVICE.name:
         return service.resource, 0
     name, namespace, port = parse_service_tag(service.name) or ("", "", 0)
@@ -142,8 +142,8 @@ def _count_unmeshed(reader: Reader, service: ServiceSummary) -> None:
     if details is None or details.mesh != service.mesh:
         return
     for pods in details.unmeshed:
-        ports = [each for each in pods.ports if port in (0, each.port)]
-        if any(accepts_plain_text(reader, service.mesh, pods.labels, each) for each in ports):
+        ports = [pod_port for pod_port in pods.ports if port in (0, pod_port.port)]
+        if any(accepts_plain_text(reader, service.mesh, pods.labels, pod_port) for pod_port in ports):
             service.unmeshed += len(pods.addresses)
         elif ports:
             service.left_out += len(pods.addresses)

@@ -1,4 +1,7 @@
-"""The effects that only some values of a field have. Values are in JSON form, and may not have been validated yet."""
+"""Declares the restricted effects that depend on a field's value, such as an endpoint with a loopback address.
+
+Values are in JSON form, and may not have been validated yet.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ _INTERVAL_MS_MIN = 100
 
 
 class Context(NamedTuple):
-    """The facts outside a spec on which its effects depend.
+    """The facts outside a spec that determine whether its values need extra privileges.
 
     Attributes:
         reaches_egress: Whether the resource can apply to a ZoneEgress. That of a namespace or another zone cannot.

@@ -30,7 +30,7 @@ _COPIED_INTO_ROUTES = ("MeshRetry", "MeshLoadBalancingStrategy")
 
 
 class Cost(NamedTuple):
-    """The cost of one entry of `to`, for each port of its target.
+    """The proxy memory that one `to` entry of a policy needs, for each port of its target.
 
     Attributes:
         field: The path of the entry, or of its field that sizes a hash table.
@@ -52,7 +52,7 @@ class Cost(NamedTuple):
 
 
 def costs_of(kind: str, spec: Json, namespace: str) -> Iterator[Cost]:
-    """Yield the cost of each entry of a policy's `to`."""
+    """Yield the proxy memory cost of each entry of a policy's `to`."""
     for position, entry in enumerate(spec.get("to") or ()):
         target = entry["targetRef"]
         config = entry.get("default") or {}
@@ -79,7 +79,11 @@ def costs_of(kind: str, spec: Json, namespace: str) -> Iterator[Cost]:
 
 
 def estimate_bytes(costs: Sequence[tuple[Cost, int]]) -> list[int]:
-    """Return the memory of each entry, given with its number of ports. Entries for one service multiply each other."""
+    """Estimate the proxy memory of each `to` entry in bytes. Entries for the same service multiply each other.
+
+    Args:
+        costs: Each entry's cost, with the number of its target's ports.
+    """
     routes: Counter[str] = Counter()
     subsets: Counter[str] = Counter()
     for cost, ports in costs:
@@ -116,7 +120,10 @@ def _config_bytes(config: Any) -> int:
 
 
 def _hash_tables(config: Json) -> Iterator[tuple[int, str]]:
-    """Yield the bytes and the field of each table. A size counts under any type, which another policy can change."""
+    """Yield the size in bytes and the field path of each load balancer hash table in a policy config.
+
+    A configured size counts whatever the balancer's type is, because another policy can change the type.
+    """
     balancer = config.get("loadBalancer") or {}
     if balancer.get("type") == "RingHash" or "ringHash" in balancer:
         size = (balancer.get("ringHash") or {}).get("minRingSize", _RING_SIZE)

@@ -1,4 +1,4 @@
-"""The effect of each kind that users can write, and of the fields that have a further effect.
+"""Declares the effects of each writable kind and of its sensitive fields, which determine who may write them.
 
 A value has the effects of its kind and of all fields on its path. The fields without a further effect are listed in
 plain_fields.py. A test requires a declaration for every field; without one, only administrators can set it.
@@ -91,12 +91,16 @@ FIELD_EFFECTS: Mapping[type, Mapping[str, Declaration]] = {
 
 
 def effect_of_kind(kind: str) -> Effect:
-    """Return the effect that every resource of a kind has."""
+    """Return the effect that every resource of a kind has, which determines who may write the kind."""
     return KIND_EFFECTS.get(kind, effects.UNDECLARED)
 
 
 def kinds_allowed_for(owner: Owner, *, as_producer: bool = False) -> tuple[str, ...]:
-    """Return the kinds that an owner may write; as a producer, for the proxies of other owners."""
+    """Return the kinds that an owner may write.
+
+    Args:
+        as_producer: Whether the resource would configure the proxies of other owners.
+    """
     return tuple(
         kind for kind, effect in KIND_EFFECTS.items() if effect.allows(owner, as_producer=as_producer)
     )

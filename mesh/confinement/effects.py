@@ -11,7 +11,7 @@ from typing import Literal
 
 
 class Owner(Flag):
-    """A confined author. A namespace has further flags if the settings list it."""
+    """A type of author with restricted rights. A namespace has further flags if the settings list it."""
 
     NOBODY = 0
     MESH = auto()
@@ -29,7 +29,7 @@ _TRUSTED = Owner.MESH | Owner.TRUSTED_NAMESPACE
 
 @dataclass(frozen=True, eq=False)
 class Effect:
-    """An effect of a kind, a field or a value.
+    """A security-relevant consequence of writing a kind, field or value, with the owners that may cause it.
 
     Attributes:
         description: A predicate for refusals and the reference, such as "affects the whole mesh".
@@ -45,7 +45,11 @@ class Effect:
     secret_kind: Literal["Secret", "GlobalSecret"] | None = None
 
     def allows(self, owner: Owner, *, as_producer: bool = False) -> bool:
-        """Return whether an owner may cause this effect; as a producer, in the proxies of other owners."""
+        """Return whether an owner may cause this effect.
+
+        Args:
+            as_producer: Whether the effect would be in the proxies of other owners.
+        """
         return bool(owner & (self.producers if as_producer else self.owners))
 
 

@@ -18,7 +18,7 @@ from mesh.kinds.policy_checks import header_text
 
 
 class Syntax(NamedTuple):
-    """The forms of an operator.
+    """The argument syntax of one Envoy command operator.
 
     Attributes:
         argument: A regular expression for the text in parentheses; it matches "" if that is optional.
@@ -106,7 +106,10 @@ def format_errors(kind: str, spec: Mapping[str, Any]) -> Iterator[FieldError]:
 
 
 def _fill_placeholder(token: re.Match[str]) -> str:
-    """Only whole tokens count: Kuma's own cases have placeholders between escaped percent signs."""
+    """Return a format token with Kuma's placeholders, such as %KUMA_MESH%, replaced by "-".
+
+    Only whole tokens count: Kuma's own test cases have placeholders between escaped percent signs.
+    """
     return _PLACEHOLDER.sub("-", token[0])
 
 

@@ -1,4 +1,4 @@
-"""Finds the effects of a spec by following the declarations of its fields."""
+"""Finds the restricted effects that a spec has, by walking its fields along their declarations."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class NotConfined(ValueError):
 
 
 class Field(NamedTuple):
-    """A field of a struct.
+    """A field of a resource's spec, with its declared effects.
 
     Attributes:
         name: Its name in documents.
@@ -40,7 +40,7 @@ class Field(NamedTuple):
 
 
 class Use(NamedTuple):
-    """One effect of a resource.
+    """One occurrence of a restricted effect in a resource: the effect, and the field or kind that causes it.
 
     Attributes:
         subject: The path of the field; for the effect of a kind, words that name the kind.
@@ -55,7 +55,7 @@ class Use(NamedTuple):
 
     @property
     def reason(self) -> str:
-        """The field, its effect and the remedy, for a refusal."""
+        """The text for a rejected write: the field, its effect and the remedy."""
         if self.condition is None:
             return f"{self.subject} {self.effect.description}"
         values = self.condition.subject + (f" ({self.detail[:_DETAIL_CHARS_MAX]})" if self.detail else "")
@@ -84,13 +84,16 @@ def uses_of(kind: str, spec: Json, context: Context) -> Iterator[Use]:
 
 
 def values_with(declared: Effect | Condition, kind: str, spec: Json) -> Iterator[tuple[str, Any]]:
-    """Yield the path and value of each field of a spec that has a declaration. A list yields its items."""
+    """Yield the path and value of each field of a spec that has a given effect or condition. A list yields its items.
+
+    The condition itself is not evaluated.
+    """
     return ((path, value) for path, other, value in _declared_values(kind, spec) if other is declared)
 
 
 @cache
 def fields_of(struct: type) -> tuple[Field, ...]:
-    """Return the fields of a struct with their declarations."""
+    """Return the fields of a struct with their declared effects."""
     info = inspect.type_info(struct)
     assert isinstance(info, inspect.StructType)
     declarations: dict[str, Declaration] = dict.fromkeys(PLAIN_FIELDS.get(struct, "").split(), ())
@@ -114,7 +117,10 @@ def all_fields(struct: type, prefix: str = "") -> Iterator[tuple[str, Field]]:
 
 
 def _operators_in_any_field(kind: str, spec: Json) -> Iterator[Use]:
-    """Find restricted operators everywhere, in case Envoy formats a field that is not declared so (ADR 136)."""
+    """Yield the restricted Envoy command operators in all strings and keys of a spec.
+
+    This is a safety net in case Envoy formats a field that is not declared as a format (ADR 136).
+    """
     for path, text in texts_in(spec, _root(kind), with_keys=True):
         for operator in restricted_in_text(text):
             yield Use(path, conditions.FORMAT.effect, conditions.FORMAT, operator)

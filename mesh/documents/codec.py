@@ -45,7 +45,7 @@ __all__ = [
 
 # Types check the form of a duration, not its range. One that is out of range has six consecutive digits.
 _SIX_DIGITS = re.compile(rb"[0-9]{6}")
-# Of decoding a document and of admitting it, which is counted here because it must be before either.
+# The work units for decoding and admitting one value. Both are charged here, before either starts.
 _WORK_PER_VALUE = 8
 _encode = msgspec.json.Encoder(order=None).encode
 _decode = msgspec.json.Decoder().decode
@@ -63,7 +63,7 @@ class _Head(msgspec.Struct, gc=False):
 
 
 class _HeadFields(msgspec.Struct):
-    """The same fields, as the slow path checks them."""
+    """The common fields of flat documents, with the types against which the slow path reports errors."""
 
     type: str | None = None
     mesh: str | None = None
@@ -84,19 +84,24 @@ def decode(
     mesh: str | None = None,
     name: str | None = None,
 ) -> Resource:
-    """Decode a document. `kind`, `mesh` and `name` (of a URL) fill in absent fields, and must agree with present ones.
+    """Decode a document into a resource.
 
-    A mesh-scoped document without a mesh belongs to mesh "default". Checks the structure only;
+    A mesh-scoped document without a mesh belongs to mesh "default". Only the structure is checked;
     `mesh.admission.validation.validate` checks the meaning.
 
-    Raises Undecodable if the document is not a resource, otherwise Invalid with all its errors.
+    Args:
+        kind, mesh, name: The values in the request's URL. They fill in absent fields, and must agree with present ones.
+
+    Raises:
+        Undecodable: The document is not a resource.
+        Invalid: The document has structural errors, or disagrees with the URL.
     """
     raw = _to_json(document)
     declared = _kind_of(document, kind)
     if "apiVersion" in document:
         raw = _encode(from_kubernetes(_decode(raw), declared))
-    resource = _at_once(raw, declared) or _with_care(_decode(raw), declared)
-    return _agreed(resource, declared, kind, mesh, name)
+    resource = _decode_fast(raw, declared) or _decode_slow(_decode(raw), declared)
+    return _with_url_fields(resource, declared, kind, mesh, name)
 
 
 def _to_json(document: Mapping[str, Any]) -> bytes:
@@ -148,8 +153,8 @@ def _kind_of(document: Mapping[str, Any], kind: str | None) -> Kind:
     return declared
 
 
-def _at_once(raw: bytes, kind: Kind) -> Resource | None:
-    """Decode a document, unless it has errors, or may have other spellings of fields and values."""
+def _decode_fast(raw: bytes, kind: Kind) -> Resource | None:
+    """Decode a document on the fast path; None if it has errors or may need normalizing first."""
     if _SIX_DIGITS.search(raw) or (not kind.wrapped and protobuf_json.may_vary(raw)):
         return None
     try:
@@ -167,8 +172,8 @@ def _typed(raw: bytes, kind: Kind) -> Resource:
     return Resource(kind.name, head.mesh, head.name, head.labels, spec, status)
 
 
-def _with_care(document: dict[str, Any], kind: Kind) -> Resource:
-    """Decode a document in any spelling. Raise Invalid with all its errors."""
+def _decode_slow(document: dict[str, Any], kind: Kind) -> Resource:
+    """Decode a document on the slow path, which accepts Protobuf's JSON variants. Raise Invalid with all its errors."""
     if not kind.wrapped:
         document = protobuf_json.normalize(kind.spec_type, document)
     document = _plain(document)
@@ -207,10 +212,10 @@ def _plain(value: Any) -> Any:
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
-def _agreed(
+def _with_url_fields(
     resource: Resource, kind: Kind, kind_name: str | None, mesh: str | None, name: str | None
 ) -> Resource:
-    """Fill in the fields of the URL, and check that the document agrees with them."""
+    """Fill in the mesh and name from the request's URL. Raise Invalid if the document disagrees with the URL."""
     errors: list[FieldError] = []
     if kind_name is not None and kind.name != kind_name:
         errors.append(_differs("type"))
@@ -350,13 +355,13 @@ _encode_stored = msgspec.json.Encoder(order="deterministic").encode
 
 
 def encode_value(resource: Resource) -> bytes:
-    """Return what the log stores of a resource. Equal resources have equal bytes."""
+    """Encode a resource's spec, labels and status for the Raft log. Equal resources have equal bytes."""
     stored = _stored_type(resource.kind)
     return _encode_stored(stored(resource.spec, dict(resource.labels), resource.status))
 
 
 def decode_value(key: ResourceKey, value: bytes, version: int, created_ms: int, modified_ms: int) -> Resource:
-    """Return a resource from its record. `key` may be any (kind, mesh, name).
+    """Decode a resource from its record in the Raft log. The key may be a plain (kind, mesh, name) tuple.
 
     Raises Undecodable for a kind or bytes that this version cannot read.
     """

@@ -29,5 +29,5 @@ KEPT_FROM = "raftmesh.io/kept-from"
 
 
 def kept_from(cluster: str) -> dict[str, str]:
-    """Return the label of what a zone has kept from the Global with this id."""
+    """Return the label that marks the resources which a zone has kept from the Global with this cluster ID."""
     return {KEPT_FROM: hashlib.sha256(cluster.encode()).hexdigest()[:16]}

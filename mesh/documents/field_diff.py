@@ -1,4 +1,4 @@
-"""What differs between two documents, field by field: `~ spec.to[0].default.x: 1 -> 2`.
+"""Compares two documents field by field, with output such as `~ spec.to[0].default.x: 1 -> 2`.
 
 Lists are compared by position: a person who reads a policy counts its rules. Key material is compared, but
 never shown.
@@ -31,7 +31,7 @@ class FieldChange(NamedTuple):
     after: Any = None
 
     def __str__(self) -> str:
-        """`+ path: new`, `- path: old`, `~ path: old -> new`."""
+        """Format the change as `+ path: new`, `- path: old` or `~ path: old -> new`."""
         shown = {"add": _text(self.after), "remove": _text(self.before)}
         text = shown.get(self.op, f"{_text(self.before)} -> {_text(self.after)}")
         return f"{_SIGNS[self.op]} {self.path}: {text}"
@@ -47,7 +47,7 @@ class FieldChange(NamedTuple):
 
 
 def of_document(document: Mapping[str, Any]) -> FieldChange:
-    """Return the inverse of FieldChange.document."""
+    """Parse a FieldChange from the JSON form that the API returns."""
     return FieldChange(document["op"], document["path"], document.get("before"), document.get("after"))
 
 
@@ -56,7 +56,7 @@ def field_changes(before: Mapping[str, Any] | None, after: Mapping[str, Any] | N
 
     None stands for an absent resource.
     """
-    old, new = (redacted_document(each) if each is not None else {} for each in (before, after))
+    old, new = (redacted_document(document) if document is not None else {} for document in (before, after))
     return [
         FieldChange(op, _path(steps), _at(old, steps, op != "add"), _at(new, steps, op != "remove"))
         for op, steps in _diff((), _fields(before), _fields(after))

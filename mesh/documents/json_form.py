@@ -1,4 +1,4 @@
-"""Parts of the JSON form: structs as plain values, times as strings."""
+"""Converts structs to plain JSON values, and timestamps to RFC 3339 strings."""
 
 from __future__ import annotations
 

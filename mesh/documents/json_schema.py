@@ -97,7 +97,7 @@ def _bounds(info: Any, names: tuple[tuple[str, str], ...]) -> Schema:
 
 
 def _union(info: mi.UnionType) -> Schema:
-    """Optional is not a separate type in a document: a null field is an absent field."""
+    """Return the schema of a union without its None option, because a null field counts as absent."""
     options = [_schema(option) for option in info.types if not isinstance(option, mi.NoneType)]
     return options[0] if len(options) == 1 else {"anyOf": options}
 

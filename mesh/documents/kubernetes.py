@@ -35,8 +35,11 @@ _OF_UNIVERSAL = frozenset({K8S_NAMESPACE, DISPLAY_NAME, ENV, ORIGIN, ZONE, ENVOY
 
 
 def from_kubernetes(manifest: dict[str, Any], kind: Kind) -> dict[str, Any]:
-    """The flat form of a manifest. Its mesh comes from a label, and its namespace becomes one, except that of the
-    system, in which resources of VMs are exported."""
+    """Convert a Kubernetes manifest to a flat API document.
+
+    The mesh comes from the field `mesh` or the mesh label. The namespace becomes a label, unless it is the system
+    namespace, in which the resources of VMs are exported.
+    """
     metadata = manifest.get("metadata")
     metadata = metadata if isinstance(metadata, dict) else {}
     labels = metadata.get("labels") or {}

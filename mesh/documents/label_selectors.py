@@ -19,7 +19,7 @@ _SET = re.compile(rf"({_WORD})\s+(in|notin)\s*\((\s*{_WORD}\s*(?:,\s*{_WORD}\s*)
 
 @dataclass(frozen=True)
 class Requirement:
-    """One term: the label has one of the values, or any value if there are none; or the opposite."""
+    """One term of a label selector, possibly negated: the label has one of the values or, without values, exists."""
 
     label: str
     values: tuple[str, ...]
@@ -34,7 +34,10 @@ class Requirement:
         return len(self.values) == 1 and not self.is_negated
 
     def __str__(self) -> str:
-        """Never use `!=`: an earlier release reads `a!=b` as the label `a!`, but refuses `notin`."""
+        """Format the term in kubectl's syntax.
+
+        It never uses `!=`: an earlier release reads `a!=b` as the label `a!`, but rejects `notin`.
+        """
         if self.is_equality:
             return f"{self.label}={self.values[0]}"
         if self.values:
@@ -53,12 +56,12 @@ class Requirements:
 
     @property
     def equalities(self) -> dict[str, str]:
-        """The part by which the API can filter a list."""
+        """The `label=value` terms, which are the only ones by which the API can filter a list."""
         return {term.label: term.values[0] for term in self.terms if term.is_equality}
 
     @property
     def requires_value(self) -> bool:
-        """Whether a term has `=` or `in`. Other selectors tend to match what nobody has labelled."""
+        """Whether a term has `=` or `in`. Other selectors tend to match unlabelled resources too."""
         return any(term.values and not term.is_negated for term in self.terms)
 
     def __str__(self) -> str:
@@ -69,7 +72,7 @@ EVERYTHING = Requirements()
 
 
 def parse_selector(*texts: str) -> Requirements:
-    """Return the terms of all texts. Raises ValueError, which names the invalid term."""
+    """Parse label selectors and combine their terms. Raises ValueError, which names the invalid term."""
     return Requirements(tuple(_parse_term(term.strip()) for text in texts for term in _TERM.findall(text)))
 
 

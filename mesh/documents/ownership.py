@@ -18,20 +18,21 @@ MIRROR = "raftmesh.io/mirror"
 
 
 def is_from_kubernetes(resource: Resource, mode: str) -> bool:
-    """Return whether a stored resource was made from an object in the cluster of this control plane.
+    """Return whether a stored resource was made from an object in this control plane's Kubernetes cluster.
 
-    mode: of this control plane, "zone" or "global".
+    Args:
+        mode: This control plane's mode, "zone" or "global".
     """
     return SOURCE_KIND in resource.labels and resource.origin != ("zone" if mode == "global" else "global")
 
 
 def source_namespace(resource: Resource) -> str:
-    """Return the namespace of the object from which a resource was made; "" for kinds of the cluster."""
+    """Return the namespace of the Kubernetes object from which a resource was made; "" if it is cluster-scoped."""
     return resource.labels.get(SOURCE_NAMESPACE, resource.namespace)
 
 
 def where_to_change(resource: Resource) -> str:
-    """Return the sentence that tells the author of a refused write where a resource from Kubernetes is changed."""
+    """Return the error text that tells a user how to change a Kubernetes-owned resource with kubectl."""
     kind, namespace = resource.labels[SOURCE_KIND], source_namespace(resource)
     option = f" -n {namespace}" if namespace else ""
     subject = f'{resource.kind} "{resource.name}"'
@@ -46,5 +47,5 @@ def where_to_change(resource: Resource) -> str:
 
 
 def without_source(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the labels for a resource that gets another owner, whose cluster has no object for it."""
+    """Return labels without the Kubernetes source labels, for a resource whose new owner has no object for it."""
     return {name: value for name, value in labels.items() if name not in (SOURCE_KIND, SOURCE_NAMESPACE)}

@@ -36,7 +36,7 @@ def _rewriter(spec_type: Hashable) -> Rewrite:
 
 
 def _rewrite_for(kind: inspect.Type) -> Rewrite | None:
-    """The function that rewrites values of one type; None if it contains no duration."""
+    """Return a function that canonicalizes the durations in values of a type; None if the type contains none."""
     if isinstance(kind, inspect.Metadata):
         if (kind.extra or {}).get("format") == "duration":
             return _duration

@@ -9,7 +9,7 @@ _VALUES = {
 
 
 def parse_bool(text: str) -> bool:
-    """Return the value of a text such as `true` or `0`. Raises ValueError."""
+    """Parse a boolean such as `true` or `0`. Raises ValueError."""
     if text not in _VALUES:
         raise ValueError(f"{text[:40]!r} must be true or false")
     return _VALUES[text]

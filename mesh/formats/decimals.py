@@ -6,7 +6,7 @@ from decimal import Decimal, InvalidOperation
 
 
 def decimal(value: int | float | str) -> Decimal:
-    """Return the exact number. Raises ValueError with the text."""
+    """Convert a number or numeric string to an exact Decimal. Raises ValueError if it is not a number."""
     try:
         return Decimal(str(value))
     except InvalidOperation:
@@ -14,5 +14,5 @@ def decimal(value: int | float | str) -> Decimal:
 
 
 def number(value: int | str) -> float:
-    """Return the number as a float. Raises ValueError with the text."""
+    """Convert an integer or numeric string to a float. Raises ValueError if it is not a number."""
     return float(decimal(value))

@@ -103,5 +103,5 @@ def _decimal(total: int, scale: int) -> str:
 
 
 def canonical(text: str) -> str:
-    """Return the form in which Go formats a Go duration."""
+    """Normalize a Go duration to the form that Go prints, such as "1m0s" for "60s". Raises ValueError."""
     return format_ns(parse_ns(text))

@@ -1,6 +1,6 @@
-"""The functions of Go's templates, for values that are texts, numbers, booleans or nil.
+"""The builtin functions of Go templates, for strings, numbers, booleans and nil.
 
-Texts are limited, since a template can double one in each action.
+The length of strings is limited, since a template can double one in each action.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ class TemplateError(ValueError):
 
 
 def check_length(text: str) -> str:
-    """Return the text, unless it is too long for a name."""
+    """Return a rendered string unchanged. Raises TemplateError if it is longer than TEMPLATE_CHARS_MAX."""
     if len(text) > TEMPLATE_CHARS_MAX:
         raise TemplateError(f"template: the result is longer than {TEMPLATE_CHARS_MAX} characters")
     return text
 
 
 def format_value(value: Any) -> str:
-    """Return a value as an action prints it."""
+    """Format a value as a Go template prints it."""
     if value is None:
         return "<no value>"
     if isinstance(value, bool):

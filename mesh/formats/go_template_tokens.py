@@ -33,7 +33,12 @@ class Token(NamedTuple):
 
 
 class Action(NamedTuple):
-    """One action. end: the position after it. trims_before, trims_after: it removes the space around it."""
+    """One tokenized `{{ ... }}` action of a Go template.
+
+    Attributes:
+        end: The position in the template just after the action.
+        trims_before, trims_after: Whether `{{-` or `-}}` removes the adjacent whitespace.
+    """
 
     tokens: list[Token]
     end: int
@@ -43,7 +48,7 @@ class Action(NamedTuple):
 
 
 def tokens_at(text: str, start: int) -> Action:
-    """Return the action that begins at `start`. Raises TemplateError."""
+    """Tokenize the `{{ ... }}` action that begins at a position in a template. Raises TemplateError."""
     at = start + 2
     trims_before = text.startswith("-", at) and text[at + 1 : at + 2] in tuple(_SPACE)
     at += trims_before

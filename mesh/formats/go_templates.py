@@ -1,4 +1,4 @@
-"""Go's templates, as far as names need them: fields, labels, functions, pipes, variables, `if` and `with`.
+"""The subset of Go templates that names need: fields, labels, functions, pipes, variables, `if` and `with`.
 
 Parsing turns a template into closures, which are evaluated for each name. There are no loops and no recursion, so an
 evaluation takes at most as many steps as the template has characters.
@@ -24,7 +24,7 @@ _ROOT = object()  # the dot, where it is the object with all fields
 
 @dataclass(slots=True)
 class _Scope:
-    """What an evaluation reads. `variables` are those of the whole template."""
+    """The data against which a template is evaluated. Variables are shared by the whole template."""
 
     fields: Mapping[str, str]
     labels: Mapping[str, str]
@@ -75,7 +75,10 @@ class _Parser:
         return TemplateError(f"template: :{self._text.count(chr(10), 0, self._at) + 1}: {message}")
 
     def parts(self, depth: int) -> tuple[tuple[_Part, ...], list[Token]]:
-        """What follows, up to `end` or `else`: the parts, and the action that ended them; [] at the end of the text."""
+        """Parse up to the next `end` or `else`. Return the parts, and that action's tokens or [] at the end of input.
+
+        Raises TemplateError.
+        """
         if depth > _DEPTH_MAX:
             raise self.error("nested too deeply")
         parts: list[_Part] = []
@@ -121,7 +124,7 @@ class _Parser:
             raise self.error(f'undefined variable "{name}"')
 
     def _branch(self, tokens: list[Token], depth: int) -> _Value:
-        """`if` or `with`, up to its `end`."""
+        """Parse an `if` or `with` block up to its `end`, and return its evaluator."""
         is_with = tokens[0].text == "with"
         condition = _Pipeline(self, tokens[1:]).parsed()
         then, ending = self.parts(depth + 1)
@@ -157,7 +160,7 @@ class _Pipeline:
         return value
 
     def _peek(self) -> str:
-        """The next mark, or "" for an operand or the end."""
+        """Return the next punctuation token without consuming it: "" for an operand, and ")" at the end."""
         token = self._tokens[self._next] if self._next < len(self._tokens) else Token("mark", ")")
         return token.text if token.kind == "mark" else ""
 
@@ -171,7 +174,7 @@ class _Pipeline:
         return value
 
     def _command(self, depth: int, piped: _Value | None) -> _Value:
-        """A value, or a function with its arguments; the value before a "|" is the last one."""
+        """Parse one pipeline stage: a value or a function call. A piped value becomes the call's last argument."""
         function = ""
         if self._next < len(self._tokens) and self._tokens[self._next].kind == "function":
             function = self._function()
@@ -218,7 +221,11 @@ class _Pipeline:
 
 
 def _path(variable: str, names: list[str]) -> _Value:
-    """A variable ("$": all fields) or, for "", the dot; then fields of it."""
+    """Return an evaluator for a field path such as `.Name` or `$x.Name`.
+
+    Args:
+        variable: The start of the path: a variable's name, "$" for the root object, or "" for the dot.
+    """
 
     def find(scope: _Scope) -> Any:
         value = scope.dot if not variable else _ROOT if variable == "$" else scope.variables.get(variable)
@@ -228,7 +235,7 @@ def _path(variable: str, names: list[str]) -> _Value:
                     f"can't evaluate field {name}: {format_value(value)[:60]!r} has no fields"
                 )
             if name not in scope.fields:
-                known = ", ".join(f".{each}" for each in sorted(scope.fields))
+                known = ", ".join(f".{field_name}" for field_name in sorted(scope.fields))
                 raise TemplateError(f"unknown field .{name}; available fields: {known}")
             value = scope.fields[name]
         return value
@@ -237,7 +244,7 @@ def _path(variable: str, names: list[str]) -> _Value:
 
 
 def _shown(value: _Value) -> _Value:
-    """What an action prints."""
+    """Wrap an evaluator so that it returns its value as printed text."""
 
     def show(scope: _Scope) -> str:
         result = value(scope)

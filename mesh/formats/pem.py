@@ -66,12 +66,15 @@ def fingerprints(text: bytes) -> list[str]:
 
 
 def parse_fingerprints(text: str) -> tuple[str, ...]:
-    """Return the first fingerprints of a comma-separated list that a client has sent."""
+    """Return at most 16 certificate fingerprints from a comma-separated list that a client has sent."""
     return tuple(re.findall("[0-9a-f]{16}", text[:1000])[:16])
 
 
 def chains_in(text: bytes) -> tuple[Chain, ...]:
-    """Return the chains in a text, the first to expire first. A bundle of roots has one for each of them."""
+    """Return the validity period of each certificate chain in PEM data, the first to expire first.
+
+    In a bundle of roots, each root is a chain.
+    """
     # Only the certificates are cached, never a key beside them.
     return _chains_of(tuple(_CERTIFICATE.findall(text)[:_CERTIFICATES_MAX]))
 
@@ -122,7 +125,10 @@ def _read_link(block: bytes) -> _Link | None:
 
 
 def _merge_renewals(namesakes: list[_Link]) -> _Link:
-    """A renewed CA is often listed beside its former certificate, and verifiers take the one that is valid."""
+    """Merge CA certificates with the same subject into one, valid from the earliest start to the latest expiry.
+
+    A renewed CA is often listed beside its former certificate, and verifiers take the one that is valid.
+    """
     last = max(namesakes)
     begins_s = min(link.period.begins_s for link in namesakes)
     return last._replace(period=last.period._replace(begins_s=begins_s))

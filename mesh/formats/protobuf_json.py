@@ -29,17 +29,17 @@ _BREAKS = str.maketrans("", "", "\r\n")
 
 
 def may_vary(raw: bytes) -> bool:
-    """Return whether a JSON text may have spellings that the compiled decoders would silently misread."""
+    """Return whether JSON may use Protobuf variants, such as snake_case, that the fast decoders would misread."""
     return _VARIANTS.search(raw) is not None
 
 
 def normalize(declared: Any, value: Any) -> Any:
-    """Return the JSON value in the plain form of a declared type. Unknown fields of objects are kept."""
+    """Rewrite the Protobuf JSON variants in a value to the declared type's canonical form. Unknown fields are kept."""
     return _plain(_info(declared), value)
 
 
 def read(declared: type[_T], value: Any) -> _T:
-    """Return the typed value of a JSON value. Raises Invalid with all its errors."""
+    """Normalize a Protobuf JSON value and convert it to the declared type. Raises Invalid with all its errors."""
     plain = normalize(declared, value)
     if errors := structural.validation_errors(declared, plain, ""):
         raise Invalid(errors)
@@ -57,7 +57,7 @@ def _plain(info: mi.Type, value: Any) -> Any:
             return value.translate(_BREAKS)
         info = info.type
     if isinstance(info, mi.UnionType):
-        return _plain(next(each for each in info.types if not isinstance(each, mi.NoneType)), value)
+        return _plain(next(option for option in info.types if not isinstance(option, mi.NoneType)), value)
     if isinstance(info, mi.StructType) and isinstance(value, dict):
         return _struct(info, value)
     if isinstance(info, mi.VarTupleType) and isinstance(value, list):
@@ -76,7 +76,7 @@ def _struct(info: mi.StructType, value: dict[str, Any]) -> dict[str, Any]:
     members = _enumerations(info.cls)
     for field in info.fields:
         given = rest.pop(field.name, None)
-        # If both spellings are there, the one of the documentation wins.
+        # If both spellings are present, the documented one wins over snake_case.
         given = rest.pop(field.encode_name, given)
         if given is None:
             continue
@@ -88,7 +88,7 @@ def _struct(info: mi.StructType, value: dict[str, Any]) -> dict[str, Any]:
 
 
 def _zero(info: mi.Type) -> Any:
-    """What null means as an item of a list or map."""
+    """Return the zero value that null stands for as an item of a list or map."""
     while isinstance(info, mi.Metadata):
         info = info.type
     if isinstance(info, mi.StrType):
@@ -111,7 +111,7 @@ def _enumerations(struct: type) -> Mapping[str, Mapping[int, str]]:
     """
     by_field: dict[str, Mapping[int, str]] = {}
     for name, hint in get_type_hints(struct, include_extras=True).items():
-        extra = next((each.extra or {} for each in getattr(hint, "__metadata__", ())), {})
+        extra = next((meta.extra or {} for meta in getattr(hint, "__metadata__", ())), {})
         for option in (hint, *get_args(hint)):
             if get_origin(option) is Literal:
                 members = get_args(option)

@@ -28,8 +28,13 @@ _SUBSTITUTION = re.compile(r"(?:[^\\]|\\[0\\])*")
 
 
 class Checked(NamedTuple):
-    """error: why the pattern is invalid, or "". instructions: the size of its program. work: the units of work
-    (mesh/work) that compiling it takes."""
+    """The result of compiling a pattern with RE2.
+
+    Attributes:
+        error: Why the pattern is invalid, or "".
+        instructions: The size of the compiled program.
+        work: The cost of compiling it, in work units (mesh/work).
+    """
 
     error: str
     instructions: int = 0
@@ -42,7 +47,7 @@ def pattern_error(pattern: str) -> str:
 
 
 def check(pattern: str) -> Checked:
-    """Compile a pattern within the limits. Raises Overrun."""
+    """Compile a pattern, and return its error, size and cost. Raises Overrun if the work budget is exhausted."""
     if len(pattern) > REGEX_CHARS_MAX:
         return Checked(f"must be at most {REGEX_CHARS_MAX} characters long, not {len(pattern)}")
     if (classes := pattern.lower().count(r"\p")) > REGEX_UNICODE_CLASSES_MAX:
@@ -55,12 +60,12 @@ def check(pattern: str) -> Checked:
 
 
 def matcher_error(pattern: str) -> str:
-    """Return `pattern_error` for the pattern of one of Envoy's matchers, which must not be empty either."""
+    """Return why a pattern is invalid in an Envoy matcher, which also rejects empty ones; "" if it is valid."""
     return pattern_error(pattern) if pattern else "must not be empty"
 
 
 def for_envoy(pattern: str) -> str:
-    """Return the pattern for one of Envoy's matchers: itself if it is valid, otherwise NOTHING."""
+    """Return a pattern that an Envoy matcher accepts: the given one if it is valid, else one that matches nothing."""
     return NOTHING if matcher_error(pattern) else pattern
 
 

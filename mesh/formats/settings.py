@@ -41,7 +41,7 @@ class SettingsError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One setting.
+    """The declaration of one setting: its names, type and default.
 
     Attributes:
         path: Its name in a file, such as `apiServer.http.port`.
@@ -96,7 +96,7 @@ class Setting:
         declared, metas = _unwrap(self.type)
         if get_origin(declared) is Literal:
             return "allowed: " + ", ".join(
-                repr(each) if each == "" else str(each) for each in get_args(declared)
+                repr(choice) if choice == "" else str(choice) for choice in get_args(declared)
             )
         if self._is_boolean:
             return "allowed: true, false"
@@ -192,7 +192,11 @@ class Loader(Generic[S]):
         self.problems: list[str] = []
 
     def add_yaml(self, text: str, source: str) -> None:
-        """Add the text of a file. `source` names it in errors."""
+        """Add the settings in a YAML document.
+
+        Args:
+            source: The document's name in error messages.
+        """
         from mesh.formats import yaml_loader  # the runner of a pod has only variables
 
         try:
@@ -206,7 +210,7 @@ class Loader(Generic[S]):
             self.problems.append(f"{source}: must contain settings as `name: value`, not {_kind(document)}")
 
     def add_document(self, document: Mapping[Any, Any], source: str, section: str = "") -> None:
-        """Add nested sections of settings. A name may also be a path, as that of a flag is."""
+        """Add the settings in a nested mapping. A key may also be a dotted path, as it is for a flag."""
         schema = self._schema
         for name, value in document.items():
             path = schema.old_paths.get(f"{section}{name}", f"{section}{name}")
@@ -230,7 +234,7 @@ class Loader(Generic[S]):
                 self.problems.append(f"{path}: no such setting{hint} (from {source})")
 
     def add_environment(self, environ: Mapping[str, str]) -> list[str]:
-        """Add the variables, and return those that have a prefix of the schema but name no setting."""
+        """Add the settings in environment variables, and return the variables that have our prefix but are unknown."""
         unknown = []
         for prefix in self._schema.prefixes:
             for variable in sorted(name for name in environ if name.startswith(prefix)):
@@ -241,7 +245,7 @@ class Loader(Generic[S]):
         return unknown
 
     def reject_variable(self, variable: str) -> None:
-        """Make an unknown variable an error."""
+        """Record an error for an unknown environment variable, and suggest a similar name."""
         prefix = next(prefix for prefix in self._schema.prefixes if variable.startswith(prefix))
         hint = _suggest(variable, (prefix + name for name in self._schema.variables))
         self.problems.append(f"{variable}: no such setting{hint}")
@@ -266,7 +270,7 @@ class Loader(Generic[S]):
 
 
 def variable_name(path: str) -> str:
-    """Return the name of the variable, without a prefix, that follows from a path in camelCase."""
+    """Convert a setting's camelCase path to the name of its environment variable, without the prefix."""
     return re.sub(r"(?<=[a-z0-9])([A-Z])", r"_\1", path).replace(".", "_").upper()
 
 
@@ -305,7 +309,7 @@ def _suggest(name: str, names: Iterable[str]) -> str:
     close = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
     if not close:  # the right name in the wrong section
         last = name.rpartition(".")[2].lower()
-        close = [each for each in known if each.rpartition(".")[2].lower() == last]
+        close = [candidate for candidate in known if candidate.rpartition(".")[2].lower() == last]
     return f"; did you mean {close[0]}?" if close else ""
 
 

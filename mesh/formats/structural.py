@@ -60,7 +60,7 @@ def join(path: str, name: str) -> str:
 
 
 def json_type(value: Any) -> str:
-    """Return the JSON schema type of a value, as the engine names it."""
+    """Return the JSON schema type of a value, as Kuma's OpenAPI validator names it."""
     if value is None:
         return "null"
     for python, name in _JSON_TYPES:
@@ -233,7 +233,7 @@ def _step(path: str, step: str | int) -> str:
 
 
 def _unknown(info: mi.Type, value: Any) -> list[tuple[str | int, ...]]:
-    """The names and positions that lead to each unknown field. Most documents have none, so no text is made here."""
+    """Return the path to each unknown field as keys and indexes. Most documents have none, so no string is built."""
     while isinstance(info, mi.Metadata):
         info = info.type
     if isinstance(info, mi.UnionType):
@@ -257,7 +257,7 @@ _AT = re.compile(r" - at `\$\.?(.*)`$")
 
 
 def from_msgspec(error: msgspec.ValidationError, root: str) -> FieldError:
-    """msgspec's own report of one error, for errors that the walk does not find."""
+    """Convert a msgspec error to a FieldError, for the errors that `validation_errors` does not find."""
     text = str(error)
     match = _AT.search(text)
     field = join(root, match.group(1)) if match and match.group(1) else root

@@ -19,7 +19,11 @@ _PORT = re.compile(r"(?::([0-9]*))?")
 
 @dataclass(frozen=True, slots=True)
 class Url:
-    """The parts of a URL; "" for those that are absent. `opaque`: what follows the scheme of "mailto:a@b"."""
+    """The parts of a URL; "" for those that are absent.
+
+    Attributes:
+        opaque: The text after the scheme in a URL such as "mailto:a@b".
+    """
 
     scheme: str = ""
     user: str = ""
@@ -43,7 +47,7 @@ def parse(text: str) -> Url:
 
 
 def parse_request(text: str) -> Url:
-    """The same for the target of a request, which has no fragment: "#" is a character like others."""
+    """Parse an HTTP request target, which has no fragment: "#" is an ordinary character. Raises ValueError."""
     if not text or _CONTROL.search(text):
         raise ValueError("empty URL or control character in URL")
     match = _SCHEME.match(text)

@@ -56,9 +56,10 @@ def load(text: str, *, values_max: int = YAML_VALUES_MAX) -> Any:
 
 
 def load_all(text: str, *, values_max: int = YAML_VALUES_MAX) -> Iterator[Any]:
-    """Read each document of `text`, in order; an empty one is None. Raises YamlError when it reaches an error.
+    """Yield each document of a YAML stream; None for an empty one. Raises YamlError when it reaches an error.
 
-    values_max: limit of scalars, lists and mappings in all documents together, with aliases expanded.
+    Args:
+        values_max: The limit on scalars, lists and mappings in all documents together, with aliases expanded.
     """
     composer = _Composer(values_max)
     try:
@@ -75,9 +76,10 @@ def load_all(text: str, *, values_max: int = YAML_VALUES_MAX) -> Iterator[Any]:
 
 
 def line_of(text: str, path: Sequence[str | int]) -> int:
-    """Return the line of a value in a text that `load_all` has accepted; the first line is 1.
+    """Return the line number, counted from 1, of a value in YAML that `load_all` has accepted.
 
-    path: the position of the document, then keys and positions. The line is that of the last of them that exists.
+    Args:
+        path: The document's index, followed by keys and list indexes. The line is that of the last step that exists.
     """
     node: Any = _nodes(text)[int(path[0])]
     mark = node.start_mark
@@ -86,7 +88,7 @@ def line_of(text: str, path: Sequence[str | int]) -> int:
             node = node.value[step]
             mark = node.start_mark
         elif isinstance(node, yaml.MappingNode) and (
-            pairs := [each for each in node.value if each[0].value == step]
+            pairs := [pair for pair in node.value if pair[0].value == step]
         ):
             mark, node = pairs[0][0].start_mark, pairs[0][1]
         else:
@@ -108,7 +110,11 @@ class _Anchored(NamedTuple):
 
 
 class _List:
-    """A list that is not complete yet. `before`: number of values before it."""
+    """A YAML sequence that is still being parsed.
+
+    Attributes:
+        before: The number of values that were parsed before it.
+    """
 
     __slots__ = ("_items", "before", "height", "start")
 
@@ -239,7 +245,7 @@ class _Composer:
     def _aliased(self, event: yaml.AliasEvent) -> _Anchored:
         name = event.anchor or ""
         if name not in self._anchors:
-            inside = any(each.start.anchor == name for each in self._open)
+            inside = any(collection.start.anchor == name for collection in self._open)
             what = "refers to the value that contains it" if inside else "refers to an undefined anchor"
             raise _yaml_error(event, f"the alias *{name[:80]} {what}")
         return self._anchors[name]

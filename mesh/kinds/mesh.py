@@ -419,7 +419,7 @@ def _ca_change(previous: Mesh, mesh: Mesh) -> Errors:
         yield FieldError("mtls.enabledBackend", message)
     elif previous.enabled_ca is not None and mesh.enabled_ca is not None:
         types = previous.enabled_ca.type, mesh.enabled_ca.type
-        if sum(each in EXTERNAL_TYPES for each in types) == 1:
+        if sum(ca_type in EXTERNAL_TYPES for ca_type in types) == 1:
             message = f"cannot change from {types[0]} to {types[1]} at once; use `raftmesh mesh rotate-ca`"
             yield FieldError("mtls.backends[0].type", message)
 

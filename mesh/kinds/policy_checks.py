@@ -447,7 +447,9 @@ def ineffective_lists(spec: Any) -> Iterator[str]:
 def defaults_of(spec: Any) -> list[Any]:
     """Return every `default` in the spec of a policy."""
     entries = (entry for name in ("to", "from_", "rules") for entry in getattr(spec, name, None) or ())
-    return [config for each in (spec, *entries) if (config := getattr(each, "default", None)) is not None]
+    return [
+        config for section in (spec, *entries) if (config := getattr(section, "default", None)) is not None
+    ]
 
 
 def _names_collector(config: Any) -> bool:

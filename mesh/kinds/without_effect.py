@@ -16,7 +16,7 @@ from types import MappingProxyType
 from mesh.kinds.mesh import EXTERNAL_TYPES
 
 # The list items in which all fields do have an effect, as (name of the list, `type` of the item).
-EXCEPTIONS = tuple(("backends", each) for each in EXTERNAL_TYPES)
+EXCEPTIONS = tuple(("backends", ca_type) for ca_type in EXTERNAL_TYPES)
 
 _LEGACY = "Kuma only uses it with {0}, which was removed; use {1}"
 _EXTENSION = "raftmesh has no extensions"

@@ -1,4 +1,4 @@
-"""Build the permission for a caller that is known by its service and zone, instead of its SPIFFE ID. Pure."""
+"""Resolves a service name and zone to the SPIFFE IDs or targetRef that a MeshTrafficPermission needs. Pure."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
 
 
 def server_target(reader: Reader, mesh: str, service: str, zone: str) -> dict[str, Any]:
-    """Return the targetRef for the proxies of a service in one zone, or for "" in all. Raises UnknownService."""
+    """Return the targetRef that selects a service's proxies in a zone ("" for all zones). Raises UnknownService."""
     named = _services_named(reader, mesh, service)
     targets = [_target_of(resource.spec) for resource in named if zone in ("", resource.zone)]
     if not targets or not all(targets):

@@ -1,6 +1,6 @@
-"""Which proxies are without an identity, and whether their mesh allows that (docs/adr/0040).
+"""Finds the proxies without an identity, and whether their mesh allows that (docs/adr/0040).
 
-Judged by the specs alone, without statuses, so that Global and a plan come to the same result as a zone will.
+Only specs are read, not statuses, so that Global and `raftmesh plan` reach the same result as a zone will.
 """
 
 from __future__ import annotations
@@ -28,15 +28,22 @@ from mesh.resource import DISPLAY_NAME, Resource
 
 
 class Gap(NamedTuple):
-    """Why a proxy has no identity. is_plain: it uses plain text; otherwise it waits for a certificate."""
+    """The reason why a proxy has no identity.
+
+    Attributes:
+        is_plain: Whether the proxy uses plain text. Otherwise, it waits for a certificate.
+    """
 
     reason: str
     is_plain: bool
 
 
 def intended_identity(reader: Reader, dataplane: Resource, *, on_global: bool = False) -> Resource | None:
-    """The MeshIdentity that gives a proxy its certificate once it is ready. on_global: the reader has the resources
-    of all zones."""
+    """Return the MeshIdentity that will issue a proxy's certificate once it is ready; None if there is none.
+
+    Args:
+        on_global: Whether the reader has the resources of all zones, so that other zones' identities must be skipped.
+    """
     for identity in identities_selecting(reader, dataplane):
         is_elsewhere = on_global and identity.origin == "zone" and identity.zone != dataplane.zone
         if identity.spec.provider is not None and not is_elsewhere:
@@ -61,7 +68,7 @@ def gap_of(reader: Reader, dataplane: Resource, *, on_global: bool = False) -> G
 
 
 def needs_identity(dataplane: Resource[Dataplane]) -> bool:
-    """False for a mere ingress, which forwards connections without decrypting them."""
+    """Return whether a proxy needs a certificate. One that is only a zone ingress does not, as it never decrypts."""
     networking = dataplane.spec.networking
     if networking is None or networking.inbound or networking.outbound or networking.gateway:
         return True
@@ -80,8 +87,11 @@ def has_issuing_identity(reader: Reader, mesh: str) -> bool:
 
 
 def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
-    """Whether the MeshTLS policies for the whole mesh merge to the mode Permissive. zone: on Global, the only zone
-    whose own policies count."""
+    """Return whether the mesh-wide MeshTLS policies merge to the mode Permissive.
+
+    Args:
+        zone: On Global, the only zone whose own policies count; "" for all zones.
+    """
     policies = [
         item_of(policy)
         for policy in MESH_TLS.list(reader, mesh)
@@ -97,7 +107,7 @@ def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
 
 
 def proxy_for(mesh: str, labels: Iterable[tuple[str, str]], port: UnmeshedPort) -> Proxy:
-    """Return the proxy that a pod would be with a sidecar, with only the inbound of one port."""
+    """Return a hypothetical proxy with one inbound, to match policies against a pod that has no sidecar."""
     inbound = Endpoint("", port.target, port.name, dict(port.tags))
     return Proxy(Meta("Dataplane", mesh, "", dict(labels)), (inbound,))
 
@@ -108,7 +118,7 @@ def has_mtls(reader: Reader, mesh: str) -> bool:
 
 
 def plain_text_selectors(reader: Reader, mesh: str) -> set[tuple[str, str]]:
-    """Return the labels and tags by which the policies that decide on plain text select proxies, names included."""
+    """Return the labels, tags and display names by which MeshTLS policies and binding policies select proxies."""
     selectors: set[tuple[str, str]] = set()
     for policy in (*map(item_of, MESH_TLS.list(reader, mesh)), *binding_policies(reader, mesh)):
         ref = target_of(policy)
@@ -139,7 +149,7 @@ def unmeshed_groups(reader: Reader, mesh: str) -> Iterator[UnmeshedGroup]:
 def accepts_plain_text(
     reader: Reader, mesh: str, labels: Iterable[tuple[str, str]], port: UnmeshedPort
 ) -> bool:
-    """Return whether a Dataplane with these labels would accept plain text at a port; false without its Mesh.
+    """Return whether a Dataplane with these labels would accept plain text at a port; False if the Mesh is missing.
 
     Callers may reach a pod without a sidecar exactly then (ADR 218). So one MeshTLS opens both directions while a
     namespace joins or leaves the mesh, and strict mTLS never falls back to plain text. The steps in which mTLS is
@@ -149,7 +159,7 @@ def accepts_plain_text(
 
 
 def is_open_to_plain_text(reader: Reader, proxy: Proxy) -> bool:
-    """Return whether a proxy with one inbound accepts plain text there; false without its Mesh."""
+    """Return whether a proxy's only inbound accepts plain text; False if its Mesh does not exist."""
     mesh = proxy.meta.mesh
     resource = MESH.get(reader, "", mesh)
     if resource is None:

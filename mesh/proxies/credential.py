@@ -1,4 +1,4 @@
-"""What the insight of a proxy records about its token, so that every replica knows it. Never the token itself."""
+"""The token metadata that a proxy's insight records, so that every replica knows it. Never the token itself."""
 
 from __future__ import annotations
 
@@ -13,18 +13,22 @@ IGNORED_MAX = 10
 
 
 class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """The entry `credential` of an insight's metadata.
+    """The metadata of a proxy's token, stored under `credential` in its insight's metadata.
 
-    id: the token's claim `jti`. expires: Unix seconds. binding: as it applies here; None for the token of a zone.
-    name, issued: the Dataplane or zone that it was issued for, and when, by which it can be revoked too.
-    registered_bytes: the size of the resource that the proxy registered, if the token has no name.
-    ignored: labels and tags that were left out of it, as `name=value`; at most IGNORED_MAX.
-    overruled: the proxy sent another resource than the one that an operator wrote.
-    renewed_for: the lifetime in seconds of a token that the runner renews, otherwise 0. Each renewal moves `expires`.
-    admits_zone: the token of a zone proxy also has the scope `cp`.
-    used_by: the name of the proxy, if the token has none. Global has no other source for it.
-    key_id: of the key that signed it. cas: the fingerprints of the CAs by which the runner verifies the control plane;
-    they are only recorded while keys are being replaced.
+    Attributes:
+        id: The token's claim `jti`.
+        expires: The token's expiry, in Unix seconds.
+        binding: How the token restricts the proxy in this cluster; None for a zone token.
+        registered_bytes: The size of the resource that the proxy registered, if the token has no name.
+        ignored: The labels and tags that were left out of that resource, as `name=value`; at most IGNORED_MAX.
+        overruled: Whether the proxy sent a resource that differs from the one that an operator wrote.
+        renewed_for: The lifetime in seconds of a token that the runner renews, else 0. Each renewal moves `expires`.
+        admits_zone: Whether a zone proxy's token also has the scope `cp`.
+        name, issued: The Dataplane or zone that the token was issued for, and when. It can be revoked by these too.
+        used_by: The proxy's name, if the token has none. Global has no other source for it.
+        key_id: The ID of the key that signed the token.
+        cas: The fingerprints of the CAs by which the runner verifies the control plane. They are only recorded during a
+            key rotation.
     """
 
     id: str = ""
@@ -48,7 +52,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
 
 
 def credential_in(insight: Resource | None) -> Credential:
-    """Return the record in an insight; an empty one if there is none, or an invalid one from another zone."""
+    """Return the token metadata in an insight. It is empty if absent, or if another zone sent an invalid entry."""
     metadata = (insight.spec.metadata if insight is not None else None) or {}
     try:
         return msgspec.convert(metadata.get(CREDENTIAL, {}), Credential, strict=False)

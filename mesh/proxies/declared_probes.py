@@ -18,7 +18,7 @@ _OF_CONNECTION = ("accept-encoding", "connection", "content-length", "trailer", 
 
 
 def declaration(path: str, headers: Iterable[tuple[str, str]]) -> str:
-    """Return the declaration of a probe, from its escaped path and the names and values of its headers."""
+    """Encode a pod's HTTP probe as its escaped path, followed by a fragment with the digests of its headers."""
     # Of a repeated header, the sidecar only reads the last value.
     values = {name.lower(): value.encode() for name, value in headers}
     digests = (_digest(name, value) for name, value in values.items() if name not in _FREE + _OF_CONNECTION)

@@ -24,27 +24,35 @@ was (ADR 79). Outbounds with that tag, `reachableServices` and the host name `TA
 
 
 def stand_in(reader: Reader, mesh: str, zone: str, service: str) -> str:
-    """The name of the MeshExternalService that stands for a tag, the first if there are several; "" if there is none.
+    """Return the name of the first MeshExternalService that receives the calls for a service tag; "" if none does.
 
-    One of another zone does not count, or that zone could attract the requests for any service.
+    Those of other zones are ignored, or a zone could attract the requests for any service.
     """
     keys = reader.lookup("by_label", "MeshExternalService", mesh, STANDS_FOR, service)
     resources = (reader.get(*key) for key in sorted(keys))
-    return next((each.name for each in resources if each is not None and each.zone in ("", zone)), "")
+    return next(
+        (external.name for external in resources if external is not None and external.zone in ("", zone)), ""
+    )
 
 
 def services_open_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:
-    """Return the sorted names of the external services whose labels name one of a proxy's services."""
+    """Return the sorted names of the external services that allow direct connections from any of these services."""
     found = (
-        reader.lookup("by_label", "MeshExternalService", mesh, DIRECT_FROM + each, "true")
-        for each in services
+        reader.lookup("by_label", "MeshExternalService", mesh, DIRECT_FROM + service, "true")
+        for service in services
     )
     return tuple(sorted({key.name for keys in found for key in keys}))
 
 
 def is_open_to_all(reader: Reader, service: Resource, *, is_plain: bool) -> bool:
-    """Whether every proxy may connect to a service: by its label, or without one if it has no client key and the mesh
-    has no mTLS, which an egress needs. is_plain: the mesh has none, or is switching it on or off."""
+    """Return whether every proxy may connect to an external service directly, without an egress.
+
+    The label DIRECT decides, unless the Mesh forbids access by default. Without the label, they may if the service has
+    no client key and the mesh has no mTLS, which an egress needs.
+
+    Args:
+        is_plain: Whether the mesh has no mTLS, or is switching it on or off.
+    """
     mesh = MESH.get(reader, "", service.mesh)
     routing = mesh.spec.routing if mesh is not None else None
     if routing is not None and routing.default_forbid_mesh_external_service_access:

@@ -24,14 +24,14 @@ _IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
 
 
 def ip_of(reader: HasRecords, address: str) -> str:
-    """Return the IP address for a declared one; "" while the name server has not answered."""
+    """Return an IP address unchanged, or the recorded address of a host name; "" while the name is unresolved."""
     if not address or is_ip(address):
         return address
     return HOST_ADDRESS.get(reader, address.lower()) or ""
 
 
 def at_ips(reader: HasRecords, networking: Networking | None) -> Networking | None:
-    """The networking of a Dataplane with IP addresses in place of host names; None while its own name has none."""
+    """Return a Dataplane's networking with host names replaced by IP addresses; None while `address` is unresolved."""
     if networking is None or (is_ip(networking.address) and not networking.advertised_address):
         return networking
     address = ip_of(reader, networking.address)

@@ -30,7 +30,9 @@ ID_CHARS_MAX = 2048
 
 def identity_for(reader: Reader, dataplane: Resource) -> Resource | None:
     """Return the first MeshIdentity that selects a proxy and is in use; without one, the first that has a provider."""
-    identities = [each for each in identities_selecting(reader, dataplane) if each.spec.provider is not None]
+    identities = [
+        identity for identity in identities_selecting(reader, dataplane) if identity.spec.provider is not None
+    ]
     return next(filter(is_in_use, identities), identities[0] if identities else None)
 
 
@@ -69,18 +71,24 @@ def is_in_use(identity: Resource[MeshIdentity, MeshIdentityStatus]) -> bool:
 
 
 def announced_ids(reader: Reader, dataplane: Resource, zone: str) -> tuple[str, ...]:
-    """The SPIFFE IDs that a proxy may present, sorted. An identity without provider only adds its ID here, so that
-    clients know it before the proxy changes to it."""
+    """Return the sorted SPIFFE IDs that a proxy may present.
+
+    A MeshIdentity without a provider only announces its ID, so that clients know it before the proxy switches to it.
+    """
     ids = (
-        each
-        for each in identities_selecting(reader, dataplane)
-        if each.spec.provider is None or is_in_use(each)
+        identity
+        for identity in identities_selecting(reader, dataplane)
+        if identity.spec.provider is None or is_in_use(identity)
     )
-    return tuple(sorted({valid_id(each, dataplane, zone) for each in ids} - {""}))
+    return tuple(sorted({valid_id(identity, dataplane, zone) for identity in ids} - {""}))
 
 
 def trust_domain(identity: Resource[MeshIdentity, MeshIdentityStatus], zone: str) -> str:
-    """Return the trust domain of an identity, for the zone that wrote it, else `zone`. Raises TemplateError."""
+    """Return the trust domain of a MeshIdentity. Raises TemplateError.
+
+    Args:
+        zone: The zone for the template if the identity has no zone label.
+    """
     if identity.status is not None and identity.status.trust_domain:
         return identity.status.trust_domain
     template = identity.spec.spiffe_id.trust_domain if identity.spec.spiffe_id else None
@@ -130,7 +138,7 @@ def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) 
 
 
 def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:
-    """The same; "" if there is none."""
+    """Return the SPIFFE ID that a MeshIdentity gives to a proxy; "" if its templates yield no valid ID."""
     try:
         return spiffe_id(identity, dataplane, zone)
     except TemplateError:

@@ -27,7 +27,12 @@ DESTINATION_KINDS = ("MeshService", "MeshExternalService", "MeshMultiZoneService
 def layout_document(
     reader: Reader, dataplane: Resource[Dataplane], zone: str, restrict_outbound: bool | None = None
 ) -> Json:
-    """The body of `…/dataplanes/<name>/_layout`. zone: the local one. restrict_outbound: the setting of that name."""
+    """Return the body of `…/dataplanes/<name>/_layout`: a proxy's inbounds, listeners and outbounds.
+
+    Args:
+        zone: The control plane's zone.
+        restrict_outbound: The setting of that name, which limits a proxy to the destinations that it declares.
+    """
     mesh = MESH.get(reader, "", dataplane.mesh)
     restricted = restricts_outbound(restrict_outbound, is_3_0=mesh is not None and mesh.spec.is_3_0)
     networking = required(dataplane.spec.networking)
@@ -35,7 +40,9 @@ def layout_document(
         "kri": naming.kri_of(dataplane),
         "labels": dict(dataplane.labels),
         "inbounds": [_inbound(dataplane, inbound) for inbound in networking.inbound],
-        "listeners": [_listener(reader, dataplane, each) for each in networking.listeners if each.type],
+        "listeners": [
+            _listener(reader, dataplane, listener) for listener in networking.listeners if listener.type
+        ],
         "outbounds": _destinations(reachable(reader, dataplane, restricted=restricted)),
     }
     identifier = _spiffe_id(reader, dataplane, zone)
@@ -65,7 +72,7 @@ def _listener(reader: Reader, dataplane: Resource, listener: Listener) -> Json:
 
 def _ingress_destinations(reader: Reader, mesh: str) -> Iterator[tuple[Resource, Any]]:
     """Destinations that other zones reach through an ingress: services of this zone, and multi-zone services."""
-    local = (each for each in MESH_SERVICE.list(reader, mesh) if each.origin != "global")
+    local = (stored for stored in MESH_SERVICE.list(reader, mesh) if stored.origin != "global")
     for service in (*local, *MESH_MULTI_ZONE_SERVICE.list(reader, mesh)):
         yield from ((service, port) for port in ports_of(service))
 
@@ -82,7 +89,7 @@ def _spiffe_id(reader: Reader, dataplane: Resource, zone: str) -> str:
 
 
 def _destinations(reached: Iterable[tuple[Resource, Any]]) -> list[Json]:
-    """Ports of destinations by their KRI, which is also their name in Envoy."""
+    """Return the JSON entry of each destination port, sorted by its KRI, which is also its name in Envoy."""
     by_kri = {naming.kri_of(service, port.section): port for service, port in reached}
     return [
         {
@@ -103,10 +110,13 @@ def protocol_of(port: Any) -> str:
 def reachable(
     reader: Reader, dataplane: Resource[Dataplane], *, restricted: bool
 ) -> Iterator[tuple[Resource, Any]]:
-    """Yield the ports of destinations that a proxy can reach: those of its outbounds, and with redirection those in its
-    `reachableBackends`, else all of the mesh. restricted: none instead of all.
+    """Yield each destination and port that a proxy can reach.
 
-    A proxy without outbounds is taken for a redirected one, which only its runner may know.
+    These are its outbounds and, for a transparent proxy, its `reachableBackends` or else all destinations of the mesh.
+    A proxy without outbounds is assumed to be transparent, because only its runner may know that.
+
+    Args:
+        restricted: Whether a missing `reachableBackends` means no destinations instead of all.
     """
     networking = required(dataplane.spec.networking)
     refs = [outbound.backend_ref for outbound in networking.outbound if outbound.backend_ref is not None]
@@ -123,9 +133,9 @@ def reachable(
 
 
 def _ports_of(reader: Reader, dataplane: Resource, ref: Any) -> Iterator[tuple[Resource, Any]]:
-    """The port that a reference names, or all, of each of its destinations."""
+    """Yield (destination, port) for the port that a backend reference names, or for all ports if it names none."""
     for service in destinations_of(reader, dataplane, ref):
-        yield from ((service, each) for each in ports_of(service) if ref.port in (None, 0, each.port))
+        yield from ((service, port) for port in ports_of(service) if ref.port in (None, 0, port.port))
 
 
 def destinations_of(reader: Reader, dataplane: Resource, ref: Any) -> list[Resource]:

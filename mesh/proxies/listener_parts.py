@@ -13,7 +13,7 @@ SHARED_PARTS_FEATURE = "feature-shared-listener-parts"
 
 
 def prefix_of(part: str) -> str:
-    """Return the name of a part's listener, or the `shared_prefix` of that name."""
+    """Return the listener name, or its `shared_prefix`, from the name of a split-off filter or route configuration."""
     return part.rpartition("/")[0]
 
 

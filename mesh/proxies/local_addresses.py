@@ -1,7 +1,7 @@
-"""Local addresses: those that lead every client to its own machine or link, wherever the proxy is that names them.
+"""Finds the local addresses that a proxy registers, which lead every client to its own host or link.
 
 A zone ingress, a gateway, Prometheus and the replicas connect to the addresses that a proxy registers. With a local
-one, the proxy would direct them to services that trust their own machine.
+one, the proxy would direct them to services that trust their own host.
 """
 
 from __future__ import annotations
@@ -18,9 +18,12 @@ _UNSPECIFIED = ("0.0.0.0", "::")
 
 
 def local_addresses(reader: HasRecords, proxy: Resource) -> Iterator[tuple[str, str]]:
-    """(field, address) of the local addresses at which others would connect to a proxy; host names by their record."""
+    """Yield the field path and value of each loopback or other local address at which clients would dial a proxy.
+
+    Host names are also checked by their recorded IP address.
+    """
     document = outline(proxy)
-    # Otherwise clients are sent to the address at which it listens.
+    # Without an advertised address, clients are sent to the listen address.
     is_advertised = proxy.kind == "ZoneIngress" or "advertisedAddress" in document.get("networking", ())
     for rule in (Rule.ADDRESS, Rule.LISTEN_ADDRESS):
         for path, parent, key in fields_of(document, rule):

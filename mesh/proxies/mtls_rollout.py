@@ -34,24 +34,24 @@ OFF, SENDS_PLAIN, PERMISSIVE, SENDS_TLS, STRICT = range(5)
 
 
 def step_of(reader: HasRecords, mesh: str) -> int | None:
-    """Return the step at which the proxies of a mesh are; None if the mode of the Mesh applies."""
+    """Return a mesh's current step in switching mTLS on or off; None if no switch is in progress."""
     record = MTLS_STEP.stored(reader, mesh)
     return None if record is None else recorded_step(record)
 
 
 def token_of(reader: HasRecords, mesh: str) -> str:
-    """Return what proxies acknowledge once they have applied the present step of a mesh; "" if there is none."""
+    """Return the marker that proxies acknowledge after applying a mesh's current mTLS step; "" if there is no step."""
     record, resource = MTLS_STEP.stored(reader, mesh), reader.get("Mesh", "", mesh)
     return "" if record is None or resource is None else f"mtls-{record.version}-{resource.version}"
 
 
 def recorded_step(record: Resource) -> int:
-    """Return the step in a record."""
+    """Decode the step in an MTLS_STEP record. Any value other than SENDS_TLS counts as SENDS_PLAIN."""
     return SENDS_TLS if MTLS_STEP.value_of(record) == SENDS_TLS else SENDS_PLAIN
 
 
 def target(mesh: Mesh) -> int:
-    """Return the position of proxies in the mode of a mesh."""
+    """Return the final position that a Mesh's mTLS settings call for: OFF, PERMISSIVE or STRICT."""
     backend = mesh.enabled_ca
     if backend is None:
         return OFF
@@ -59,7 +59,7 @@ def target(mesh: Mesh) -> int:
 
 
 def next_step(position: int, mesh: Mesh) -> int | None:
-    """Return the step after a position, on the way to the mode of the mesh; None if there is none left."""
+    """Return the next intermediate step from a position towards the Mesh's mTLS mode; None if none is left."""
     wanted = target(mesh)
     between = [
         step for step in (SENDS_PLAIN, SENDS_TLS) if min(position, wanted) < step < max(position, wanted)
@@ -70,15 +70,15 @@ def next_step(position: int, mesh: Mesh) -> int | None:
 
 
 def first_record(reader: Reader, previous: Resource, mesh: Resource[Mesh]) -> Resource | None:
-    """The record to write in the same transaction as a changed Mesh; None if no running proxy has to switch mTLS.
+    """Return the record that starts an mTLS switch, to be written in the same transaction as the changed Mesh.
 
-    If there is a record already, its step changes direction instead.
+    The result is None if no running proxy has to switch, or if a switch is in progress, which then changes direction.
     """
     step = next_step(target(previous.spec), mesh.spec)
     if step is None or MTLS_STEP.stored(reader, mesh.name) is not None:
         return None
     proxies = filter(needs_identity, DATAPLANE.list(reader, mesh.name))
-    if all(intended_identity(reader, each) for each in proxies):
+    if all(intended_identity(reader, proxy) for proxy in proxies):
         return None
     labels = {BACKEND: required(previous.spec.enabled_ca or mesh.spec.enabled_ca).name}
     return replace(MTLS_STEP.resource(step, mesh.name), labels=labels)
@@ -94,4 +94,4 @@ def departing_backend(reader: HasRecords, mesh: str) -> CertificateAuthorityBack
         return None
     listed = resource.spec.mtls.backends if resource.spec.mtls else ()
     builtin = CertificateAuthorityBackend(name=name, type="builtin")
-    return next((each for each in listed if each.name == name), builtin)
+    return next((backend for backend in listed if backend.name == name), builtin)

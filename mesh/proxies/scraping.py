@@ -9,11 +9,13 @@ from mesh.kinds.mesh_backends import Prometheus, read_conf
 
 
 def prometheus_of(mesh: Any, dataplane: Any) -> Prometheus | None:
-    """The settings for a proxy, from the specs of its Mesh and its Dataplane; None if there is nothing to scrape."""
+    """Return a proxy's Prometheus settings, merged from its Mesh's and its Dataplane's specs; None if disabled."""
     metrics = mesh.metrics if mesh is not None else None
     if metrics is None or not metrics.enabled_backend or dataplane is None:
         return None
-    backend = next((each for each in metrics.backends if each.name == metrics.enabled_backend), None)
+    backend = next(
+        (candidate for candidate in metrics.backends if candidate.name == metrics.enabled_backend), None
+    )
     if backend is None or backend.type != "prometheus":
         return None
     own = dataplane.metrics.conf if dataplane.metrics is not None else None
@@ -26,7 +28,9 @@ def _merged(settings: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, An
     for key, value in own.items():
         before = merged.get(key)
         if key == "aggregate" and isinstance(value, Sequence) and isinstance(before, Sequence):
-            merged[key] = list(({_name(each): each for each in (*before, *value)}).values())
+            merged[key] = list(
+                ({_name(application): application for application in (*before, *value)}).values()
+            )
         elif isinstance(value, Mapping) and isinstance(before, Mapping):
             merged[key] = _merged(before, value)
         else:

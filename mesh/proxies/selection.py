@@ -11,11 +11,13 @@ from mesh.resource import Resource, ResourceKey
 def dataplanes_of(reader: Reader, service: Resource) -> list[Resource]:
     """Return the Dataplanes that a MeshService selects, sorted by name, whether or not their inbounds are ready."""
     candidates = (reader.get(*key) for key in _candidates(reader, service))
-    return [each for each in candidates if each is not None and is_selected(service, each)]
+    return [
+        dataplane for dataplane in candidates if dataplane is not None and is_selected(service, dataplane)
+    ]
 
 
 def _candidates(reader: Reader, service: Resource) -> tuple[ResourceKey, ...]:
-    """The Dataplanes with the rarest tag or label of a MeshService's selector."""
+    """Return the keys of the Dataplanes that a MeshService may select, looked up by its rarest tag or label."""
     selector, mesh = service.spec.selector, service.mesh
     if selector.dataplane_ref is not None and selector.dataplane_ref.name:
         return (ResourceKey("Dataplane", mesh, selector.dataplane_ref.name),)
@@ -44,12 +46,12 @@ def dataplanes_of_gateway(reader: Reader, gateway: Resource) -> list[Resource]:
     """Return the Dataplanes that serve a MeshGateway, sorted by name."""
     own = item_of(gateway).meta
     gateways = builtin_gateways(reader, gateway.mesh)
-    return [each for each in gateways if proxy_of(reader, item_of(each)).gateway_meta == own]
+    return [dataplane for dataplane in gateways if proxy_of(reader, item_of(dataplane)).gateway_meta == own]
 
 
 def builtin_gateways(reader: Reader, mesh: str) -> list[Resource]:
     """Return the Dataplanes of a mesh that are builtin gateways, sorted by name."""
-    return [each for each in DATAPLANE.list(reader, mesh) if each.spec.is_builtin_gateway]
+    return [dataplane for dataplane in DATAPLANE.list(reader, mesh) if dataplane.spec.is_builtin_gateway]
 
 
 def is_redirected(reader: Reader, dataplane: Resource) -> bool:

@@ -97,7 +97,7 @@ TAGS: Mapping[str, Rule] = MappingProxyType(
 
 
 def outline(proxy: Resource) -> dict[str, Any]:
-    """Return the document of a proxy without its destinations, of which it may have thousands."""
+    """Return a proxy's document without `outbound` and `transparentProxying`, which may have thousands of entries."""
     if not DATAPLANE.owns(proxy) or proxy.spec.networking is None:
         return to_document(proxy)
     networking = changed(proxy.spec.networking, outbound=(), transparent_proxying=None)
@@ -105,14 +105,18 @@ def outline(proxy: Resource) -> dict[str, Any]:
 
 
 def claimed_labels(dataplane: Resource) -> Iterator[tuple[str, dict[str, str]]]:
-    """(path, contents) of the labels and of each set of tags, without those that need no token."""
+    """Yield the path and contents of a Dataplane's labels and tag sets, limited to those that its token must allow."""
     for path, parent, key in fields_of(outline(dataplane), Rule.TAGS):
         free = LABELS if key == "labels" else TAGS
         yield path, {name: value for name, value in parent[key].items() if name not in (*free, FOR_PROXY)}
 
 
 def to_register(proxy: Resource, without: Collection[Pair] = ()) -> dict[str, Any]:
-    """Return the document of a proxy without these labels and tags, and without the fields of the control plane."""
+    """Return the document to store for a self-registering proxy, without the fields that the control plane sets.
+
+    Args:
+        without: The labels and tags to drop, unless they need no token.
+    """
     labels = {name: value for name, value in proxy.labels.items() if name != FOR_PROXY}
     document = to_document(replace(proxy, labels=labels))
     for _, parent, key in fields_of(document, Rule.TAGS):
@@ -124,7 +128,7 @@ def to_register(proxy: Resource, without: Collection[Pair] = ()) -> dict[str, An
 
 
 def fields_of(document: Mapping[str, Any], rule: Rule) -> Iterator[tuple[str, Any, str]]:
-    """(path, object, key) of each field with this rule that a document has, as `to_document` writes it."""
+    """Yield the path, parent object and key of each field under a rule, in a proxy's document from `to_document`."""
     for path, its_rule in FIELDS[document["type"]].items():
         if its_rule is rule:
             yield from _found(document, path.split("."), "")

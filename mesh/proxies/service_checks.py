@@ -30,14 +30,15 @@ class ServiceCheck(NamedTuple):
 
 def service_checks(networking: Networking) -> dict[str, ServiceCheck]:
     """Return the checks of a Dataplane's probed inbounds, by name."""
-    return {each.name: each for each in _by_inbound(networking) if each is not None}
+    return {check.name: check for check in _by_inbound(networking) if check is not None}
 
 
 def with_results(networking: Networking, services: Mapping[str, bool], envoy: bool | None) -> Any:
-    """Return the networking with the states that follow from the results of checks.
+    """Return a Dataplane's networking with the inbound states updated from health check results.
 
-    services: whether the application answers, by the name of its check; a missing one changes nothing.
-    envoy: whether Envoy accepts traffic; None: unknown.
+    Args:
+        services: For each check's name, whether the application responds. A missing result changes nothing.
+        envoy: Whether Envoy accepts traffic; None if that is unknown.
     """
     inbounds = tuple(
         _with_result(inbound, None if check is None else services.get(check.name), envoy)
@@ -88,11 +89,11 @@ def _with_result(inbound: Inbound, service: bool | None, envoy: bool | None) -> 
         return _with_state(inbound, is_ready=envoy and bool(service))
     if not envoy:
         return _with_state(inbound, is_ready=False) if inbound.is_ready else inbound
-    # A state that a user wrote has no `health` beside it; that of a drained proxy has.
+    # A state that a user wrote has no `health` field, unlike one that was set while the proxy drained.
     was_drained = inbound.state == "NotReady" and inbound.health == Health()
     return replace(inbound, state="Ready", health=None) if was_drained else inbound
 
 
 def _with_state(inbound: Inbound, *, is_ready: bool) -> Inbound:
-    """The inbound with its state in both forms, as Kuma writes it."""
+    """Return the inbound with both `state` and `health` set, as Kuma writes them."""
     return replace(inbound, state="Ready" if is_ready else "NotReady", health=Health(is_ready))

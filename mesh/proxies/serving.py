@@ -97,7 +97,7 @@ NONE_CLOSED = ClosedPorts()
 
 
 def closed_ports_in(proxy: Resource | None, insight: Resource | None) -> ClosedPorts:
-    """Return the closed ports of a Dataplane, ZoneIngress or ZoneEgress, according to its insight."""
+    """Return the ports at which a Dataplane, ZoneIngress or ZoneEgress is not ready, according to its insight."""
     if insight is None or not insight.spec.subscriptions:
         return NONE_CLOSED
     if (drain := getattr(insight.spec, "drain", None)) is not None:
@@ -150,7 +150,7 @@ def unready_inbound(inbound: Inbound, closed: ClosedPorts) -> Unready | None:
 def has_deregistered(insight: Resource | None) -> bool:
     """Return whether a proxy is known to stop, or to have stopped, on purpose."""
     newest = insight.spec.subscriptions[-1:] if insight is not None else ()
-    return any(each.state in ("draining", "goodbye") for each in newest)
+    return any(stream.state in ("draining", "goodbye") for stream in newest)
 
 
 def takes_traffic(inbound: Inbound, closed: ClosedPorts) -> bool:
@@ -164,6 +164,6 @@ def is_serving(resource: Resource) -> bool:
 
 
 def serving_labels(resource: Resource, *, serving: bool) -> dict[str, str]:
-    """Return the labels of a ZoneIngress or MeshZoneAddress for which `is_serving` has this result."""
+    """Return the labels of a ZoneIngress or MeshZoneAddress, updated to tell other zones whether it takes traffic."""
     others = {key: value for key, value in resource.labels.items() if key != SERVING}
     return others if serving else {**others, SERVING: "false"}

@@ -24,7 +24,7 @@ def type_in(metadata: Mapping[str, Any]) -> str:
     return str(metadata.get("dataplane.proxyType") or SIDECAR)
 
 
-# In the metadata of a node whose runner has a cached configuration: the restore epochs of that, separated by spaces.
+# The node metadata key for the restore epochs of a runner's cached configuration, separated by spaces.
 CACHED_EPOCHS = "cachedEpochs"
 # Likewise, the newest watermarks in that configuration (ADR 243).
 CACHED_WATERMARKS = "cachedWatermarks"
@@ -43,12 +43,12 @@ def split_watermark(version: str) -> tuple[str, str]:
 PROXYLESS_FEATURE = "feature-proxyless"
 # In the load report of a proxyless workload, the drop category "raftmesh.probe;REASON;ADDRESS;ZONE" is a failed probe.
 PROBE_CATEGORY = "raftmesh.probe"
-# Ends the name under which such a runner asks for routes on behalf of gRPC's C core (xds/grpc/client.py).
+# The suffix of the name under which a proxyless runner requests routes for gRPC's C core (xds/grpc/client.py).
 FOR_CORE = "#c-core"
 # In the bootstrap of gRPC: the certificate provider, and the name of the listener of a server at an address.
 CERTIFICATE_PROVIDER = "mesh"
 SERVER_LISTENER = "grpc/server?xds.resource.listening_address=%s"
-# The restore epoch travels in the version of a cluster. Such a runner always asks for this one, also if nobody dials.
+# The cluster whose version carries the restore epoch. A proxyless runner always subscribes to it, even if idle.
 EPOCH_CLUSTER = "raftmesh:epoch"
 
 # The feature of a proxy that authorizes TCP connections at the end of the TLS handshake (ADR 237).

@@ -32,8 +32,8 @@ UNREACHABLE_LABEL = "raftmesh.io/silent"
 LAST_RESORT, STANDBY = "last-resort", "standby"
 """The values of UNREACHABLE_LABEL. STANDBY: the zone has another ingress that is reachable."""
 
-# Proxies became unreachable together if no more than this lies between one and the next: lost streams are detected
-# within it.
+# Proxies count as lost together if at most this time passes between one and the next. A lost stream is detected within
+# this time.
 TOGETHER_MS = 60_000
 MANY_MIN = 2
 _ROUTING_KINDS = ROUTE_KINDS | {"MeshService", "MeshGateway"}
@@ -43,7 +43,12 @@ Pair = tuple[str, str]
 
 
 class UnreachableProxy(NamedTuple):
-    """since_ms: Unix milliseconds by the leader's clock. hold: why it is not deleted, if there is a reason."""
+    """A proxy that lost its xDS stream without deregistering, and has not reconnected.
+
+    Attributes:
+        since_ms: When it became unreachable, in Unix milliseconds by the leader's clock.
+        hold: The reason why it must not be deleted, if any.
+    """
 
     key: ResourceKey
     since_ms: int
@@ -57,7 +62,7 @@ def is_unreachable(reader: Reader, kind: str, mesh: str, name: str) -> bool:
 
 def with_unreachable_label(resource: Resource, value: str) -> dict[str, str]:
     """Return the labels of a resource with this value of UNREACHABLE_LABEL; "" for none."""
-    others = {key: each for key, each in resource.labels.items() if key != UNREACHABLE_LABEL}
+    others = {key: text for key, text in resource.labels.items() if key != UNREACHABLE_LABEL}
     return {**others, UNREACHABLE_LABEL: value} if value else others
 
 
@@ -74,8 +79,8 @@ def unreachable_proxies(reader: Reader, mesh: str, zone: str) -> list[Unreachabl
                 unreachable.append((insight.modified_ms, proxy))
             elif insight.spec.is_online and closed_ports_in(proxy, insight) == NONE_CLOSED:
                 connected.append(proxy)
-    unreachable.sort(key=lambda each: each[0])
-    many = set(_many(unreachable, connected))
+    unreachable.sort(key=lambda absence: absence[0])
+    many = set(_in_mass_outage(unreachable, connected))
     by_group: dict[str, list[tuple[int, Resource]]] = defaultdict(list)
     for since_ms, proxy in unreachable:
         for group in _groups(proxy):
@@ -86,8 +91,8 @@ def unreachable_proxies(reader: Reader, mesh: str, zone: str) -> list[Unreachabl
             peers[group].append(proxy)
     last: set[ResourceKey] = set()
     for group, members in by_group.items():
-        many.update(_many(members, peers[group]))
-        last.update(_last(reader, group, (proxy for _, proxy in members), peers[group]))
+        many.update(_in_mass_outage(members, peers[group]))
+        last.update(_last_endpoints(reader, group, (proxy for _, proxy in members), peers[group]))
     return [
         UnreachableProxy(
             proxy.key, since_ms, "last" if proxy.key in last else "many" if proxy.key in many else None
@@ -97,7 +102,7 @@ def unreachable_proxies(reader: Reader, mesh: str, zone: str) -> list[Unreachabl
 
 
 def _groups(proxy: Resource) -> set[str]:
-    """The names under which callers know a proxy: its services, or what else it is to them."""
+    """Return the groups of interchangeable proxies that a proxy is in: its services, workload or zone proxy roles."""
     if not DATAPLANE.owns(proxy):
         return {proxy.kind}
     networking = proxy.spec.networking
@@ -112,10 +117,13 @@ def _group(proxy: Resource, service: str | None) -> str:
 # --- many at once --------------------------------------------------------------------------
 
 
-def _many(
+def _in_mass_outage(
     unreachable: Sequence[tuple[int, Resource]], connected: Sequence[Resource]
 ) -> Iterator[ResourceKey]:
-    """The proxies that became unreachable together with many others. Each newer proxy replaces one of them."""
+    """Yield the proxies that became unreachable in a mass outage, which took more than a third of their group.
+
+    Each connected proxy that was created after the outage began counts as the replacement for one of them.
+    """
     created_ms = sorted(proxy.created_ms for proxy in connected)
     for began_ms, burst in _bursts(unreachable):
         stayed = bisect.bisect_right(created_ms, began_ms)
@@ -125,7 +133,10 @@ def _many(
 
 
 def _bursts(unreachable: Iterable[tuple[int, Resource]]) -> list[tuple[int, list[ResourceKey]]]:
-    """(begin, members) of the sets of proxies that ran at the same time, and became unreachable together."""
+    """Group the proxies that became unreachable together. Return each group's start (Unix milliseconds) and members.
+
+    A proxy that was created after a group's start is left out.
+    """
     bursts: list[tuple[int, list[ResourceKey]]] = []
     latest_ms = 0
     for since_ms, proxy in unreachable:
@@ -141,23 +152,25 @@ def _bursts(unreachable: Iterable[tuple[int, Resource]]) -> list[tuple[int, list
 # --- the last endpoints --------------------------------------------------------------------
 
 
-def _last(
+def _last_endpoints(
     reader: Reader, group: str, unreachable: Iterable[Resource], connected: Sequence[Resource]
 ) -> Iterator[ResourceKey]:
-    """The unreachable proxies of a group that serve something that no connected one does."""
+    """Yield the unreachable proxies of a group that serve a service, subset or port that no connected proxy serves."""
     is_served: dict[frozenset[Pair], bool] = {}
     for proxy in unreachable:
         for offer in _offers(proxy, group, only_ready=False):
             needed = frozenset(pair for pair in offer if _is_selected(reader, proxy.mesh, group, pair))
             if needed not in is_served:
-                others = (each for peer in connected for each in _offers(peer, group, only_ready=True))
-                is_served[needed] = any(needed <= each for each in others)
+                others = (
+                    peer_offer for peer in connected for peer_offer in _offers(peer, group, only_ready=True)
+                )
+                is_served[needed] = any(needed <= peer_offer for peer_offer in others)
             if not is_served[needed]:
                 yield proxy.key
 
 
 def _offers(proxy: Resource, group: str, *, only_ready: bool) -> Iterator[set[Pair]]:
-    """For each endpoint of a proxy in a group, all by which it can be selected: labels, tags, and ("", port)."""
+    """Yield the selectable attributes of each endpoint that a proxy has in a group: labels, tags and ("", port)."""
     networking = proxy.spec.networking if DATAPLANE.owns(proxy) else None
     if networking is None or any(listener.type == group for listener in networking.listeners):
         yield set()

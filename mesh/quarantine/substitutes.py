@@ -102,14 +102,14 @@ def _can_be_recorded(resource: Resource) -> bool:
 
 
 def _only_mode(policy: Resource) -> Resource:
-    modes = {each.default.mode for each in (*policy.spec.from_, *policy.spec.rules)}
+    modes = {entry.default.mode for entry in (*policy.spec.from_, *policy.spec.rules)}
     rule = meshtls.Rule(meshtls.PolicyConfig(mode="Strict" if "Strict" in modes else None))
     return replace(policy, spec=meshtls.MeshTLS(policy.spec.target_ref, rules=(rule,)))
 
 
 def _allowing_nothing(policy: Resource[meshjwt.MeshJWT]) -> Resource:
     spec, closed = policy.spec, meshjwt.PolicyConfig(providers=(), allow=(), disabled=False)
-    to = tuple(meshjwt.To(each.target_ref, closed) for each in spec.to)
+    to = tuple(meshjwt.To(entry.target_ref, closed) for entry in spec.to)
     rules = tuple(meshjwt.Rule(closed) for _ in spec.rules)
     return replace(policy, spec=meshjwt.MeshJWT(spec.target_ref, to, rules))
 
@@ -157,7 +157,9 @@ def _without_new_allows(
     spec: permission.MeshTrafficPermission, before: permission.MeshTrafficPermission
 ) -> permission.MeshTrafficPermission:
     known = {msgspec.json.encode(entry) for entry in before.from_}
-    entries = tuple(each for each in spec.from_ if _denies(each) or msgspec.json.encode(each) in known)
+    entries = tuple(
+        source for source in spec.from_ if _denies(source) or msgspec.json.encode(source) in known
+    )
     lists = (
         clients
         for rule in before.rules
@@ -170,8 +172,10 @@ def _without_new_allows(
 
     configs = (rule.default for rule in spec.rules)
     rules = tuple(
-        permission.Rule(permission.RuleConfig(each.deny, kept(each.allow_with_shadow_deny), kept(each.allow)))
-        for each in configs
+        permission.Rule(
+            permission.RuleConfig(config.deny, kept(config.allow_with_shadow_deny), kept(config.allow))
+        )
+        for config in configs
     )
     return permission.MeshTrafficPermission(spec.target_ref, entries, rules)
 

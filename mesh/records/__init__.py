@@ -112,7 +112,7 @@ ROLLOUT_RUNS = Record("rollouts.", RolloutRuns, unreadable=None, cached=32)
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
 # By MESH.HASH, with a hash of the owner (cp/write/enforcement/budgets.py).
 CHARGED_POLICIES = Record("charged-policies.", ChargedPolicies)
-# By a hash of the workload: the destinations that its proxies load at once (mesh/records/loading.py).
+# By a hash of the workload: its learned destinations, which its proxies load at startup (mesh/records/loading.py).
 CALLED = Record("called.", Called, unreadable=None, cached=1024)
 
 # --- Kubernetes --------------------------------------------------------------------------------
@@ -124,13 +124,13 @@ SERVICE_DETAILS = Record("service-details.", ServiceDetails, unreadable=None, ca
 SERVICE_ACCOUNT_KEYS = Record("service-account-keys", ServiceAccountKeys, unreadable=None, cached=1)
 # By SERVICE.NAMESPACE.PORT: exists while a route of a Gateway leads to a Service outside the mesh.
 OUTSIDE_BACKEND = Record("outside-backend.", OutsideBackend, unreadable=None, cached=256)
-# How far the first copy into this log is: "users" once it has what they wrote, "all" once it has the workloads, too.
+# The progress of the initial copy from Kubernetes: "users" once their objects are copied, "all" with the workloads.
 KUBERNETES_COPIED = Record("kubernetes-copied", str)
-# What keeps the log from following the API server.
+# The outages, held deletions and rejected objects that keep the log from following the API server.
 KUBERNETES_STATUS = Record("kubernetes-status", SourceStatus, unreadable=None, cached=1)
 # The node or availability zone whose loss would cost the replicas their quorum, such as "node a"; "" if none would.
 REPLICA_MAJORITY = Record("replica-majority", str)
-# A counter that the API server has, too, unless it was restored (kube/source/losses.py).
+# A counter that is also kept in the API server, to detect that it was restored (kube/source/losses.py).
 KUBERNETES_POSITION = Record("kubernetes-position", int, unreadable=0)
 # The digests of the held deletions that the operator has last confirmed, separated by spaces.
 KUBERNETES_CONFIRMED = Record("kubernetes-confirmed", str)
@@ -174,11 +174,11 @@ ZONE_REMOVAL = Record("zone-removal.", str)
 REPLICA_PORT = Record("zone-link-replica.", int)
 
 RECORDS: tuple[Record[Any], ...] = tuple(
-    each for each in list(globals().values()) if isinstance(each, Record)
+    declared for declared in list(globals().values()) if isinstance(declared, Record)
 )
 """All types above."""
 
 
 def is_split(key: ResourceKey) -> bool:
-    """Return whether a key is that of a version split."""
+    """Return whether a key belongs to a record of how a canary splits a service's traffic between versions."""
     return VERSION_SPLIT.matches(key) or GLOBAL_VERSION_SPLIT.matches(key)

@@ -1,4 +1,7 @@
-"""The values of the records of guards (ADR 100). Times are Unix seconds, durations are seconds."""
+"""The stored state of guards, which undo a change if calls get worse (ADR 100).
+
+Times are Unix seconds, and durations are seconds.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,11 @@ class Author(_Value, frozen=True):
 
 
 class Guarded(_Value, frozen=True):
-    """A resource of a guard. digest: of its content after the guard's last write; "" if it did not exist then."""
+    """A resource that a guarded change wrote.
+
+    Attributes:
+        digest: A hash of its content after the guard's last write; "" if it did not exist then.
+    """
 
     key: ResourceKey
     digest: str
@@ -79,14 +86,16 @@ class Guard(_Value, frozen=True, kw_only=True):
 
 
 class Content(_Value, frozen=True):
-    """What a resource is to be: a document, or None for its deletion."""
+    """The desired state of a resource: a document, or None to delete it."""
 
     key: ResourceKey
     document: dict[str, Any] | None
 
 
 class GuardPlan(_Value, frozen=True, kw_only=True):
-    """What a running guard watches, and what it may write. It is encrypted at rest, and deleted when the guard ends.
+    """The calls that a running guard watches, and the writes that it may make.
+
+    The record is encrypted at rest, and deleted when the guard finishes.
 
     Attributes:
         normal: The earlier state of those calls whose `baseline` is that of an outage.

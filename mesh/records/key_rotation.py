@@ -66,7 +66,7 @@ class KeyRotation(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class ZoneKeys(msgspec.Struct, frozen=True, rename="camel"):
-    """What a zone has told Global about its link.
+    """The signing key and CAs that a zone's link uses, as the zone has reported them to Global.
 
     Attributes:
         key_id: The ID of the key that signed its token.

@@ -1,4 +1,4 @@
-"""The values of the records about Kubernetes: what keeps the log from following it (ADR 107), and its Services."""
+"""The stored state about Kubernetes: synchronization problems (ADR 107), and details of Services."""
 
 from __future__ import annotations
 
@@ -13,10 +13,12 @@ REFUSED_MAX = 100
 
 
 class Outage(Struct, frozen=True):
-    """Requests to the API server that fail for one cause.
+    """Requests to the Kubernetes API server that fail for one cause.
 
-    kinds: the first of those that are affected, such as "pods in shop". message: of one of the failures.
-    since: RFC 3339.
+    Attributes:
+        kinds: The first few affected kinds, such as "pods in shop".
+        message: The error message of one of the failures.
+        since: The start of the outage, in RFC 3339 format.
     """
 
     cause: Cause
@@ -26,12 +28,14 @@ class Outage(Struct, frozen=True):
 
 
 class SourceStatus(Struct, frozen=True, rename="camel"):
-    """What the leader last knew.
+    """The problems in copying Kubernetes objects to the Raft log, as the leader last recorded them.
 
     Attributes:
-        held: The deletions that wait for the operator, by kind. held_because: a clause.
+        held: The deletions that wait for the operator, by kind.
+        held_because: The reason why they are held, as a clause for messages.
         refused: The first objects that are not copied. Their `mesh` is that of their resource, and their `name` is
-            NAMESPACE/NAME. refused_count: of all.
+            NAMESPACE/NAME.
+        refused_count: The total number of such objects.
         in_use: Resources whose objects were deleted, and that are kept while something needs them.
     """
 
@@ -72,7 +76,7 @@ class UnmeshedGroup(Struct, frozen=True):
 
 
 class ServiceDetails(Struct, frozen=True, rename="camel"):
-    """What a Service has beyond its MeshService, whose format is Kuma's (ADR 218, ADR 220).
+    """The properties of a Kubernetes Service for which Kuma's MeshService has no fields (ADR 218, ADR 220).
 
     Attributes:
         has_affinity: Whether its `sessionAffinity` is `ClientIP`.

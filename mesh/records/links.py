@@ -1,4 +1,4 @@
-"""The values of the records about links between zones and Global."""
+"""The stored state of the links between zones and Global."""
 
 from __future__ import annotations
 
@@ -14,7 +14,12 @@ NAMES_MAX = 20
 
 
 class Problem(Struct, frozen=True, rename="camel"):
-    """A resource that is not copied. side: who noticed ("here" or "peer"). reason: a clause."""
+    """A resource that could not be synchronized.
+
+    Attributes:
+        reason: The cause, as a clause for messages.
+        side: The end of the link that detected the problem, "here" or "peer".
+    """
 
     kind: str
     mesh: str
@@ -24,11 +29,14 @@ class Problem(Struct, frozen=True, rename="camel"):
 
 
 class Held(Struct, frozen=True, rename="camel"):
-    """The differences of one kind that wait for the operator (kds/rules/held_changes.py).
+    """The deletions and changes of one kind that wait for an operator's confirmation (kds/rules/held_changes.py).
 
-    deleted: how many of the `present` resources the peer lacks. names: the first twenty of these.
-    changed: how many it would change or create. changes: the first twenty, as "~ NAME: FIELDS" or "+ NAME".
-    digest: identifies all changes, so that a confirmation applies to no others.
+    Attributes:
+        deleted: How many of the `present` resources are missing at the peer.
+        names: The first twenty of these.
+        changed: How many resources the peer would change or create.
+        changes: The first twenty of these, as "~ NAME: FIELDS" or "+ NAME".
+        digest: Identifies all changes, so that a confirmation applies to no others.
     """
 
     kind: str
@@ -40,7 +48,7 @@ class Held(Struct, frozen=True, rename="camel"):
     digest: str = ""
 
     def bounded(self) -> Held:
-        """The same with texts that fit into a record: a peer chooses them."""
+        """Return a copy whose lists and strings are truncated to fit into a record, because a peer controls them."""
         names, changes = (
             tuple(line[:KEY_CHARS_MAX] for line in lines[:NAMES_MAX]) for lines in (self.names, self.changes)
         )
@@ -48,18 +56,24 @@ class Held(Struct, frozen=True, rename="camel"):
 
 
 class LinkStatus(Struct, frozen=True, rename="camel"):
-    """One link. Times are RFC 3339; positions are log indexes, 0 if the peer runs Kuma.
+    """The status of the link between one zone and Global.
 
-    protocol: "events" between clusters of raftmesh, "kds" with Kuma; stored under its earlier name.
-    sent, received: events or resources since connect.
-    lag_events, lag_s: what the peer has not acknowledged yet, and since when.
-    withheld, refused: totals; problems: the first hundred of both.
-    token_expires_s: of the zone's newest token, in Unix seconds; 0 without one. token_renews: the zone renews it.
-    held, held_by_peer: what each side keeps until the operator confirms. peer_epoch: the restore epoch of this cluster
-    with which the peer has compared its resources. notice: why Global takes nothing from this zone.
-    roots: by mesh, the CA certificates (PEM) that the zone trusts while it holds the Mesh or its Secrets.
-    revoked: on Global, the zone's list of revoked zone tokens, as it first reported it in the restore epoch
-    `revoked_epoch`; empty once it holds no GlobalSecret (cp/restore/lost_revocations.py).
+    Times are RFC 3339. Positions are log indexes, or 0 if the peer runs Kuma.
+
+    Attributes:
+        protocol: "events" between raftmesh clusters, "kds" with Kuma. It is stored under its earlier name.
+        lag_events, lag_s: The number of events that the peer has not acknowledged yet, and for how long.
+        sent, received: The numbers of events or resources since the link connected.
+        withheld, refused: The total numbers of resources that were not sent, and that were rejected.
+        problems: The first hundred of both.
+        held, held_by_peer: The changes that each side holds until the operator confirms them.
+        token_expires_s: The expiry of the zone's newest token, in Unix seconds; 0 without one.
+        token_renews: Whether the zone renews that token.
+        peer_epoch: The restore epoch of this cluster with which the peer has compared its resources.
+        roots: By mesh, the CA certificates (PEM) that the zone trusts while it holds the Mesh or its Secrets.
+        notice: The reason why Global accepts nothing from this zone.
+        revoked: On Global, the zone's list of revoked zone tokens, as it first reported it in the restore epoch
+            `revoked_epoch`; empty once it holds no GlobalSecret (cp/restore/lost_revocations.py).
     """
 
     zone: str
@@ -92,11 +106,13 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
 
 
 class Holder(Struct, frozen=True, rename="camel"):
-    """The cluster that the name of a zone belongs to (cp/zones/claims.py).
+    """The cluster that owns a zone name (cp/zones/claims.py).
 
-    address: of its last connection. key_hash: SHA-256 of the secret that all replicas of a zone of raftmesh send; ""
-    for Kuma. log: the identity of its log, which a restore changes; "" for Kuma and earlier releases.
-    rival: the last other cluster that has asked for the name since the holder connected.
+    Attributes:
+        address: The address of its last connection.
+        key_hash: The SHA-256 of the secret that all replicas of a raftmesh zone send; "" for Kuma.
+        log: The identity of its log, which a restore changes; "" for Kuma and earlier releases.
+        rival: The last other cluster that has claimed the name since the owner connected.
     """
 
     address: str = ""
@@ -106,9 +122,11 @@ class Holder(Struct, frozen=True, rename="camel"):
 
 
 class Allowed(Struct, frozen=True, rename="camel"):
-    """What the operator has confirmed, by kind. Anything beyond it is held again.
+    """An operator's confirmation of held deletions and changes. Anything beyond it is held again.
 
-    deletions: how many were held. changes: see Held.digest.
+    Attributes:
+        deletions: By kind, the number of confirmed deletions.
+        changes: By kind, the `Held.digest` of the confirmed changes.
     """
 
     deletions: dict[str, int] = {}
@@ -118,7 +136,7 @@ class Allowed(Struct, frozen=True, rename="camel"):
         return bool(self.deletions or self.changes)
 
     def with_all(self, held: Iterable[Held]) -> Allowed:
-        """Return the confirmation of these differences, too."""
+        """Return a copy of this confirmation that also covers the given held changes."""
         deletions, changes = dict(self.deletions), dict(self.changes)
         for hold in held:
             deletions |= {hold.kind: hold.deleted} if hold.deleted else {}
@@ -127,25 +145,29 @@ class Allowed(Struct, frozen=True, rename="camel"):
 
     def changed_kinds(self, held: Iterable[Held]) -> set[str]:
         """Return the kinds whose held changes are exactly those that were confirmed."""
-        return {each.kind for each in held if each.changed and self.changes.get(each.kind) == each.digest}
+        return {hold.kind for hold in held if hold.changed and self.changes.get(hold.kind) == hold.digest}
 
     def covers_any(self, held: Iterable[Held]) -> bool:
-        """Return whether it would release some of these differences."""
+        """Return whether this confirmation applies to any of the held changes."""
         held = tuple(held)
-        fits = (0 < each.deleted <= self.deletions.get(each.kind, 0) for each in held)
+        fits = (0 < hold.deleted <= self.deletions.get(hold.kind, 0) for hold in held)
         return any(fits) or bool(self.changed_kinds(held))
 
 
 class Position(Struct, frozen=True, omit_defaults=True):
-    """cluster, index: the last applied event.
+    """The point in a peer's log up to which this end of a zone link has applied events, with the state for resuming.
 
-    releases: of the receiver and the sender. Another release may have other rules or more kinds, so the resources must
-    be compared once.
-    incomplete: a comparison has begun, and not all differences are written.
-    has_deferred: events were refused for the zone's budget or for a name in use, so the next connection compares.
-    held: differences that wait for the operator. behind: the sender has not caught up (kds/rules/held_changes.py).
-    permitted: in a zone, the index of Global's log that last changed the zone's permissions (kds/takeover.py).
-    watermark: the newest one from the sender (kds/watermarks.py).
+    Attributes:
+        cluster, index: The log identity and index of the last applied event.
+        releases: The releases of the receiver and the sender. Another release may have other rules or more kinds, so
+            the resources must be compared once.
+        incomplete: Whether a comparison has begun, and not all differences are written.
+        held: The differences that wait for the operator.
+        has_deferred: Whether events were rejected because of the zone's budget or a name in use, so that the next
+            connection must compare the resources.
+        behind: Whether the sender has not caught up (kds/rules/held_changes.py).
+        permitted: In a zone, the index of Global's log that last changed the zone's permissions (kds/takeover.py).
+        watermark: The sender's newest watermark (kds/watermarks.py).
     """
 
     cluster: str = ""
@@ -160,9 +182,12 @@ class Position(Struct, frozen=True, omit_defaults=True):
 
 
 class Takeover(Struct, frozen=True, omit_defaults=True):
-    """state: "refused" lasts until the operator confirms; "unknown" until the zone tells. found: a clause.
+    """The decision whether Global may serve a zone (kds/takeover.py).
 
-    restored: the zone waits because Global was restored.
+    Attributes:
+        state: "refused" lasts until the operator confirms, and "unknown" until the zone reports.
+        found: The finding behind the decision, as a clause for messages.
+        restored: Whether the zone waits because Global was restored.
     """
 
     state: Literal["confirmed", "refused", "unknown"]
@@ -183,12 +208,15 @@ class Enrolled(Struct, frozen=True):
 
 
 class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """How to reach the global control plane.
+    """A zone's settings for connecting to the global control plane.
 
-    addresses: URLs with the scheme grpcs or grpc, tried in turn. ca: PEM certificates of the CA that signed the
-    server's certificate; "" for those of the system. cluster: the id of the global control plane that was joined.
-    join_token: the ID of the join token that was used, or "". discovers_replicas: whether the zone also uses the
-    addresses that Global reports later. ca_version: of the CAs that Global has announced; 0 for those of the join.
+    Attributes:
+        addresses: URLs with the scheme grpcs or grpc, which are tried in turn.
+        ca: The PEM certificates of the CA that signed the server's certificate; "" for the system's CAs.
+        cluster: The ID of the global control plane that was joined.
+        join_token: The ID of the join token that was used, or "".
+        discovers_replicas: Whether the zone also uses the addresses that Global reports later.
+        ca_version: The version of the CAs that Global has announced; 0 for those received when joining.
     """
 
     addresses: tuple[str, ...]

@@ -1,4 +1,4 @@
-"""Destinations on demand: which proxies load them so, and what the mesh remembers of their workloads (ADR 119)."""
+"""Decides which proxies load destinations on demand, and reads their workloads' learned destinations (ADR 119)."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ class Caller(NamedTuple):
 
     @property
     def suffix(self) -> str:
-        """The suffix of its record."""
+        """The hash that identifies this workload in the name of its CALLED record."""
         return hashlib.sha256("\n".join(self).encode()).hexdigest()[:32]
 
 
 def loading_of(dataplane: Resource[Dataplane], mesh: Resource[Mesh] | None) -> Loading:
-    """Return how a Dataplane, or else its Mesh, says that destinations are loaded."""
+    """Return a proxy's mode for loading destinations, "All" or "OnDemand", from its Dataplane or else its Mesh."""
     networking = dataplane.spec.networking
     proxying = networking.transparent_proxying if networking is not None else None
     own = proxying.loading if proxying is not None else None
@@ -74,7 +74,7 @@ def has_proxies(reader: Reader, caller: Caller) -> bool:
 
 
 def called_by(reader: Reader, caller: Caller) -> Called:
-    """Return what the mesh remembers of a workload."""
+    """Return the record of a workload's learned destinations; an empty one if it has none."""
     return CALLED.get(reader, caller.suffix) or Called(tuple(caller))
 
 

@@ -1,4 +1,4 @@
-"""What the operator of Global allows each zone (`raftmesh zone allow`)."""
+"""The permissions that Global's operator grants to each zone (`raftmesh zone allow`)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Permissions(ZonePermissions, frozen=True):
         return not self.meshes or mesh in self.meshes
 
     def part_of(self, resource: Resource) -> Resource | None:
-        """As much of a resource as the zone is to receive; None for nothing."""
+        """Return the part of a resource that the zone may receive; None if it may receive none of it."""
         if self.own_secrets and "/".join(resource.key) in self.own_secrets:
             return None
         if not self.meshes:
@@ -47,6 +47,8 @@ class Permissions(ZonePermissions, frozen=True):
             is_of_mesh = any(resource.name == _REVOCATIONS + mesh for mesh in self.meshes)
             return resource if is_of_mesh or resource.name.startswith(_OF_ZONE_TOKENS) else None
         if isinstance(resource.spec, ZoneIngress):
-            services = tuple(each for each in resource.spec.available_services if each.mesh in self.meshes)
+            services = tuple(
+                service for service in resource.spec.available_services if service.mesh in self.meshes
+            )
             return replace(resource, spec=msgspec.structs.replace(resource.spec, available_services=services))
         return resource

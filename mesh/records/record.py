@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class HasRecords(Protocol):
-    """A view, or a derivation that reads one."""
+    """Anything that can look up a resource by its key, such as a view or a derivation's reader."""
 
     def get(self, kind: str, mesh: str, name: str) -> Resource | None: ...
 
@@ -93,12 +93,12 @@ class Record(Generic[T]):
         return list(takewhile(lambda record: self.matches(record.key), records[first:]))
 
     def suffixes(self, reader: Reader) -> list[str]:
-        """Return the suffixes of `all` records."""
-        return [self.suffix_of(each.key) for each in self.all(reader)]
+        """Return the sorted name suffixes of all records of this type."""
+        return [self.suffix_of(record.key) for record in self.all(reader)]
 
     def values(self, reader: Reader) -> Iterator[T]:
-        """Return the values of `all` records."""
-        return (value for each in self.all(reader) if (value := self.value_of(each)) is not None)
+        """Yield the decoded values of all records of this type."""
+        return (value for record in self.all(reader) if (value := self.value_of(record)) is not None)
 
     def value_of(self, stored: Resource) -> T | None:
         """Decode the resource that holds a record."""

@@ -6,7 +6,7 @@ import msgspec
 
 from mesh.resource import ResourceKey
 
-# A refusal is a problem for this long after it was last written.
+# A rejected token is reported as a problem for this long after its record was last written.
 REFUSAL_VALID_S = 600.0
 
 

@@ -1,4 +1,4 @@
-"""The values of the records about the cluster and its proxies."""
+"""The value types of the internal records about the cluster and its proxies."""
 
 from __future__ import annotations
 
@@ -23,7 +23,12 @@ class ChargedPolicies(msgspec.Struct, frozen=True):
 
 
 class Epoch(msgspec.Struct, frozen=True):
-    """id: "" until the record is written. confirmed: the tokens of the held changes that an operator confirmed."""
+    """A restore epoch: one unbroken history of the Raft log.
+
+    Attributes:
+        id: Its random ID; "" until the record is written.
+        confirmed: The tokens of the held changes that an operator has confirmed.
+    """
 
     id: str = ""
     confirmed: tuple[str, ...] = ()
@@ -45,11 +50,13 @@ class Lineage(msgspec.Struct, frozen=True):
 
 
 class Called(msgspec.Struct, frozen=True):
-    """What a workload has called (mesh/records/loading.py).
+    """The learned destinations of a workload (mesh/records/loading.py).
 
-    caller: the fields of its Caller. destinations: by KIND/NAME, a time at which it was called, in Unix seconds; later
-    calls only renew it from time to time. is_observed: reports of traffic have contributed, not only on-demand
-    requests.
+    Attributes:
+        caller: The fields of the workload's `Caller`.
+        destinations: By KIND/NAME, a time at which the destination was called, in Unix seconds. Later calls only
+            refresh it occasionally.
+        is_observed: Whether traffic reports have contributed, and not only on-demand requests.
     """
 
     caller: tuple[str, ...]
@@ -73,11 +80,15 @@ class JoinTokenUses(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class JoinedName(msgspec.Struct, frozen=True):
-    """The machine that has the name of a proxy.
+    """The reservation of a name for the host that enrolled under it with a join token.
 
-    expires_s, join: when its join token expires, and the id of that token. secret: the SHA-256 of what only the machine
-    knows. id, issued_s: `jti` and `iat` of its own token. services: those of its Dataplane, sorted; None until it has
-    registered one. is_pending: whether a replica has used the token, but has not been made a member yet.
+    Attributes:
+        expires_s: The join token's expiry, in Unix seconds.
+        join: The join token's ID.
+        secret: The SHA-256 of a value that only this host knows.
+        id, issued_s: The claims `jti` and `iat` of the host's own token.
+        services: The services of its Dataplane, sorted; None until it has registered one.
+        is_pending: Whether a replica has used the token, but has not been made a member yet.
     """
 
     expires_s: float
@@ -108,19 +119,29 @@ class JoiningReplica(msgspec.Struct, frozen=True):
 
 
 class ServiceAccountKeys(msgspec.Struct, frozen=True):
-    """What verifies the tokens of pods. keys: public JSON web keys by their id. audiences: of the API server."""
+    """The data that is needed to verify pod tokens.
+
+    Attributes:
+        keys: The public JSON web keys, by key ID.
+        audiences: The API server's audiences.
+    """
 
     keys: dict[str, str]
     audiences: tuple[str, ...]
 
 
 class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """What is wrong with one version of a resource.
+    """A record that one version of a resource made the computation of configuration fail or stall.
 
-    error: what the derivation did. effect: what proxies get instead, as the end of a sentence.
-    version, digest: of the resource; the digest, only if the control plane writes its status.
-    quarantined: derivations do not read it, but `substitute` (a stored value, "" for none) under `substitute_name`.
-    reporter: unless it is quarantined, the worker that deletes the record when the failure has ended.
+    Attributes:
+        error: How the derivation failed.
+        effect: The configuration that proxies get instead, as the end of a sentence.
+        version: The resource's version.
+        digest: A hash of the resource without its status. It is only set if the control plane writes that status.
+        quarantined: Whether derivations read the substitute instead of the resource.
+        substitute: The substitute as the log encodes it; "" for none.
+        substitute_name: The name under which derivations see the substitute.
+        reporter: Unless the resource is quarantined, the worker that deletes the record when the failure is over.
     """
 
     key: ResourceKey
@@ -135,7 +156,7 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
 
     @property
     def message(self) -> str:
-        """A predicate of the resource's name."""
+        """The text that follows the resource's name in a diagnostic, such as "cannot be derived; ..."."""
         what = "is quarantined, because it blocks workers" if self.quarantined else "cannot be derived"
         return f"{what}; {self.effect}"
 
@@ -147,7 +168,7 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
         return {"type": "Derived", "status": "False", "reason": reason, "message": message}
 
     def holds(self, reader: Reader) -> bool:
-        """Return whether it is about the present resource. One that has been changed gets another try."""
+        """Return whether the failure still applies to the stored resource. A changed resource gets another try."""
         if self.reporter == GENERATORS:
             return True  # the resource may not exist, since it could not be generated
         resource = reader.get(*self.key)
@@ -158,7 +179,7 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
 
 @lru_cache(maxsize=256)
 def digest_of(resource: Resource) -> str:
-    """Return a hash of what users write of a resource."""
+    """Return a hash of a resource's spec and labels, without its status."""
     return hashlib.sha256(encode_value(replace(resource, status=None))).hexdigest()
 
 

@@ -50,5 +50,5 @@ class VersionSplit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def split_suffix(mesh: str, service: str) -> str:
-    """Return the suffix of the record of a service."""
+    """Return the hash that identifies a service in the name of its version split record."""
     return hashlib.sha256(f"{mesh}\n{service}".encode()).hexdigest()[:32]

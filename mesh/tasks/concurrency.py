@@ -55,7 +55,7 @@ async def hedge(jobs: Iterable[Awaitable[T]], delay_s: float) -> AsyncGenerator[
 
 
 async def _run(jobs: Collection[Awaitable[T]], until: str, timeout_s: float | None) -> list[T]:
-    """Return the results of the jobs that ended by themselves, in the order of the arguments."""
+    """Wait for jobs as `asyncio.wait` does, cancel the unfinished coroutines, and return the results in job order."""
     futures = [asyncio.ensure_future(job) for job in jobs]
     own = [future for future, job in zip(futures, jobs, strict=True) if future is not job]
     try:

@@ -48,7 +48,7 @@ def unwritten_logs(
     Args:
         default_dirs: The allowed directories of proxies that report none: the setting `defaults.accessLogDirs`.
     """
-    for policy in (each for kind in _KINDS for each in reader.list(kind)):
+    for policy in (stored for kind in _KINDS for stored in reader.list(kind)):
         paths = [path for path in log_files(policy) if not may_write_log(path, ())]
         for key, proxy in topology.proxies.items() if paths else ():
             if key.mesh != policy.mesh or proxy.status == "offline" or proxy.zone not in ("", zone):

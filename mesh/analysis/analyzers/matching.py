@@ -73,7 +73,7 @@ def check_binding_limits(policy: Resource, context: AnalysisContext) -> Iterator
 @analyzer("policy-overridden", "setting-overridden", inputs=KINDS, needs=Needs.PROXIES)
 def check_overrides(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report a policy, setting or gateway over which another one takes precedence at all its proxies."""
-    # It is never a mistake to override a default policy, so only its status is worth the matching.
+    # Overriding a default policy is never a mistake, so it is matched only when its status is requested.
     if context.is_for_status or not is_default_policy(resource.kind, resource.mesh, resource.display_name):
         yield from reach_of(resource, context).overrides
 

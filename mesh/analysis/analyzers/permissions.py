@@ -1,4 +1,4 @@
-"""Denials and TLS modes that do not have the effect that their text suggests (docs/adr/0064)."""
+"""Finds permissions and TLS modes that are not enforced as they are written (docs/adr/0064)."""
 
 from __future__ import annotations
 
@@ -235,7 +235,7 @@ def check_tcp_authorization(policy: Resource, context: AnalysisContext) -> Itera
 
 
 def _authorizing_late(context: AnalysisContext, mesh: str) -> list[Resource]:
-    """Return the Dataplanes with a TCP port whose connected Envoy lacks early denial."""
+    """Return the Dataplanes whose connected Envoy opens TCP connections to the application before authorizing them."""
     dataplanes = []
     for insight in context.view.list("DataplaneInsight", mesh):
         features = (insight.spec.metadata or {}).get("features")

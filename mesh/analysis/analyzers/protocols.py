@@ -55,15 +55,15 @@ def check_protocols(policy: Resource, context: AnalysisContext) -> Iterator[Diag
     """Report the entries of a policy that cannot apply to the traffic that they select."""
     item = item_of(policy)
     if not item.meta.shadow:
-        for code, message in _misfits(context.view, policy, item):
+        for code, message in _inapplicable_settings(context.view, policy, item):
             yield about(policy, code, message)
 
 
-def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[str, str]]:
+def _inapplicable_settings(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[str, str]]:
     kind, mesh = stored.kind, stored.mesh
     if POLICY_KINDS[kind].to_of_gateways and elements(policy, "to") and not reader.list("MeshGateway", mesh):
         yield "no-builtin-gateway", "has no effect in `to`, which only applies to builtin gateways"
-    by_tags = any(each["targetRef"]["kind"] != "Mesh" for each in elements(policy, "from"))
+    by_tags = any(source["targetRef"]["kind"] != "Mesh" for source in elements(policy, "from"))
     if kind == "MeshFaultInjection" and by_tags and stored.origin == "zone" and _has_ingress(reader, mesh):
         yield (
             "tags-of-other-zones",
@@ -118,14 +118,14 @@ def _gateway_calling(reader: Reader, policy: Item, target: TargetRef) -> str:
         return ""
     if target["kind"] in ("Mesh", "MeshHTTPRoute") or not reader.list("MeshGateway", mesh):
         return ""
-    wanted = {each.meta.key for each in resolve(reader, policy.meta, target)}
-    routes = (each for each in reader.list("MeshHTTPRoute", mesh) if _is_of_gateway(each))
+    wanted = {destination.meta.key for destination in resolve(reader, policy.meta, target)}
+    routes = (stored for stored in reader.list("MeshHTTPRoute", mesh) if _is_of_gateway(stored))
     for route in map(item_of, islice(routes, ENTRIES_MAX)):
         rules = (rule for entry in elements(route, "to") for rule in entry.get("rules") or ())
         refs = (ref for rule in rules for ref in (rule.get("default") or {}).get("backendRefs") or ())
         for ref in islice(refs, ENTRIES_MAX):
             is_named = ref.get("name") and (ref["kind"], ref["name"]) == (target["kind"], target.get("name"))
-            if is_named or any(each.meta.key in wanted for each in resolve(reader, route.meta, ref)):
+            if is_named or any(backend.meta.key in wanted for backend in resolve(reader, route.meta, ref)):
                 return str(target_of(route).get("name"))
     return ""
 
@@ -167,34 +167,38 @@ def of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
         if MESH_EXTERNAL_SERVICE.owns(service):
             protocols.add(service.spec.match.protocol)
             continue
-        ports = (each for each in service.spec.ports or () if destination.section in ("", each.section))
+        ports = (
+            candidate
+            for candidate in service.spec.ports or ()
+            if destination.section in ("", candidate.section)
+        )
         protocols |= {_known(port.app_protocol) for port in ports}
     if target["kind"] == "MeshService" and not protocols and (name := target.get("name")):
         for dataplane in _dataplanes(reader, reader.lookup("dataplane_by_service", policy.meta.mesh, name)):
             inbounds = dataplane.spec.networking.inbound or ()
             protocols |= {
-                _of_inbound(each) for each in inbounds if (each.tags or {}).get(SERVICE_TAG) == name
+                _of_inbound(inbound) for inbound in inbounds if (inbound.tags or {}).get(SERVICE_TAG) == name
             }
         if any(
-            _serves_other_meshes(each, name)
-            for each in MESH_GATEWAY.list(reader)
-            if each.mesh != policy.meta.mesh
+            _serves_other_meshes(gateway, name)
+            for gateway in MESH_GATEWAY.list(reader)
+            if gateway.mesh != policy.meta.mesh
         ):
             protocols.add("http")
     return protocols
 
 
 def _serves_other_meshes(gateway: Resource[MeshGateway], service: str) -> bool:
-    is_named = any((each.match or {}).get(SERVICE_TAG) == service for each in gateway.spec.selectors)
+    is_named = any((selector.match or {}).get(SERVICE_TAG) == service for selector in gateway.spec.selectors)
     return (
         is_named
         and gateway.spec.conf is not None
-        and any(each.cross_mesh for each in gateway.spec.conf.listeners)
+        and any(listener.cross_mesh for listener in gateway.spec.conf.listeners)
     )
 
 
 def _dataplanes(reader: Reader, keys: Sequence[Any]) -> list[Resource]:
-    return [each for key in keys if (each := reader.get(*key))] if len(keys) <= PROXIES_MAX else []
+    return [dataplane for key in keys if (dataplane := reader.get(*key))] if len(keys) <= PROXIES_MAX else []
 
 
 def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str], set[str]]:
@@ -205,9 +209,9 @@ def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str],
     mesh, target = stored.mesh, target_of(policy)
     if target["kind"] == "MeshGateway":
         return set(), {
-            each
+            protocol
             for gateway in MESH_GATEWAY.list(reader, mesh)
-            for each in _listeners(reader, policy, gateway)
+            for protocol in _listeners(reader, policy, gateway)
         }
     if (term := target_term(stored)) is None:
         return set(), set()
@@ -225,10 +229,10 @@ def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str],
         if not (selection := consider(reader, policy, proxy)).selected:
             continue
         if proxy.gateway_meta is not None and (gateway := reader.get(*proxy.gateway_meta.key)):
-            listeners |= _protocols_at(gateway, {each.port for each in selection.endpoints})
+            listeners |= _protocols_at(gateway, {listener.port for listener in selection.endpoints})
             continue
         has_others = True
-        by_port = {each.port: _of_inbound(each) for each in networking.inbound or ()}
+        by_port = {inbound.port: _of_inbound(inbound) for inbound in networking.inbound or ()}
         for endpoint in selection.endpoints:  # the listener of a zone proxy carries all protocols
             inbounds |= {by_port[endpoint.port]} if endpoint.port in by_port else REQUESTS | BYTES
     return inbounds, set() if has_others else listeners
@@ -241,13 +245,17 @@ def _listeners(reader: Reader, policy: Item, gateway: Resource[MeshGateway]) -> 
         proxy = gateway_proxy(
             Meta("Dataplane", gateway.mesh, "", {}), item_of(gateway), "", selector.match or {}
         )
-        ports |= {each.port for each in consider(reader, policy, proxy).endpoints}
+        ports |= {listener.port for listener in consider(reader, policy, proxy).endpoints}
     return _protocols_at(gateway, ports)
 
 
 def _protocols_at(gateway: Resource[MeshGateway], ports: set[int]) -> set[str]:
     listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
-    return {"http" if each.protocol.startswith("HTTP") else "tcp" for each in listeners if each.port in ports}
+    return {
+        "http" if listener.protocol.startswith("HTTP") else "tcp"
+        for listener in listeners
+        if listener.port in ports
+    }
 
 
 # With this scope, only the Dataplanes that have changed are analyzed again.

@@ -35,15 +35,19 @@ def check_proxyless_policies(policy: Resource, context: AnalysisContext) -> Iter
 
 
 def _unsupported_settings(reader: Reader, policy: Resource) -> Iterator[tuple[str, str]]:
-    """Yield (code, message) if a policy selects proxyless workloads that cannot follow it."""
+    """Yield a diagnostic code and message if a policy selects proxyless workloads that do not support its settings."""
     if not (workloads := _workloads(reader, policy.mesh)):
         return
     item = item_of(policy)
     settings = unfollowed(item)
-    is_permissive = MESH_TLS.owns(policy) and any(each.mode == "Permissive" for each in policy.spec.configs)
+    is_permissive = MESH_TLS.owns(policy) and any(
+        config.mode == "Permissive" for config in policy.spec.configs
+    )
     if item.meta.shadow or not (settings or is_permissive):
         return
-    names = [each.name for each in workloads if consider(reader, item, proxy_in(reader, each)).selected]
+    names = [
+        workload.name for workload in workloads if consider(reader, item, proxy_in(reader, workload)).selected
+    ]
     if not names:
         return
     who = f"the proxyless workload{'s' * (len(names) > 1)} {_listed(names)}"
@@ -74,7 +78,7 @@ def _diagnose_workload(reader: Reader, mesh: Resource[Mesh], workload: Resource)
     identity = intended_identity(reader, workload)
     if identity is not None and identity.spec.provider.type == "Spire":
         yield f"gets no configuration: gRPC cannot take its certificate from SPIRE (MeshIdentity {identity.name})"
-    domains = {each.spec.trust_domain for each in MESH_TRUST.list(reader, mesh.name)}
+    domains = {trust.spec.trust_domain for trust in MESH_TRUST.list(reader, mesh.name)}
     if len(domains | ({mesh.name} if has_mesh_ca(reader, mesh.name) else set())) > 1:
         yield "refuses peers of other trust domains: gRPC cannot tell which CA may issue which identity"
     for inbound in workload.spec.networking.inbound:
@@ -87,7 +91,7 @@ def _diagnose_workload(reader: Reader, mesh: Resource[Mesh], workload: Resource)
 
 def _workloads(reader: Reader, mesh: str) -> list[Resource]:
     keys = reader.lookup("by_label", "Dataplane", mesh, PROXYLESS, "true")
-    return [each for key in keys if (each := reader.get(*key)) is not None]
+    return [workload for key in keys if (workload := reader.get(*key)) is not None]
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -38,7 +38,7 @@ def check_rate_limit_shares(policy: Resource, context: AnalysisContext) -> Itera
 
 
 def _most_instances(reader: Reader, policy: Resource) -> int:
-    """Return the largest number of proxies that a policy selects of one service or workload."""
+    """Return the largest number of proxies that a policy selects within a single service or workload."""
     item = item_of(policy)
     instances: Counter[str] = Counter()
     for dataplane in reader.list("Dataplane", policy.mesh):

@@ -61,7 +61,7 @@ def mesh_services_mode(context: AnalysisContext, name: str) -> str:
 def doomed_services(reader: Reader, mesh: Resource[Mesh]) -> list[Resource]:
     """Return the generated MeshServices that will be deleted because a Mesh has the mode Disabled."""
     services = reader.list("MeshService", mesh.name) if mesh.spec.mesh_services_mode == "Disabled" else ()
-    return [each for each in services if MANAGED_BY in each.labels]
+    return [service for service in services if MANAGED_BY in service.labels]
 
 
 def omitted_mode_errors(
@@ -72,7 +72,7 @@ def omitted_mode_errors(
     if mesh.spec.mesh_services is not None or mode == "Disabled" or not doomed_services(reader, mesh):
         return
     for resource in (
-        each for kind in ("Dataplane", *sorted(ROUTE_KINDS)) for each in reader.list(kind, mesh.name)
+        stored for kind in ("Dataplane", *sorted(ROUTE_KINDS)) for stored in reader.list(kind, mesh.name)
     ):
         is_transparent = resource.kind == "Dataplane" and is_redirected(reader, resource)
         if (is_transparent and mode == "Exclusive") or any(_mesh_service_refs(resource)):
@@ -121,7 +121,7 @@ def _tags_of_dataplane(reader: Reader, dataplane: Resource[Dataplane]) -> Proble
         return
     proxying = networking.transparent_proxying
     reachable = proxying.reachable_services if proxying and proxying.reachable_backends is None else ()
-    if any(not stand_in(reader, dataplane.mesh, dataplane.zone, each) for each in reachable):
+    if any(not stand_in(reader, dataplane.mesh, dataplane.zone, service) for service in reachable):
         yield (
             "reachable-services-ignored",
             "cannot reach its reachableServices: its mesh only has MeshServices",

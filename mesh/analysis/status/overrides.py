@@ -221,9 +221,9 @@ class Rivalry:
             yield from self._outbound(element)
         elif element.field == "from":
             keys = (("from",), *(("from", tag) for tag in element.scope))
-            covering = (each for each in self._under(*keys) if set(each.scope) <= set(element.scope))
+            covering = (other for other in self._under(*keys) if set(other.scope) <= set(element.scope))
             rivals = _above(element, covering, _policy_order)
-            # Beside `rules`, `from` only denies.
+            # If any permission has `rules`, `from` entries can only deny.
             is_allowing = self._kind.name == PERMISSION and element.settings.get("action") != "Deny"
             yield Contest(element, [*self._under(("rules",)), *rivals] if is_allowing else rivals)
         elif self._kind.name == PERMISSION:
@@ -245,7 +245,7 @@ class Rivalry:
                 yield Contest(element, [*self._http_routes(element, key), *rivals], detail)
             elif isinstance(what, tuple):
                 ports = getattr(required(self._reader.get(*what)).spec, "ports", ())
-                for section in [detail] if detail or not ports else [each.section for each in ports]:
+                for section in [detail] if detail or not ports else [port.section for port in ports]:
                     keys = ("to", what, section), ("to", what, "")
                     rivals = _above(element, self._under(*keys, _ANY), _outbound_order)
                     yield Contest(element, [*self._http_routes(element, *keys), *rivals], what)
@@ -262,7 +262,7 @@ class Rivalry:
             return []
         protocols = of_destination(self._reader, element.policy, element.entry.target)
         is_http = bool(protocols) and protocols <= REQUESTS
-        return [replace(each, settings=dict.fromkeys(element.settings)) for each in routes if is_http]
+        return [replace(route, settings=dict.fromkeys(element.settings)) for route in routes if is_http]
 
     @cached_property
     def _of_http(self) -> Rivalry:
@@ -277,17 +277,17 @@ class Rivalry:
         if config.get("deny"):
             yield Contest(element, ())
             return
-        denying = [each for each in self._under(("rules",)) if each.entry.config.get("deny")]
+        denying = [rule for rule in self._under(("rules",)) if rule.entry.config.get("deny")]
         allowing = Element(element.policy, element.term, "rules", element.entry, {"action": "Allow"})
         for match in (*(config.get("allow") or ()), *(config.get("allowWithShadowDeny") or ())):
-            spend(sum(len(each.entry.config["deny"]) for each in denying))
+            spend(sum(len(rule.entry.config["deny"]) for rule in denying))
             rivals = [
-                each for each in denying if any(covers(one, match) for one in each.entry.config["deny"])
+                rule for rule in denying if any(covers(one, match) for one in rule.entry.config["deny"])
             ]
             yield Contest(allowing, rivals)
 
     def _under(self, *keys: tuple[Any, ...]) -> list[Element]:
-        listed = [each for key in dict.fromkeys(keys) for each in self._index.get(key, ())]
+        listed = [element for key in dict.fromkeys(keys) for element in self._index.get(key, ())]
         spend(1 + len(listed) // 4)
         return listed
 
@@ -352,10 +352,10 @@ def _above(element: Element, others: Iterable[Element], order: Callable[[Element
         order: The sort key. An entry with a greater key takes precedence.
     """
     own = order(element)
-    sharing = [each for each in others if not each.settings.keys().isdisjoint(element.settings)]
+    sharing = [other for other in others if not other.settings.keys().isdisjoint(element.settings)]
     spend(4 * len(sharing))
-    ranked = [(rank, each) for each in sharing if (rank := order(each)) > own]
-    return [each for _, each in sorted(ranked, key=lambda pair: pair[0], reverse=True)]
+    ranked = [(rank, other) for other in sharing if (rank := order(other)) > own]
+    return [other for _, other in sorted(ranked, key=lambda pair: pair[0], reverse=True)]
 
 
 def selects_all(policy: Item, proxy_type: str) -> bool:
@@ -388,7 +388,7 @@ def _is_overruled(element: Element, group: Group, endpoint: Endpoint | None) -> 
     conflicts = conflicts_at(element.policy, group.bindings, endpoint)
     if not conflicts or element.policy.meta.kind != PERMISSION:
         return bool(conflicts)
-    # A permission only loses single clients, of which an element of `from` has one.
+    # A permission is cancelled client by client. A `from` entry has exactly one client.
     clients = sum(map(len, element.entry.config.values())) if element.field == "rules" else 1
     return sum(conflict.field.startswith(element.path) for conflict in conflicts) == clients
 
@@ -402,7 +402,7 @@ def _settle(element: Element, rivals: Sequence[Element], effect: Effect) -> bool
     remains, path = False, element.path
     for setting in element.settings:
         spend(1 + len(rivals) // 8)
-        winner = next((each for each in rivals if setting in each.settings), None)
+        winner = next((rival for rival in rivals if setting in rival.settings), None)
         if winner is None or collects(setting.rpartition(".")[2]):
             effect.won.add((path, setting))
             remains = True

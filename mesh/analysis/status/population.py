@@ -65,8 +65,8 @@ class Group:
     def terms(self) -> frozenset[tuple[str, str] | None]:
         """The labels, tags and wildcards by which a policy can select these proxies, as `target_term` returns them."""
         proxy = self.proxy
-        tags = (proxy.meta.labels, proxy.gateway_tags, *(each.tags for each in proxy.endpoints))
-        pairs = (pair for each in tags for pair in each.items())
+        tags = (proxy.meta.labels, proxy.gateway_tags, *(endpoint.tags for endpoint in proxy.endpoints))
+        pairs = (pair for tag_set in tags for pair in tag_set.items())
         return frozenset({None, ANY_PROXY, (DISPLAY_NAME, proxy.meta.display_name), *pairs})
 
     @cached_property
@@ -120,12 +120,14 @@ class Population:
     def _backends(self) -> set[Callee]:
         """The destinations of all routes. Any caller may be routed to them."""
         destinations: set[Callee] = set()
-        for route in (item_of(each) for kind in ROUTE_KINDS for each in self.reader.list(kind, self.mesh)):
+        for route in (
+            item_of(stored) for kind in ROUTE_KINDS for stored in self.reader.list(kind, self.mesh)
+        ):
             for _, ref in backend_refs(route):
                 if ref["kind"] == "MeshServiceSubset" or may_be_tag(ref):
                     destinations.add(ref.get("name") or "")
                 if ref["kind"] != "MeshServiceSubset":
-                    destinations.update(each.meta.key for each in backends_of(self.reader, route, ref))
+                    destinations.update(backend.meta.key for backend in backends_of(self.reader, route, ref))
         return destinations
 
     def _dataplanes(self, term: tuple[str, str] | None, by_label: bool) -> Iterable[Resource]:
@@ -137,7 +139,7 @@ class Population:
         else:  # the listeners of gateways have tags, too
             gateways = reader.lookup("by_label", "Dataplane", mesh, PROXY_TYPE, "gateway")
             keys = tuple(dict.fromkeys((*reader.lookup("dataplane_by_tag", mesh, *term), *gateways)))
-        return (each for key in keys if (each := reader.get(*key)) is not None)
+        return (dataplane for key in keys if (dataplane := reader.get(*key)) is not None)
 
     def _grouped(self, dataplanes: Iterable[Resource]) -> Iterator[Group]:
         groups: dict[bytes, Group] = {}
@@ -159,9 +161,12 @@ def shape_of(reader: Reader, dataplane: Resource) -> bytes:
         (
             name if reader.lookup("by_selected", dataplane.mesh, DISPLAY_NAME, name) else "",
             [pair for pair in dataplane.labels.items() if pair[0] != DISPLAY_NAME],
-            [(each.port, each.name, each.tags, each.state == "Ignored") for each in networking.inbound],
-            [(each.port, each.name) for each in networking.listeners],
-            [(each.tags, each.backend_ref) for each in networking.outbound],
+            [
+                (inbound.port, inbound.name, inbound.tags, inbound.state == "Ignored")
+                for inbound in networking.inbound
+            ],
+            [(listener.port, listener.name) for listener in networking.listeners],
+            [(outbound.tags, outbound.backend_ref) for outbound in networking.outbound],
             networking.gateway,
             is_redirected(reader, dataplane),
         )
@@ -179,14 +184,14 @@ def backend_refs(route: Item) -> Iterator[tuple[str, TargetRef]]:
             for position, ref in enumerate(config.get("backendRefs") or ()):
                 if ref.get("weight", 1):
                     yield f"{path}.backendRefs[{position}]", ref
-            for position, each in enumerate(config.get("filters") or ()):
-                if mirror := each.get("requestMirror"):
+            for position, route_filter in enumerate(config.get("filters") or ()):
+                if mirror := route_filter.get("requestMirror"):
                     yield f"{path}.filters[{position}].requestMirror.backendRef", mirror["backendRef"]
 
 
 def backends_of(reader: Reader, route: Item, ref: TargetRef) -> list[Destination]:
     """Return the resources to which a backendRef leads from any zone, whatever its port."""
     keys = reader.lookup("by_display_name", ref["kind"], route.meta.mesh, ref.get("name") or "")
-    zones = {each.zone for key in keys if (each := reader.get(*key)) is not None} or {""}
+    zones = {service.zone for key in keys if (service := reader.get(*key)) is not None} or {""}
     whole = {**ref, "sectionName": ""}
-    return [each for zone in sorted(zones) for each in resolve_backend(reader, route.meta, whole, zone)]
+    return [backend for zone in sorted(zones) for backend in resolve_backend(reader, route.meta, whole, zone)]

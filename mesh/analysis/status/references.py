@@ -74,26 +74,27 @@ class References:
         for at, entry in enumerate(elements(item, "to")):
             yield from self._destination(item, entry["targetRef"], f"spec.to[{at}].targetRef")
         for path, ref in backend_refs(item) if stored.kind in ROUTE_KINDS else ():
-            yield from (each._replace(role="backend") for each in self._backend(item, ref, path))
+            yield from (unresolved._replace(role="backend") for unresolved in self._backend(item, ref, path))
         for at, entry in enumerate(elements(item, "from")):
             role: Role = "denied" if (entry.get("default") or {}).get("action") == "Deny" else "caller"
             missing = self._client(item, entry.get("targetRef") or {}, f"spec.from[{at}].targetRef")
-            yield from (each._replace(role=role) for each in missing)
+            yield from (unresolved._replace(role=role) for unresolved in missing)
         yield from self._identities(item)
 
     def target(self, stored: Resource) -> Missing | None:
         """Return the unresolved reference in a policy's top-level targetRef or a MeshGateway's selectors, or None."""
         item = item_of(stored)
         if stored.kind == "MeshGateway":
-            selectors = (each.get("match") or {} for each in item.spec.get("selectors") or ())
+            selectors = (selector.get("match") or {} for selector in item.spec.get("selectors") or ())
             return next(
-                (each for tags in selectors for each in self._tagged(tags, "selectors[].match")), None
+                (unresolved for tags in selectors for unresolved in self._tagged(tags, "selectors[].match")),
+                None,
             )
         ref, path = target_of(item), "spec.targetRef"
         kind, name = ref["kind"], ref.get("name") or ""
         if kind == "MeshGateway":
-            gateways = (item_of(each).meta for each in self._reader.list(kind, self._mesh))
-            exists = any(is_referenced(item.meta, name, each) for each in gateways)
+            gateways = (item_of(gateway).meta for gateway in self._reader.list(kind, self._mesh))
+            exists = any(is_referenced(item.meta, name, meta) for meta in gateways)
         elif kind == "MeshHTTPRoute":
             exists = find_route(self._reader, item.meta, name) is not None
         elif kind == "Dataplane" and name:
@@ -167,10 +168,10 @@ class References:
         return details is None or details.mesh != service.mesh or not details.unmeshed
 
     def _port(self, ref: TargetRef, resolved: list[Destination], port: Any, path: str) -> Iterator[Missing]:
-        specs = (item_of(each).spec for one in resolved if (each := self._reader.get(*one.meta.key)))
-        ports = [each for spec in specs for each in spec.get("ports") or filter(None, [spec.get("match")])]
+        specs = (item_of(service).spec for one in resolved if (service := self._reader.get(*one.meta.key)))
+        ports = [entry for spec in specs for entry in spec.get("ports") or filter(None, [spec.get("match")])]
         known = sorted(
-            {str(value) for each in ports for value in (each.get("port"), each.get("name")) if value}
+            {str(value) for entry in ports for value in (entry.get("port"), entry.get("name")) if value}
         )
         if port and known and str(port) not in known:
             what = f"port {port} of {describe_ref(ref)}, which does not exist"
@@ -181,11 +182,11 @@ class References:
         resources, what = self._reader.list(kind, self._mesh), f"{describe_ref(ref)}, which does not exist"
         spend(len(resources))
         if labels:
-            return _unmatched(path, what, labels, [{**each.labels} for each in resources])
-        if zones := sorted({each.zone for each in resources if each.display_name == name} - {""}):
+            return _unmatched(path, what, labels, [{**resource.labels} for resource in resources])
+        if zones := sorted({resource.zone for resource in resources if resource.display_name == name} - {""}):
             hint = f"one of that name is in zone {', '.join(zones)}; select it with labels"
             return Missing(path, f"{what} here", name, hint=hint)
-        names = {each.display_name for each in resources}
+        names = {resource.display_name for resource in resources}
         if kind == "MeshService":
             names |= {tags.get(SERVICE_TAG, "") for tags in self._tag_sets}
         return Missing(path, what, name, _similar(name, names))
@@ -221,9 +222,9 @@ class References:
         if self._has_tags(tags):
             return
         service, others = tags.get(SERVICE_TAG), {key: tags[key] for key in tags if key != SERVICE_TAG}
-        own = [each for each in self._tag_sets if service in (None, each.get(SERVICE_TAG))]
+        own = [tag_set for tag_set in self._tag_sets if service in (None, tag_set.get(SERVICE_TAG))]
         if service is not None and not own:
-            names = {each.get(SERVICE_TAG, "") for each in self._tag_sets}
+            names = {tag_set.get(SERVICE_TAG, "") for tag_set in self._tag_sets}
             yield Missing(
                 path, f"service {service!r}, which does not exist", service, _similar(service, names)
             )
@@ -237,8 +238,8 @@ class References:
         """Return whether a proxy in any zone has these tags, or an external service has their service tag."""
         if service := tags.get(SERVICE_TAG):
             keys = self._reader.lookup("dataplane_by_service", self._mesh, service)
-            dataplanes = (each for key in keys if (each := self._reader.get(*key)) is not None)
-            if any(has_tags(tags, own) for each in dataplanes for own in each.spec.tag_sets):
+            dataplanes = (stored for key in keys if (stored := self._reader.get(*key)) is not None)
+            if any(has_tags(tags, own) for dataplane in dataplanes for own in dataplane.spec.tag_sets):
                 return True
             if stand_in(self._reader, self._mesh, self._zone, service):
                 return True
@@ -250,20 +251,22 @@ class References:
     def _tag_sets(self) -> list[Mapping[str, str]]:
         """The distinct tags of inbounds and gateways: here, behind ingresses, and at the gateways of other meshes."""
         reader, mesh = self._reader, self._mesh
-        sets = [tags for each in reader.list("Dataplane", mesh) for tags in each.spec.tag_sets]
+        sets = [tags for dataplane in reader.list("Dataplane", mesh) for tags in dataplane.spec.tag_sets]
         for ingress in reader.list("ZoneIngress"):
             if zone_of_proxy(ingress) not in ("", self._zone):
-                sets += [each.tags or {} for each in ingress.spec.available_services if each.mesh == mesh]
+                sets += [
+                    service.tags or {} for service in ingress.spec.available_services if service.mesh == mesh
+                ]
         for gateway in reader.list("MeshGateway"):
             listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
-            if gateway.mesh != mesh and any(each.cross_mesh for each in listeners):
-                sets += [each.match or {} for each in gateway.spec.selectors]
+            if gateway.mesh != mesh and any(listener.cross_mesh for listener in listeners):
+                sets += [selector.match or {} for selector in gateway.spec.selectors]
         return list({tuple(tags.items()): tags for tags in sets}.values())
 
     @cached_property
     def _remote_services(self) -> list[Resource]:
         services = self._reader.list("MeshService", self._mesh) if self._zone else ()
-        return [each for each in services if each.zone not in ("", self._zone)]
+        return [service for service in services if service.zone not in ("", self._zone)]
 
     # --- SPIFFE IDs ---
 
@@ -285,7 +288,7 @@ class References:
                 continue
             noun = "the SPIFFE ID" if match["type"] == "Exact" else "the SPIFFE ID prefix"
             ids = sorted(self._ids - {service_id(self._mesh, EGRESS_SERVICE)})
-            by_workload = {each.rpartition("/")[2]: each for each in ids}
+            by_workload = {known_id.rpartition("/")[2]: known_id for known_id in ids}
             name = value.rpartition("/")[2]
             similar = by_workload.get(name) or by_workload.get(_similar(name, by_workload), "")
             hint = f"proxies have IDs such as {', '.join(ids[:_IDS_SHOWN])}" if ids else ""
@@ -295,7 +298,7 @@ class References:
         if match["type"] == "Exact":
             return match["value"] in self._ids
         spend(len(self._ids) // 8)
-        return any(each.startswith(match["value"]) for each in self._ids)
+        return any(known_id.startswith(match["value"]) for known_id in self._ids)
 
     def _is_of_other_zone(self, value: str) -> bool:
         """Return whether this is a zone that knows the trust domain of a SPIFFE ID only from Global."""
@@ -311,13 +314,16 @@ class References:
         It would not if the mesh uses SPIRE, or if the ID is in a trusted domain that no known proxy belongs to.
         """
         identities = self._reader.list("MeshIdentity", self._mesh)
-        if any(each.spec.provider is not None and each.spec.provider.type == "Spire" for each in identities):
+        if any(
+            identity.spec.provider is not None and identity.spec.provider.type == "Spire"
+            for identity in identities
+        ):
             return False
         prefix = domain_prefix(value.removeprefix("spiffe://").partition("/")[0])
         trusted = (
-            domain_prefix(each.spec.trust_domain) for each in self._reader.list("MeshTrust", self._mesh)
+            domain_prefix(trust.spec.trust_domain) for trust in self._reader.list("MeshTrust", self._mesh)
         )
-        return prefix not in trusted or any(each.startswith(prefix) for each in self._ids)
+        return prefix not in trusted or any(known_id.startswith(prefix) for known_id in self._ids)
 
     @cached_property
     def _ids(self) -> set[str]:
@@ -327,11 +333,13 @@ class References:
         for dataplane in reader.list("Dataplane", mesh):
             services.update(services_of(dataplane))
             zone = dataplane.zone or self._zone
-            ids |= {valid_id(each, dataplane, zone) for each in identities_selecting(reader, dataplane)}
-        for identity in (each for service in self._remote_services for each in service.spec.identities or ()):
+            ids |= {valid_id(issuer, dataplane, zone) for issuer in identities_selecting(reader, dataplane)}
+        for identity in (
+            declared for service in self._remote_services for declared in service.spec.identities or ()
+        ):
             (ids if identity.type == "SpiffeID" else services).add(identity.value)
         if has_mesh_ca(reader, mesh) or not reader.list("MeshIdentity", mesh):
-            ids |= {service_id(mesh, each) for each in services if each}
+            ids |= {service_id(mesh, name) for name in services if name}
         return ids - {""}
 
 
@@ -366,12 +374,12 @@ def _unmatched(path: str, what: str, wanted: Mapping[str, str], known: list[Mapp
         known: The tags or labels of each existing candidate.
     """
     for key, value in wanted.items():
-        values = {each[key] for each in known if key in each}
+        values = {candidate[key] for candidate in known if key in candidate}
         if value in values:
             continue
         if similar := _similar(value, values):
             return Missing(path, what, value, f"{key}={similar}")
-        if not values and (similar := _similar(key, {name for each in known for name in each})):
+        if not values and (similar := _similar(key, {name for candidate in known for name in candidate})):
             return Missing(path, what, value, f"{similar}={value}")
         hint = f"the values of {key} are {', '.join(sorted(values)[:10])}" if values else ""
         return Missing(path, what, value, hint=hint)

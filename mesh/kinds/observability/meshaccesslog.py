@@ -254,7 +254,7 @@ def _json_field(field: JsonValue, path: str) -> Errors:
 
 def _log_files(config: PolicyConfig) -> Iterator[str]:
     """Yield the path of each file backend in a config."""
-    return (each.file.path for each in config.backends or () if each.type == "File" and each.file)
+    return (backend.file.path for backend in config.backends or () if backend.type == "File" and backend.file)
 
 
 KIND = PolicyKind(

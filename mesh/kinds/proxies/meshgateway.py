@@ -187,7 +187,7 @@ def _shared_ports(listeners: tuple[Listener, ...]) -> Errors:
     """Check that listeners of one port share a protocol and connection limit, and have different host names."""
     protocols: dict[int, set[str]] = defaultdict(set)
     limits: dict[int, set[int]] = defaultdict(set)
-    hostnames = Counter((each.port, each.hostname or _WILDCARD) for each in listeners)
+    hostnames = Counter((declared.port, declared.hostname or _WILDCARD) for declared in listeners)
     for listener in listeners:
         protocols[listener.port].add(listener.protocol)
         limits[listener.port] |= {_limit(listener)} - {0}

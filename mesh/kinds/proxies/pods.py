@@ -104,7 +104,7 @@ def claims_of_pods(proxy: Resource) -> Iterator[str]:
     """Yield the labels and tags of a proxy that only pods may have, as `name=value`."""
     networking = proxy.spec.networking
     tagged = (*getattr(networking, "inbound", ()), getattr(networking, "gateway", None))
-    for pairs in (proxy.labels, *(each.tags or {} for each in tagged if each is not None)):
+    for pairs in (proxy.labels, *(endpoint.tags or {} for endpoint in tagged if endpoint is not None)):
         for name, value in pairs.items():
             is_service = name in (SERVICE_TAG, WORKLOAD) and parse_service_tag(value) is not None
             if is_service or name == POD_UID or name.startswith("k8s.kuma.io/"):

@@ -77,16 +77,19 @@ def fitting_offers(
     Args:
         meshes: The available services of each mesh.
     """
-    sized = sorted(((offers_bytes(each), each) for each in meshes if each), key=lambda each: each[0])
+    sized = sorted(
+        ((offers_bytes(mesh_offers), mesh_offers) for mesh_offers in meshes if mesh_offers),
+        key=lambda pair: pair[0],
+    )
     fitting: list[AvailableService] = []
     for number, (size, offers) in enumerate(sized):
         share = bytes_max // (len(sized) - number)
         if size > share:
-            sums = list(accumulate(offers_bytes((each,)) for each in offers))
+            sums = list(accumulate(offers_bytes((offer,)) for offer in offers))
             offers, size = offers[: bisect_right(sums, share)], share
         fitting += offers
         bytes_max -= size
-    return tuple(sorted(fitting, key=lambda each: each.mesh))
+    return tuple(sorted(fitting, key=lambda offer: offer.mesh))
 
 
 class ZoneIngress(Model):

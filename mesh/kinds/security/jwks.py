@@ -97,7 +97,7 @@ def _check_curve(key: dict[str, Any]) -> tuple[str, ...]:
     curve = {32: ec.SECP256R1(), 48: ec.SECP384R1(), 66: ec.SECP521R1()}[size]
     try:
         ec.EllipticCurvePublicKey.from_encoded_point(
-            curve, b"\x04" + b"".join(each.rjust(size, b"\0") for each in coordinates)
+            curve, b"\x04" + b"".join(coordinate.rjust(size, b"\0") for coordinate in coordinates)
         )
     except ValueError:
         raise ValueError("x and y must be a point of the curve") from None

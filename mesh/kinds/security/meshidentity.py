@@ -302,7 +302,7 @@ def ca_secret_names(identity: Resource) -> tuple[str, str]:
     if bundled.ca is None:
         return generated_names(identity.display_name)
     sources = bundled.ca.certificate, bundled.ca.private_key
-    certificate, key = (each.secret_ref.name if each and each.secret_ref else "" for each in sources)
+    certificate, key = (source.secret_ref.name if source and source.secret_ref else "" for source in sources)
     return certificate, key
 
 

@@ -85,7 +85,7 @@ class MeshTLS(Model):
     @property
     def configs(self) -> list[PolicyConfig]:
         """The `default` of each element of `rules`, then of `from`."""
-        return [each.default for each in self.rules] + [each.default for each in self.from_]
+        return [rule.default for rule in self.rules] + [entry.default for entry in self.from_]
 
 
 _ORDER = ("TLS10", "TLS11", "TLS12", "TLS13")
@@ -150,8 +150,8 @@ KIND = PolicyKind(
         for field in ("from", "rules")
         for setting in (
             "mode",
-            *(f"tlsVersion.min={each}" for each in ("TLSAuto", "TLS10", "TLS11", "TLS12")),
-            *(f"tlsVersion.max={each}" for each in ("TLSAuto", "TLS13")),
+            *(f"tlsVersion.min={version}" for version in ("TLSAuto", "TLS10", "TLS11", "TLS12")),
+            *(f"tlsVersion.max={version}" for version in ("TLSAuto", "TLS13")),
         )
     ),
     example="""

@@ -74,7 +74,7 @@ class RevokedInstance(NamedTuple):
 
 
 def instance_of(mesh: str, zone: str, name: str, labels: Mapping[str, str]) -> Instance:
-    """Return the instance of a Dataplane with these labels."""
+    """Return the identity by which a Dataplane can be revoked: its mesh, zone, name and, on Kubernetes, pod UID."""
     # Outside Kubernetes, a proxy with an unbound token could change its ID by claiming a UID.
     is_on_kubernetes = labels.get(ENV) == KUBERNETES
     return Instance(mesh, zone, name, labels.get(POD_UID, "") if is_on_kubernetes else "")

@@ -110,7 +110,7 @@ def rotating_roots(reader: Reader, mesh: str) -> bytes:
 
 
 def is_routine_rotation(reader: Reader, mesh: str) -> bool:
-    """Return whether there are `rotating_roots`, and connections stay open when the old CA is removed."""
+    """Return whether the CA of `Mesh.mtls` is being rotated, and connections will stay open when the old one goes."""
     rollout = rollout_of(reader, mesh)
     if rollout is None or rollout.drains is True:
         return False

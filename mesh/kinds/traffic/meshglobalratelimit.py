@@ -87,7 +87,9 @@ class Http(Model):
     @property
     def rates(self) -> list[Rate]:
         """The rate for all requests, if there is one, followed by the rates for header values."""
-        by_value = [limit.request_rate for each in self.ratelimit_on_request or () for limit in each.limits]
+        by_value = [
+            limit.request_rate for header in self.ratelimit_on_request or () for limit in header.limits
+        ]
         return by_value if self.request_rate is None else [self.request_rate, *by_value]
 
 

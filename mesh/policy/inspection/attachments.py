@@ -76,14 +76,14 @@ def flat_rules(reader: Reader, dataplane: Resource) -> Json:
         kind = rule["type"]
         if "proxyRule" in rule:
             items.append(_item("SingleItem", kind, {}, rule["proxyRule"]))
-        items += [_item("DestinationSubset", kind, _subset(each), each) for each in rule["toRules"]]
+        items += [_item("DestinationSubset", kind, _subset(to_rule), to_rule) for to_rule in rule["toRules"]]
         for group in rule["fromRules"]:
             inbound = group["inbound"]
             where = {"name": inbound.get("name", str(inbound["port"])), "tags": inbound["tags"]}
             where["service"] = inbound["tags"].get(SERVICE_TAG, "")
             items += [
-                _item("ClientSubset", kind, _subset(each), each) | {"inbound": where}
-                for each in group["rules"]
+                _item("ClientSubset", kind, _subset(from_rule), from_rule) | {"inbound": where}
+                for from_rule in group["rules"]
             ]
     return {"total": len(items), "items": items}
 
@@ -114,4 +114,6 @@ def _item(form: str, kind: str, subset: Mapping[str, str], rule: Json) -> Json:
 
 def _subset(rule: Json) -> dict[str, str]:
     """Return a rule's tag matchers as a map in which negated values start with "!"."""
-    return {each["key"]: ("!" if each["not"] else "") + each["value"] for each in rule["matchers"]}
+    return {
+        matcher["key"]: ("!" if matcher["not"] else "") + matcher["value"] for matcher in rule["matchers"]
+    }

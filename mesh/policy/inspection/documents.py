@@ -267,7 +267,7 @@ def route_policies_document(reader: Reader, dataplane: Resource, destination: st
     for kind, rules, selected in _outbound_kinds(reader, dataplane):
         rule: Rule | None = rules.config_for_route(route, destination, parse_kri(destination).section)
         if at_top := [
-            each for each in sort_outbound(outbound_entries(selected)) if _selects(reader, each, route)
+            entry for entry in sort_outbound(outbound_entries(selected)) if _selects(reader, entry, route)
         ]:
             rule = merge_entries(kind.name, [*(rule.entries if rule is not None else ()), *at_top])
         if rule is not None and kind.name not in ROUTE_KINDS:

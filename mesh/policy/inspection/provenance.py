@@ -115,10 +115,14 @@ def _inbound(kind: str, matched: MatchedPolicies, steps: Steps) -> Scoped:
         rules = inbound_rules(kind, policies)
         # The `rules` of permissions accumulate instead of being merged. If there are any, `from` is ignored.
         if kind == PERMISSION and rules:
-            yield from ((f"port {port}", merge_entries(kind, [each.entry])) for each in rules.rules)
+            yield from (
+                (f"port {port}", merge_entries(kind, [permission.entry])) for permission in rules.rules
+            )
             continue
         for match, rule in rules.matched():
-            clients = ", ".join(f"{name} {each.get('value')}" for name, each in match.items() if each)
+            clients = ", ".join(
+                f"{name} {matcher.get('value')}" for name, matcher in match.items() if matcher
+            )
             yield f"port {port}, from {clients}", rule
         if catch_all := rules.catch_all():
             yield f"port {port}", catch_all
@@ -127,14 +131,16 @@ def _inbound(kind: str, matched: MatchedPolicies, steps: Steps) -> Scoped:
                 by_tags = selector_rules(kind, list(from_entries(policies)), steps)
             except TooManySubsets as error:
                 raise too_many(matched, error) from None
-            yield from ((f"port {port}, from {_words(each.subset)}", each.rule) for each in by_tags)
+            yield from (
+                (f"port {port}, from {_words(tag_rule.subset)}", tag_rule.rule) for tag_rule in by_tags
+            )
 
 
 def _outbound(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) -> Scoped:
     """Yield each outbound rule of one policy kind, with a description of its destinations."""
     by_tags = [] if meshservices_exclusive(reader, mesh) else _by_tags(reader, kind, policies)
-    yield from ((f"to {_words(each.subset)}", each.rule) for each in by_tags)
-    general = [each.rule.configs for each in by_tags if not each.subset]
+    yield from ((f"to {_words(tag_rule.subset)}", tag_rule.rule) for tag_rule in by_tags)
+    general = [tag_rule.rule.configs for tag_rule in by_tags if not tag_rule.subset]
     for rule in outbound_rules(reader, kind, mesh, policies):
         meta, section = rule.destination.meta, rule.destination.section
         if meta.kind != "Mesh":
@@ -147,11 +153,13 @@ def _to_callee(reader: Reader, kind: str, mesh: str, policies: Sequence[Item], c
     """Yield the outbound rule of one policy kind that applies to a destination, if there is one."""
     if callee.resource is None:
         tags = (Tag(SERVICE_TAG, callee.name),)
-        matching = (each.rule for each in _by_tags(reader, kind, policies) if each.subset in (tags, ()))
+        matching = (
+            tag_rule.rule for tag_rule in _by_tags(reader, kind, policies) if tag_rule.subset in (tags, ())
+        )
         rule = next(matching, None)
     else:
         ports = getattr(callee.resource.spec, "ports", ())
-        section = next((each.section for each in ports if each.port == callee.port), str(callee.port or ""))
+        section = next((port.section for port in ports if port.port == callee.port), str(callee.port or ""))
         identifier = item_of(callee.resource).meta.kri
         rule = outbound_rules(reader, kind, mesh, policies).config_for(identifier, section)
     if rule is not None:
@@ -160,7 +168,7 @@ def _to_callee(reader: Reader, kind: str, mesh: str, policies: Sequence[Item], c
 
 def _by_tags(reader: Reader, kind: str, policies: Sequence[Item]) -> list[SubsetRule]:
     rules = selector_rules(kind, expand_routes(reader, policies))
-    return [each for each in rules if each.config_index == 0]
+    return [rule for rule in rules if rule.config_index == 0]
 
 
 def _words(subset: Subset) -> str:

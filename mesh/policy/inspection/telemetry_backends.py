@@ -52,8 +52,10 @@ def _referenced(backend: Resource, reader: Reader) -> Condition:
 def _resolved(policy: Resource, reader: Reader) -> OtelCondition:
     """Return a policy's `BackendRefsResolved` condition, which lists the references that select no backend."""
     wanted = set(references(policy))
-    there = [frozenset(each.labels.items()) for each in reader.list(BACKEND, policy.mesh)] if wanted else []
-    missing = sorted(_text(labels) for labels in wanted if not any(labels <= each for each in there))
+    there = (
+        [frozenset(backend.labels.items()) for backend in reader.list(BACKEND, policy.mesh)] if wanted else []
+    )
+    missing = sorted(_text(labels) for labels in wanted if not any(labels <= existing for existing in there))
     if missing:
         message = f"Unresolved MeshOpenTelemetryBackend references: {', '.join(missing)}"
         return OtelCondition("BackendRefsResolved", "False", "UnresolvedBackendRefs", message)

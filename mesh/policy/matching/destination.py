@@ -111,7 +111,7 @@ def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[Resour
     kind, name, namespace = ref["kind"], ref.get("name") or "", ref.get("namespace") or ""
     if name and not namespace and reader.get(kind, proxy.mesh, name) is not None:
         return [ResourceKey(kind, proxy.mesh, name)]
-    keys = [ResourceKey(*each.meta.key) for each in resolve_backend(reader, proxy, ref, proxy.zone)]
+    keys = [ResourceKey(*backend.meta.key) for backend in resolve_backend(reader, proxy, ref, proxy.zone)]
     if keys or ref.get("labels"):
         return keys
     namesakes = filter(
@@ -178,7 +178,9 @@ def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iter
     # A policy without a namespace refers to a Kubernetes Service by its stored name, NAME.NAMESPACE.
     if "." in name and not wanted[1]:
         stored = _items(reader, [ResourceKey(kind, policy.mesh, name)])
-        yield from (each for each in stored if each.meta.namespace and each.meta.written_in == wanted[0])
+        yield from (
+            service for service in stored if service.meta.namespace and service.meta.written_in == wanted[0]
+        )
     # A producer policy applies to all proxies, so it must not configure destinations outside its namespace.
     means_global = kind != "MeshService" and policy.role is not Role.PRODUCER
     yield from of_machines[:1] or (of_global[:1] if means_global else ())

@@ -284,7 +284,7 @@ def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
     for key in reader.lookup("by_display_name", "MeshHTTPRoute", policy.mesh, name):
         if (copy := reader.get(*key)) is not None:
             candidates.append(copy)
-    candidates.sort(key=lambda each: each.namespace != policy.namespace)
+    candidates.sort(key=lambda resource: resource.namespace != policy.namespace)
     routes = (item_of(candidate) for candidate in candidates)
     return next((route for route in routes if is_referenced(policy, name, route.meta)), None)
 

@@ -115,7 +115,9 @@ def from_subset_rules(kind: str, entries: Sequence[Entry], steps: Steps | None =
     Raises:
         TooManySubsets: There are too many combinations.
     """
-    return _rules(kind, entries, alternatives([subset_of(each.target) for each in entries], steps or Steps()))
+    return _rules(
+        kind, entries, alternatives([subset_of(entry.target) for entry in entries], steps or Steps())
+    )
 
 
 def to_subset_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = None) -> list[SubsetRule]:
@@ -204,7 +206,7 @@ def _route_targets(route: Item) -> list[TargetRef]:
 
 def _rules(kind: str, entries: Sequence[Entry], alternatives: Iterable[Alternative]) -> list[SubsetRule]:
     # Tag-based rules name whole policies as their origins, so the indexes of the elements are dropped.
-    entries = [Entry(Source(each.source.meta), each.top, each.target, each.config) for each in entries]
+    entries = [Entry(Source(entry.source.meta), entry.top, entry.target, entry.config) for entry in entries]
     merged = (
         (subset, merge_entries(kind, [entries[at] for at in positions])) for subset, positions in alternatives
     )
@@ -238,7 +240,7 @@ def alternatives(selectors: Sequence[Subset], steps: Steps) -> list[Alternative]
             present = set(subset)
             if containing := [at for at in members if present.issuperset(selectors[at])]:
                 result.append(Alternative(subset, containing))
-    return sorted(result, key=lambda each: -sum(not tag.negated for tag in each.subset))
+    return sorted(result, key=lambda alternative: -sum(not tag.negated for tag in alternative.subset))
 
 
 def _combinations(tags: Sequence[Tag]) -> list[Subset]:
