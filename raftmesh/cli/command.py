@@ -96,7 +96,7 @@ class LazyCommands(UserDict[str, Any]):
         if not isinstance(self.data[name], str):
             return self.data[name]
         module, _, function = self.data[name].partition(":")
-        gc.disable()  # what is imported stays
+        gc.disable()  # imported objects are never garbage
         try:
             return getattr(importlib.import_module(f"raftmesh.cli.{module}"), function)
         finally:
@@ -148,7 +148,7 @@ def report_usage_error(error: click.UsageError) -> int:
 
 
 def _suggestion(given: str, candidates: Iterable[str] | None) -> str:
-    """Name those of click's suggestions that are also similar without the dashes, which all flags share."""
+    """Return a "did you mean" hint with click's suggestions that are similar even without their leading dashes."""
     import difflib
 
     names = [

@@ -1,4 +1,4 @@
-"""What the commands that talk to the API share: connection flags, and the warnings of the client."""
+"""Connection flags and warning output, shared by the commands that call the API."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ logging.getLogger("raftmesh.client").addHandler(_Warnings(logging.WARNING))
 
 
 class _CommandClient(Client):
-    """Looks kinds up in the registry of this release, which saves each command a request."""
+    """A client that looks up kinds in this release's registry, which saves each command a request."""
 
     def _find_kind(self, name: str) -> ResourceKind:
         return kind_of(name)
 
 
 def kept_discovery(control_plane: ControlPlane) -> Discovery | None:
-    """Return the discovery whose replicas all commands of this user share. Raises CommandError."""
+    """Return the replica discovery, with a disk cache that all of this user's commands share. Raises CommandError."""
     try:
         directory = default_path().with_name("replicas")
     except RuntimeError:  # the user of a container may have no home directory
@@ -83,7 +83,7 @@ def complete_contexts(ctx: click.Context, param: click.Parameter, incomplete: st
         contexts = open_contexts(ctx.params.get("config_file") or "").document["contexts"] or []
     except CommandError:
         return []
-    return [each["name"] for each in contexts if each["name"].startswith(incomplete)]
+    return [context["name"] for context in contexts if context["name"].startswith(incomplete)]
 
 
 @dataclass(frozen=True)
@@ -120,9 +120,12 @@ class Connection:
     )
 
     def client(self, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
-        """Return a client of the control plane; with `at`, one that reads the past. Raises CommandError.
+        """Return an API client. Raises CommandError.
 
-        With `control_plane`, it uses exactly those addresses; otherwise also the replicas that commands have learned.
+        Args:
+            at: A past log index or time at which to read.
+            control_plane: Use exactly these addresses. By default, the client uses those of the selected control plane
+                and of the replicas that commands have discovered.
         """
         gc.set_threshold(_GC_OBJECTS)
         selected = control_plane or self.control_plane()
@@ -146,7 +149,7 @@ class Connection:
 
 @dataclass(frozen=True)
 class TargetConnection(Connection):
-    """The same, for a command whose --ca-cert-file is about a second control plane."""
+    """The connection flags for a command whose --ca-cert-file applies to a second control plane."""
 
     cp_ca_cert_file: str = flag("--cp-ca-cert-file", type=FILE, default="", help=_CA_HELP)
 
@@ -155,11 +158,11 @@ connection_options = pass_flags(Connection, "connection")
 
 
 def served_kinds(body: Any) -> list[dict[str, Any]] | None:
-    """The kinds in a response of `/_resources`, with those that only raftmesh has; None if it is no such response."""
+    """Return the kinds in a `/_resources` response, including raftmesh's own; None if the body is malformed."""
     if not isinstance(body, dict) or not isinstance(body.get("resources"), list):
         return None
     own = body.get("raftmesh")
     more = own.get("resources") if isinstance(own, dict) else None
     return [
-        each for each in (*body["resources"], *(more or ())) if isinstance(each, dict) and each.get("name")
+        kind for kind in (*body["resources"], *(more or ())) if isinstance(kind, dict) and kind.get("name")
     ]

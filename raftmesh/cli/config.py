@@ -56,12 +56,12 @@ def list_control_planes(config_file: str, output: str) -> None:
     file = open_contexts(config_file)
     current, known = file.current().name, file.control_planes()
     document = [
-        {"name": each.name, "active": each.name == current, "addresses": list(each.addresses)}
-        for each in known
+        {"name": plane.name, "active": plane.name == current, "addresses": list(plane.addresses)}
+        for plane in known
     ]
-    rows = [("*" if each.name == current else "", each.name, ",".join(each.addresses)) for each in known]
+    rows = [("*" if plane.name == current else "", plane.name, ",".join(plane.addresses)) for plane in known]
     lines = (
-        [each.name for each in known] if output == "name" else [table(("ACTIVE", "NAME", "ADDRESS"), rows)]
+        [plane.name for plane in known] if output == "name" else [table(("ACTIVE", "NAME", "ADDRESS"), rows)]
     )
     show(output, document, *lines)
 
@@ -88,7 +88,7 @@ class AccessFlags:
 
 
 def _absolute(path: str) -> str:
-    """A path that holds in every working directory; "" stays."""
+    """Return the absolute form of a path. An empty path stays empty."""
     return str(Path(path).absolute()) if path else ""
 
 
@@ -147,7 +147,7 @@ def remove(name: str, config_file: str, output: str) -> None:
 def switch(name: str, config_file: str, output: str) -> None:
     """Use another control plane for all further commands."""
     file = open_contexts(config_file)
-    if all(each.name != name for each in file.control_planes()):
+    if all(plane.name != name for plane in file.control_planes()):
         raise CommandError(f"--name: there is no Control Plane with name {name!r}; see `control-planes list`")
     file.document["currentContext"] = name
     save_contexts(file)
@@ -165,7 +165,7 @@ def _check(control_plane: ControlPlane) -> None:
 
 
 def _pairs(texts: Sequence[str], option: str) -> dict[str, str]:
-    """kumactl's lists: `a=1,b=2`, or the option repeated; a value may hold `=` and commas."""
+    """Parse a repeatable flag in kumactl's format `a=1,b=2`. A value may contain `=` and commas."""
     pairs = [part.partition("=") for text in texts for part in _PAIRS.split(text)]
     if any(not name or not separator for name, separator, _ in pairs):
         raise CommandError(f"{option}: must be NAME=VALUE")

@@ -9,6 +9,6 @@ __all__ = ["CommandError", "HarmfulWrite"]
 
 
 class HarmfulWrite(CommandError):
-    """A write would make calls fail, and nobody can be asked. Scripts recognize it by its exit status."""
+    """A write would make calls fail, and no prompt is possible. Scripts recognize this by the exit status."""
 
     exit_code = 6

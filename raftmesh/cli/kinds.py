@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 def kind_of(name: str) -> Kind:
     """Return the kind with this name, singular, plural or short name. Raises CommandError with a suggestion."""
-    # Many commands name no kind.
+    # The import is deferred, because many commands take no kind.
     from mesh.kinds.removed import removed_kind
     from mesh.registry import KINDS, kind_by_arg
 

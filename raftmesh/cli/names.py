@@ -57,7 +57,7 @@ def complete_references(ctx: click.Context, param: click.Parameter, incomplete: 
     kind_name, slash, name = incomplete.partition("/")
     if not slash:
         return complete_kinds(ctx, param, incomplete)
-    return [f"{kind_name}/{each}" for each in _names_to_complete(kind_name, ctx.params, name)]
+    return [f"{kind_name}/{match}" for match in _names_to_complete(kind_name, ctx.params, name)]
 
 
 def complete_more(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -75,7 +75,8 @@ def mesh_option(default: str = "default", help: str = "the name of the mesh") ->
 def _names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: str) -> list[str]:
     """Return the names of a kind's resources that begin with `incomplete`; none, silently, if the request fails.
 
-    params: those of the command line so far, which select the control plane and the mesh.
+    Args:
+        params: The command-line parameters parsed so far, which select the control plane and the mesh.
     """
     given = {field.name: params.get(field.name) for field in dataclasses.fields(Connection)}
     settings: dict[str, Any] = {**given, "timeout_s": COMPLETION_TIMEOUT_S, "log_level": "off"}
@@ -84,7 +85,7 @@ def _names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: st
             path = path_of(kind_of(kind_name), params.get("mesh") or "default")
             query = {"size": str(PAGE_SIZE_MAX)} | ({"name": incomplete} if incomplete else {})
             items = Connection(**settings).client().call("GET", path, params=query).body["items"]
-            names = [str(each["name"]) for each in items]
+            names = [str(item["name"]) for item in items]
     except (CommandError, KeyError, TypeError):
         return []
     return [name for name in names if name.startswith(incomplete) and _SAFE_IN_SHELL.fullmatch(name)]
@@ -96,9 +97,12 @@ def is_mesh_given() -> bool:
 
 
 def named_resource(argument: str, name: str, mesh: str) -> tuple[Kind, str, str]:
-    """Return the kind, mesh and name of `TYPE NAME`, or of a `reference`. Raises CommandError.
+    """Parse `TYPE NAME` or `TYPE/[MESH/]NAME` into kind, mesh and name. Raises CommandError.
 
-    mesh: the value of --mesh. The result has "" for a kind that is in no mesh.
+    The returned mesh is "" for a kind that is not mesh-scoped.
+
+    Args:
+        mesh: The value of --mesh.
     """
     kind_name, *parts = argument.split("/")
     kind = kind_of(kind_name)
@@ -117,12 +121,12 @@ def named_resource(argument: str, name: str, mesh: str) -> tuple[Kind, str, str]
 def named_keys(first: str, others: Sequence[str], mesh: str) -> list[tuple[str, str, str]]:
     """Return the keys of `TYPE NAME...` or `TYPE/NAME...`; one without a name for `TYPE` alone. Raises CommandError."""
     arguments = [first, *others]
-    if all("/" in each for each in arguments):
-        named = [named_resource(each, "", mesh) for each in arguments]
-    elif mixed := [each for each in others if "/" in each]:
+    if all("/" in argument for argument in arguments):
+        named = [named_resource(argument, "", mesh) for argument in arguments]
+    elif mixed := [argument for argument in others if "/" in argument]:
         raise CommandError(f"{mixed[0]}: cannot follow TYPE NAME; write all resources as TYPE/NAME")
     else:
-        named = [named_resource(first, each, mesh) for each in others or [""]]
+        named = [named_resource(first, argument, mesh) for argument in others or [""]]
     return [(kind.name, its_mesh, name) for kind, its_mesh, name in named]
 
 
@@ -145,11 +149,11 @@ def similar_name(client: Client, kind: Kind, mesh: str, name: str) -> str:
     """Return a line to add to the error about a missing resource, with the name or mesh that was probably meant."""
     try:
         items = client.call("GET", path_of(kind, None), params={"size": str(PAGE_SIZE_MAX)}).body["items"]
-        keys = [(str(each.get("mesh", mesh)), str(each["name"])) for each in items]
+        keys = [(str(item.get("mesh", mesh)), str(item["name"])) for item in items]
     except (CommandError, KeyError, TypeError):
         return ""
-    meshes = [f"--mesh {other}" for other, each in keys if each == name and other != mesh]
-    similar = meshes[0] if meshes else closest(name, (each for other, each in keys if other == mesh))
+    meshes = [f"--mesh {other}" for other, known in keys if known == name and other != mesh]
+    similar = meshes[0] if meshes else closest(name, (known for other, known in keys if other == mesh))
     return f"\nDid you mean {similar}?" if similar else ""
 
 
@@ -163,9 +167,10 @@ def get_stored(client: Client, kind: Kind, mesh: str, name: str) -> Stored:
 
 
 def stored_name(client: Client, kind: Kind, mesh: str, name: str, *, suggest: bool = False) -> str:
-    """Return `name` if a resource is stored under it, otherwise `copy_name`. Raises CommandError.
+    """Resolve a name to the stored one: itself if it exists, otherwise that of a synced copy. Raises CommandError.
 
-    suggest: fail if there is no such resource, but one with a similar name.
+    Args:
+        suggest: Fail with a hint if there is no such resource, but one with a similar name.
     """
     if not name:
         return name
@@ -191,12 +196,12 @@ def copy_name(client: Client, kind: Kind, mesh: str, name: str) -> str:
     display_name, _, namespace = name.rpartition(".")
     if display_name:
         copies += [
-            each
-            for each in _copies(client, kind, mesh, display_name)
-            if label_of(each, NAMESPACE) == namespace
+            copy
+            for copy in _copies(client, kind, mesh, display_name)
+            if label_of(copy, NAMESPACE) == namespace
         ]
     if len(copies) > 1:
-        listed = "".join(f"\n* {_described(each)}" for each in copies[:_SHOWN_MAX])
+        listed = "".join(f"\n* {_described(copy)}" for copy in copies[:_SHOWN_MAX])
         raise CommandError(
             f"NAME: {name!r} matches {len(copies)} resources of the kind {kind.name}; "
             f"use NAME.NAMESPACE, or one of the stored names:{listed}"
@@ -215,9 +220,10 @@ def _copies(client: Client, kind: Kind, mesh: str, display_name: str) -> list[Do
         raise
     prefix = f"{display_name[:HASHED_NAME_CHARS_MAX]}-", f"{display_name}."
     return [
-        each
-        for each in documents
-        if label_of(each, DISPLAY_NAME) == display_name and str(each.get("name", "")).startswith(prefix)
+        document
+        for document in documents
+        if label_of(document, DISPLAY_NAME) == display_name
+        and str(document.get("name", "")).startswith(prefix)
     ]
 
 

@@ -45,7 +45,7 @@ def node_agent() -> None:
 )
 def run_agent(node: str, namespaces: Sequence[str], netns_dir: Path, readiness_port: int) -> None:
     """Serve the injected pods of this node; the chart's DaemonSet runs this."""
-    # Each pod runs the other command, which must start quickly.
+    # The import is deferred, because every pod runs `node-agent wait`, which must start quickly.
     import asyncio
 
     from kube.node_agent.agent import run

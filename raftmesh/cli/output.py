@@ -31,7 +31,11 @@ _IN_TEXT, _IN_LINE = re.compile(f"[{_CONTROLS}]"), re.compile(rf"[\t\n{_CONTROLS
 
 
 def printable(text: str, *, multiline: bool = False) -> str:
-    """Return the text with each control character escaped as in JSON. multiline: keep line breaks and tabs."""
+    """Return the text with each control character escaped as in JSON.
+
+    Args:
+        multiline: Keep line breaks and tabs.
+    """
     return (_IN_TEXT if multiline else _IN_LINE).sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
@@ -52,7 +56,7 @@ class _Filtered:
 @contextlib.contextmanager
 def filtered_output() -> Iterator[None]:
     """Pass everything that the block writes to standard output and standard error through `printable`."""
-    out, err = (cast(TextIO, _Filtered(each)) for each in (sys.stdout, sys.stderr))
+    out, err = (cast(TextIO, _Filtered(stream)) for stream in (sys.stdout, sys.stderr))
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
         yield
 
@@ -63,7 +67,7 @@ def discard_output() -> None:
 
 
 def write_raw(text: str, stream: TextIO | None = None) -> None:
-    """Write our own escape sequences, by default to standard output. Foreign parts must be `printable` already."""
+    """Write text unfiltered, by default to standard output. Untrusted parts must have passed through `printable`."""
     target = stream or sys.stdout
     while isinstance(target, _Filtered):
         target = target.unfiltered

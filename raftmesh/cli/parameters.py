@@ -126,8 +126,10 @@ def output_option(
 ) -> Decorator:
     """Add -o as the parameter `output`, for `raftmesh.cli.output.show`. The first format is the default.
 
-    A table that has no `wide` form always shows all of its columns, so `wide` is another name for it.
-    aliases: other names for formats, such as `wide="text"`.
+    A table that has no `wide` form always shows all of its columns, so `wide` is an alias for it.
+
+    Args:
+        aliases: Alternative format names, such as `wide="text"`.
     """
     aliases |= {"wide": "table"} if "table" in formats and "wide" not in formats else {}
     return click.option(

@@ -9,12 +9,12 @@ from datetime import UTC, datetime
 from raftmesh.cli.output import printable
 
 GAP = "   "
-CUT_MIN = 12  # characters of a cell that is cut
+CUT_MIN = 12  # the minimum width of a truncated cell
 AGE_MAX_S = 2**63 / 1e9  # the largest duration of Kuma's clock: what the zero time shows, 292 years
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Left-aligned, padded but for the last column, one line each, whatever a cell contains."""
+    """Format a left-aligned table. Control characters are escaped, so that each row is one line."""
     lines = [tuple(columns), *(tuple(map(printable, row)) for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(columns) - 1)]
     text = ""
@@ -25,9 +25,13 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def fit_table(columns: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str]) -> str:
-    """A table whose lines fit `width` characters: columns of `spare` are dropped, the first ones first, until they do.
+    """Format a table that fits a width, by dropping optional columns and then truncating the widest one.
 
-    If that is not enough, the longest column is cut. The last lines name the dropped columns.
+    A footer names the dropped columns.
+
+    Args:
+        width: The maximum line length, in characters.
+        spare: The optional columns, in the order in which they are dropped.
     """
     shown, omitted = list(range(len(columns))), []
     rows = [list(map(printable, row)) for row in rows]
@@ -74,7 +78,7 @@ def age(since: str, now: datetime) -> str:
 
 
 def human_duration(seconds: float) -> str:
-    """Return one whole unit, the coarser the longer: 59s, 59m, 23h, 364d, 2y. A negative duration is "never"."""
+    """Format a duration in its largest whole unit: 59s, 59m, 23h, 364d, 2y. A negative duration is "never"."""
     whole = int(seconds)
     if whole < -1:
         return "never"
@@ -86,5 +90,5 @@ def human_duration(seconds: float) -> str:
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 _YEAR = 365 * _DAY
-# below this many seconds: count in this unit
+# (upper limit in seconds, unit in seconds, suffix)
 _STEPS = ((_MINUTE, 1, "s"), (_HOUR, _MINUTE, "m"), (_DAY, _HOUR, "h"), (_YEAR, _DAY, "d"))

@@ -56,7 +56,7 @@ class _Context(msgspec.Struct):
 
 
 class _File(msgspec.Struct):
-    """The form of the file, to check what a person wrote; fields that are not named here are kept as they are."""
+    """The schema that validates the configuration file. Unknown fields are preserved."""
 
     contexts: list[_Context] | None = None
     controlPlanes: list[_ControlPlane] | None = None
@@ -77,7 +77,7 @@ class ControlPlane:
     token: str = field(default="", repr=False)
 
     def document(self) -> dict[str, Any]:
-        """Its entry in the configuration file."""
+        """Return this control plane's entry for the configuration file."""
         server: dict[str, Any] = {"url": self.addresses[0]}
         if len(self.addresses) > 1:
             server["urls"] = list(self.addresses)
@@ -96,7 +96,7 @@ class ControlPlane:
 
 
 def parse(document: Mapping[str, Any]) -> ControlPlane:
-    """Return the inverse of ControlPlane.document."""
+    """Parse a control plane's entry in the configuration file; the inverse of `ControlPlane.document`."""
     server = (document.get("coordinates") or {}).get("apiServer") or {}
     addresses = server.get("urls") or [server.get("url") or DEFAULT_ADDRESS]
     return ControlPlane(
@@ -185,9 +185,11 @@ class ContextFile:
 
     def remove(self, name: str) -> bool:
         """Remove a control plane and its contexts; returns whether it existed."""
-        known = any(each.name == name for each in self.control_planes())
+        known = any(plane.name == name for plane in self.control_planes())
         for section, key in (("controlPlanes", "name"), ("contexts", "controlPlane")):
-            self.document[section] = [each for each in self.document[section] or [] if each.get(key) != name]
+            self.document[section] = [
+                entry for entry in self.document[section] or [] if entry.get(key) != name
+            ]
         if self.document.get("currentContext") == name:
             self.document["currentContext"] = ""
         return known

@@ -131,7 +131,10 @@ def discovery_for(control_plane: ControlPlane, directory: Path | None = None) ->
 
 
 def _file_name(control_plane: ControlPlane) -> str:
-    """Include the credential: a forwarded port may lead to another cluster tomorrow, for which the user has another."""
+    """Return the name of the discovery cache file: a hash of the addresses and credentials.
+
+    The credentials are included because a forwarded port may later lead to another cluster, with other credentials.
+    """
     key = (
         control_plane.addresses,
         control_plane.ca_cert_file,

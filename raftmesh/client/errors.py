@@ -46,8 +46,8 @@ class ApiError(Error):
         self.status = status
         self.body = body
         self.fields: list[tuple[str, str]] = [
-            (each.get("field", ""), each.get("reason", ""))
-            for each in problem.get("invalid_parameters") or ()
+            (invalid.get("field", ""), invalid.get("reason", ""))
+            for invalid in problem.get("invalid_parameters") or ()
         ]
         self.position: int | None = operation.get("position") if operation else None
         text = str(

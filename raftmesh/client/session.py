@@ -79,7 +79,13 @@ _HARMLESS = frozenset(
 
 
 class _Target(NamedTuple):
-    """Where a request goes: the base URL, the headers with the credential, and why there is no local token."""
+    """The destination of a request.
+
+    Attributes:
+        url: The base URL.
+        headers: The headers, including the credential.
+        problem: The reason why the local token is unavailable, or "".
+    """
 
     url: str
     headers: Mapping[str, str]
@@ -207,12 +213,14 @@ class Session:
         headers: Mapping[str, str] | None = None,
         missing_ok: bool = False,
     ) -> ApiResponse:
-        """Send any request of the API, with `body` as JSON, and return the status, decoded body and headers.
+        """Send any API request, and return the status, decoded body and headers. A 304 counts as success.
 
-        A 304 counts as success; with `missing_ok`, a 404 does too.
+        Args:
+            body: The request body, which is encoded as JSON.
+            missing_ok: Treat a 404 as success, too.
 
         Raises:
-            ApiError: The control plane refused the request.
+            ApiError: The control plane rejected the request.
             Unreachable: No replica responded, and nothing was written.
             UnknownOutcome: A write may have been applied.
         """
@@ -233,7 +241,11 @@ class Session:
     def items(
         self, path: str, params: Mapping[str, str] | None = None, *, pin: bool = False
     ) -> list[Document]:
-        """Return the items of all pages of a list; with `pin`, all read at one log index. Raises Error."""
+        """Return the items of all pages of a list. Raises Error.
+
+        Args:
+            pin: Read all pages at the same log index.
+        """
         items: list[Document] = []
         query = {**(params or {}), "size": str(PAGE_SIZE_MAX), "offset": "0"}
         while True:
@@ -333,7 +345,7 @@ class Session:
         return response
 
     def _leave_stale_replica(self, address: str) -> bool:
-        """Prefer a replica with a quorum to one that has responded without. Return whether there is one."""
+        """Switch from a stale replica to one that has a quorum. Return whether one was found."""
         target = self._target
         for other in self._candidates(""):
             probe = None if other == address else self._probe(other)
@@ -469,7 +481,7 @@ class Session:
         version = response.headers.get(REPLICAS_HEADER, "")
         if self._discovery is None or response.status >= 300 or version == self._discovery.replicas.version:
             return
-        # A replica that was replaced still lists the members of its time.
+        # A replica that was replaced still lists the former members.
         if STALE_HEADER in response.headers and self._discovery.replicas.addresses:
             return
         if version:

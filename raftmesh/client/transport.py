@@ -140,9 +140,14 @@ def local_access(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> Loca
 
 
 def download(url: str, bytes_max: int, timeout_s: float) -> bytes:
-    """Return the first `bytes_max` bytes of a file on any server, through the proxy that the environment names.
+    """Download a URL through the HTTP proxy that the environment names, if any.
 
-    `timeout_s` limits each read. Raises RequestFailed, also for a status other than success.
+    Args:
+        bytes_max: The size at which the content is truncated.
+        timeout_s: The timeout for each read, in seconds.
+
+    Raises:
+        RequestFailed: The request failed, or its status is not a success.
     """
     from urllib.request import getproxies, proxy_bypass
 

@@ -63,7 +63,7 @@ def follow(session: Session, path: str, params: Mapping[str, str]) -> Iterator[M
 
 
 def _refreshing(session: Session, chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Pass the chunks on, and ask for new replicas in between: a watch may outlive all that it began with."""
+    """Yield the chunks, refreshing the replica list periodically: a watch may outlive all of its initial replicas."""
     address = session.preferred_address
     refreshed_at = time.monotonic()
     for chunk in chunks:
@@ -82,7 +82,8 @@ def _messages(chunks: Iterator[bytes], query: dict[str, str]) -> Iterator[Messag
     for chunk in chunks:
         try:
             events = [
-                (each, msgspec.json.decode(each.data, type=dict[str, Any])) for each in reader.feed(chunk)
+                (parsed, msgspec.json.decode(parsed.data, type=dict[str, Any]))
+                for parsed in reader.feed(chunk)
             ]
         except ValueError as error:
             raise Error(f"invalid event in the stream: {error}") from None

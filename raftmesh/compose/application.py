@@ -35,7 +35,7 @@ class ServicePort(NamedTuple):
 
 @dataclass(frozen=True)
 class Choices:
-    """The user's decisions.
+    """The user's overrides from the flags of `raftmesh compose init`.
 
     Attributes:
         ports: The protocols of ports, which take precedence over those that the files imply.

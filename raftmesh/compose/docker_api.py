@@ -22,7 +22,7 @@ class EngineError(Exception):
 
 
 class Engine:
-    """Use it with `async with`."""
+    """A Docker Engine API client, used as an async context manager."""
 
     def __init__(self, socket: Path = SOCKET) -> None:
         self._connector = aiohttp.UnixConnector(str(socket))
@@ -44,7 +44,11 @@ class Engine:
         await self._session.close()
 
     async def containers(self, labels: list[str]) -> list[dict[str, Any]]:
-        """All containers, including stopped ones. `labels`: "name=value"."""
+        """List the matching containers, including stopped ones.
+
+        Args:
+            labels: Label filters, such as "name=value".
+        """
         query = {"all": "true", "filters": json.dumps({"label": labels})}
         return list(json.loads(await self._call("GET", "/containers/json", query=query)))
 
@@ -56,7 +60,11 @@ class Engine:
         await self._call("POST", f"/containers/{container}/{action}", query=query)
 
     async def create(self, name: str, body: dict[str, Any]) -> str:
-        """Create a container without starting it. Returns its id. `body`: as in the engine's API."""
+        """Create a container without starting it, and return its ID.
+
+        Args:
+            body: The container configuration, as in the Docker Engine API.
+        """
         return str(json.loads(await self._call("POST", "/containers/create", body, {"name": name}))["Id"])
 
     async def remove(self, container: str) -> None:
@@ -64,7 +72,7 @@ class Engine:
         await self._call("DELETE", f"/containers/{container}", query={"force": "true", "v": "true"})
 
     async def said(self, container: str) -> str:
-        """The output of a container with a terminal."""
+        """Return the logs of a container that has a TTY."""
         query = {"stdout": "true", "stderr": "true"}
         return (await self._call("GET", f"/containers/{container}/logs", query=query)).decode(
             errors="replace"
@@ -75,13 +83,17 @@ class Engine:
         await self._call("POST", f"/networks/{network}/disconnect", body)
 
     async def connect(self, network: str, container: str, aliases: list[str], address: str = "") -> None:
-        """Connect a container to a network again, with its previous names. address: "" for any free one."""
+        """Connect a container to a network, with these aliases.
+
+        Args:
+            address: Its IPv4 address; "" for any free one.
+        """
         fixed = {"IPAMConfig": {"IPv4Address": address}} if address else {}
         body = {"Container": container, "EndpointConfig": {"Aliases": aliases, **fixed}}
         await self._call("POST", f"/networks/{network}/connect", body)
 
     async def run(self, container: str, command: list[str], user: str = "") -> str:
-        """The output of a command in a container. Raises EngineError if it fails."""
+        """Run a command in a container, and return its output. Raises EngineError if it fails."""
         body = {"AttachStdout": True, "AttachStderr": True, "Tty": True, "Cmd": command, "User": user}
         made = json.loads(await self._call("POST", f"/containers/{container}/exec", body))["Id"]
         out = await self._call("POST", f"/exec/{made}/start", {"Detach": False, "Tty": True})
@@ -116,8 +128,9 @@ class Engine:
 
 
 def version_for(told: dict[str, Any]) -> str:
-    """The prefix of all paths, from the engine's own description: VERSION, or the oldest version that it still
-    supports (engines of version 29 and later support 1.44 and later).
+    """Return the API path prefix, such as `/v1.41`, for an engine's `/version` response.
+
+    It names VERSION, or the engine's minimum if that is higher: Docker Engine 29 and later require 1.44.
     """
     oldest = tuple(int(part) for part in str(told.get("MinAPIVersion", "1.12")).split("."))
     return "/v" + ".".join(map(str, max(VERSION, oldest)))

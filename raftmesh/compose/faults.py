@@ -19,7 +19,11 @@ PAUSE_ATTEMPTS = 100
 
 
 class Place(NamedTuple):
-    """The connection of one replica to the network of its peers. `names`: by which they find it."""
+    """A replica container's attachment to the Raft peer network.
+
+    Attributes:
+        names: The network aliases by which its peers resolve it.
+    """
 
     container: str
     image: str

@@ -100,7 +100,11 @@ class Overlay:
     api_port: int | None = None
 
     def render(self, command: str) -> str:
-        """Return the text of the file. `command` is the command line that writes it again."""
+        """Return the text of the overlay file.
+
+        Args:
+            command: The command line that regenerates it, for the header.
+        """
         documents = [*self._instance_documents(), self.document()]
         text = yaml.dump_all(documents, Dumper=_Dumper, sort_keys=False, default_flow_style=None, width=120)
         return f"{HEADER}#   {command}\n{text}"

@@ -86,11 +86,15 @@ class Api:
         )
 
     async def sign_in_link(self, replica: str) -> str:
-        """A URL that opens the page signed in, until the replica stops, and for at most 12 hours."""
+        """Return a sign-in link to the web UI, valid until the replica stops and for at most 12 hours."""
         return replica + str((await self.post(replica, "/login/links?reusable=true", {}))["path"])
 
     async def dataplane_token(self, replica: str, mesh: str, name: str, **fields: Any) -> str:
-        """A token for one proxy. fields: of the request, such as `dataplane` in place of the name."""
+        """Request a token for one proxy.
+
+        Args:
+            fields: Additional request fields, such as `dataplane` in place of the name.
+        """
         body = {"mesh": mesh, "name": name, "validFor": "24h", **fields}
         return str(await self._once_present("POST", replica, "/tokens/dataplane", body))
 
@@ -98,7 +102,9 @@ class Api:
         """Write resources in one transaction, once the replica has their mesh."""
         await self._once_present("GET", replica, f"/meshes/{mesh}")
         await self.post(
-            replica, "/transactions", {"operations": [{"op": "put", "resource": each} for each in documents]}
+            replica,
+            "/transactions",
+            {"operations": [{"op": "put", "resource": document} for document in documents]},
         )
 
     async def _once_present(
@@ -121,7 +127,7 @@ class Api:
             return False
 
     async def differences(self, replica: str) -> int:
-        """The number of resources in which a replica's view ever differed from its store; compares them again."""
+        """Compare a replica's view with its store, and return the number of differences found since it started."""
         return int((await self.get(replica, "/consistent"))["differencesSinceStart"])
 
     async def leader(self, replicas: Sequence[str]) -> str | None:

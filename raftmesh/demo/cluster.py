@@ -24,7 +24,12 @@ GLOBAL_PORTS = (5681, 5685, 5683, 5680, 5676)
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """One control-plane replica. api: its HTTP API's base URL. cp: the URL for proxies or, on Global, for zones."""
+    """One control plane replica.
+
+    Attributes:
+        api: The base URL of its HTTP API.
+        cp: The URL to which proxies or, on Global, zones connect.
+    """
 
     name: str
     process: Process
@@ -43,7 +48,11 @@ class Cluster:
         ports: Iterator[int],
         settings: Mapping[str, Any] | None = None,
     ) -> None:
-        """settings: sections in addition to those that give each replica its ports and files."""
+        """Write the cluster's certificates and settings files.
+
+        Args:
+            settings: Sections to add to those that give each replica its ports and files.
+        """
         self.directory = directory
         self.ca_path = directory / "ca" / "ca.pem"
         own = [[next(ports) for _ in ZONE_PORTS] for _ in names]

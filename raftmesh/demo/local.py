@@ -22,9 +22,12 @@ class UpError(Exception):
 
 
 def fixed_ports(count: int, replicas: Sequence[Sequence[int]]) -> list[int]:
-    """`count` ports: the well-known ones for the first replica, and a thousand higher for each next one.
+    """Return fixed ports for the demo. Raises UpError if one is in use.
 
-    replicas: the well-known ports of each replica.
+    The first replica gets its well-known ports, and each further one gets ports 1,000 higher. The rest start at 10000.
+
+    Args:
+        replicas: The well-known ports of each replica.
     """
     known = [port + 1000 * n for n, well_known in enumerate(replicas) for port in well_known]
     ports = (known + [10_000 + n for n in range(count)])[:count]
@@ -41,7 +44,11 @@ def fixed_ports(count: int, replicas: Sequence[Sequence[int]]) -> list[int]:
 
 
 def make_directory(directory: Path, *, keep: bool = False) -> None:
-    """An empty directory for the files of a mesh. keep: whether those of an earlier one stay. Raises UpError."""
+    """Create an empty private directory for a demo mesh. Raises UpError.
+
+    Args:
+        keep: Keep the files of an earlier run.
+    """
     try:
         if directory.exists() and not keep:
             shutil.rmtree(directory)
@@ -57,7 +64,7 @@ def make_directory(directory: Path, *, keep: bool = False) -> None:
 
 
 class LocalMesh:
-    """Creates the files and the processes, which the caller starts."""
+    """The single-zone demo mesh. It creates the files and process objects, and the caller starts the processes."""
 
     def __init__(self, directory: Path, *, ports: Sequence[int], keep: bool = False) -> None:
         make_directory(directory, keep=keep)
@@ -83,7 +90,7 @@ class LocalMesh:
         return self.cluster.running_replicas()
 
     def processes(self) -> list[Process]:
-        """In the order in which they are started."""
+        """Return all processes in start order."""
         return [replica.process for replica in self.replicas] + self._of_services()
 
     def _of_services(self) -> list[Process]:
@@ -91,7 +98,9 @@ class LocalMesh:
 
     async def declare_services(self, api: Api) -> None:
         """Create the MeshServices of `backend` and of each of its versions, and save them in services.yaml."""
-        versions = [mesh_service(f"backend-{each}", app="backend", version=each) for each in ("v1", "v2")]
+        versions = [
+            mesh_service(f"backend-{version}", app="backend", version=version) for version in ("v1", "v2")
+        ]
         documents = [mesh_service("backend", app="backend"), *versions]
         (self.directory / "services.yaml").write_text(yaml.safe_dump_all(documents, sort_keys=False))
         await api.apply(self.running_replicas()[0].api, MESH, documents)

@@ -38,14 +38,23 @@ class Proxy:
         await self.process.start()
 
     async def bound_token(self, api: Api, replica: str) -> str:
-        """A token for its Dataplane. replica: the URL of the API that signs it."""
+        """Request a token that is bound to this proxy's Dataplane.
+
+        Args:
+            replica: The URL of the API that signs it.
+        """
         document = load(self.token_path.with_suffix(".yaml").read_text())
         return await api.dataplane_token(replica, document["mesh"], "", dataplane=document)
 
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """A demo service and its proxy. port: of the service itself. inbound: of its proxy."""
+    """A demo service and its proxy.
+
+    Attributes:
+        port: The application's own port.
+        inbound: The proxy's inbound port.
+    """
 
     name: str
     process: Process
@@ -94,7 +103,11 @@ def mesh_service(name: str, **labels: str) -> dict[str, Any]:
 def make_proxy(
     directory: Path, control_plane: Cluster, document: dict[str, Any], port: int, *options: str
 ) -> Proxy:
-    """Return the proxy of a Dataplane, ZoneIngress or ZoneEgress. port: at which others reach it."""
+    """Write a Dataplane, ZoneIngress or ZoneEgress file, and return its proxy without starting it.
+
+    Args:
+        port: The port at which others reach the proxy.
+    """
     name = document["name"]
     path, token_path = directory / f"{name}.yaml", directory / f"{name}.token"
     path.write_text(yaml.safe_dump(document, sort_keys=False))
@@ -117,8 +130,12 @@ def make_service(
     outbound: int | None,
     backend: Mapping[str, Any] = BACKEND,
 ) -> Service:
-    """A service and its proxy. ports: of the proxy's inbound, and of the service. outbound: where the proxy accepts
-    requests of the service for `backend`; None if it sends none."""
+    """Return a demo service with its proxy, without starting them.
+
+    Args:
+        ports: The proxy's inbound port, and the application's port.
+        outbound: The port at which the proxy accepts the service's requests to the backend; None if it sends none.
+    """
     inbound, port = ports
     command = python("raftmesh.demo.service", "--name", service, "--version", version, "--port", str(port))
     if outbound is not None:

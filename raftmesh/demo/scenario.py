@@ -54,7 +54,7 @@ async def until(
 
 
 class Scenario:
-    """The steps in order. say: called with one line for each observed result."""
+    """The scripted single-zone demo: traffic, a route change, and the loss of the leader. It reports each result."""
 
     def __init__(self, mesh: LocalMesh, api: Api, traffic: Traffic, say: Callable[[str], None]) -> None:
         self._mesh = mesh

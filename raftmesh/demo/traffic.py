@@ -17,7 +17,11 @@ FAILURES_KEPT = 20
 
 @dataclass(slots=True)
 class Tally:
-    """The results of the requests. recent: (time, version, or None for a failure) of the last second."""
+    """The counts of successful and failed requests.
+
+    Attributes:
+        recent: The time and backend version of each request in the last second. The version is None for a failure.
+    """
 
     ok: int = 0
     failed: int = 0
@@ -25,7 +29,11 @@ class Tally:
     recent: deque[tuple[float, str | None]] = field(default_factory=deque)
 
     def count(self, now: float, version: str | None, reason: str = "") -> None:
-        """Count a finished request. version: of the backend that served it, None for a failure."""
+        """Count a finished request.
+
+        Args:
+            version: The version of the backend that served it; None for a failure.
+        """
         if version is None:
             self.failed += 1
             self.failures.append(reason)
@@ -53,9 +61,12 @@ class Tally:
 
 
 class Traffic:
-    """`workers` clients, each of which sends a request `pause_s` after the previous response.
+    """A load generator that sends requests to a URL while its context is open.
 
-    reuse: whether a client keeps its connection. aiohttp repeats a request if a connection that it kept was closed.
+    Args:
+        workers: The number of concurrent clients.
+        pause_s: The time between a client's response and its next request, in seconds.
+        reuse: Whether clients keep their connections. aiohttp retries a request if a kept connection was closed.
     """
 
     def __init__(self, url: str, *, workers: int = 4, pause_s: float = 0.02, reuse: bool = True) -> None:

@@ -1,7 +1,6 @@
-"""Changes on Global whose copies in a zone can be counted: none may be lost, doubled or deleted.
+"""Write numbered changes on Global, to verify that syncing to zones loses, duplicates and deletes nothing.
 
-Each write gives one of a few policies a new number. The policies select no proxy, so that only the way of the events
-is exercised.
+Each write gives one of a few policies a new number. The policies select no proxy, so only the sync is exercised.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ def policy(number: int) -> dict[str, Any]:
 
 
 def number_of(document: Mapping[str, Any]) -> int:
-    """Return the number of the write that a policy has its content from."""
+    """Return the sequence number of the write that last changed a policy."""
     return int(str(document["spec"]["to"][0]["default"]["connectionTimeout"]).removesuffix("ms")) - 1
 
 
@@ -75,23 +74,27 @@ class Changes:
         return numbers == set(range(latest, self.written))
 
     async def faults(self, replica: Replica) -> list[str]:
-        """Return what the history of a zone's replica has wrong."""
+        """Describe the lost, duplicated and deleted changes in a zone replica's history."""
         return violations_in(await history(self.api, replica), self.written)
 
 
 def violations_in(events: Sequence[Mapping[str, Any]], written: int) -> list[str]:
-    """Return one line for each kind of fault in the events of a zone. written: the number of changes on Global."""
+    """Return one line each for the lost, duplicated and deleted changes in a zone's events, if there are any.
+
+    Args:
+        written: The number of changes written on Global.
+    """
     puts = Counter(number_of(event["resource"]) for event in events if _is_counted(event))
     violations: dict[str, list[Any]] = {
         "lost": sorted(set(range(written)) - set(puts)),
         "doubled": sorted(number for number, times in puts.items() if times > 1),
         "deleted": deleted_resources(events),
     }
-    return [f"{len(each)} {what}: {each[:5]}" for what, each in violations.items() if each]
+    return [f"{len(found)} {what}: {found[:5]}" for what, found in violations.items() if found]
 
 
 def deleted_resources(events: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return the lasting resources that were deleted."""
+    """Return the deleted resources of the kinds that the scenario must never delete."""
     return [f"{e['type']} {e['name']}" for e in events if e["op"] == "delete" and e["type"] in LASTING]
 
 
@@ -100,9 +103,9 @@ def _is_counted(event: Mapping[str, Any]) -> bool:
 
 
 async def numbers_in(api: Api, replica: Replica) -> set[int]:
-    """Return the numbers of the changes that the policies of a replica have their content from."""
+    """Return the sequence numbers that a replica's numbered policies currently hold."""
     page = await api.get(replica.api, f"/meshes/{MESH}/meshtimeouts?size=1000&name={PREFIX}")
-    return {number_of(each) for each in page["items"]}
+    return {number_of(document) for document in page["items"]}
 
 
 async def history(api: Api, replica: Replica) -> list[dict[str, Any]]:

@@ -1,4 +1,4 @@
-"""The scenario of `raftmesh up --zones 2 --script`: what must go on when a part of several zones fails.
+"""The scenario of `raftmesh up --zones 2 --script`: traffic and syncing must survive control plane failures.
 
 Requests go from `web` in one zone to `backend` in another all the time. None may fail.
 """
@@ -27,7 +27,7 @@ Say = Callable[[str], None]
 
 
 class ZoneScenario:
-    """The steps in order. say: called with one line for each observed result."""
+    """The scripted multi-zone demo: the loss of Global, of leaders, and of a zone. It reports each result."""
 
     def __init__(self, mesh: LocalZones, api: Api, traffic: Traffic, say: Say) -> None:
         self._mesh = mesh

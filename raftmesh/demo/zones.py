@@ -89,7 +89,11 @@ class LocalZones:
     def __init__(
         self, directory: Path, *, ports: Sequence[int], zones: int = 2, zone_replicas: int = ZONE_REPLICAS
     ) -> None:
-        """zone_replicas: of the first zone; the others have one."""
+        """Write the files of Global and of all zones.
+
+        Args:
+            zone_replicas: The number of replicas in the first zone. The others have one.
+        """
         make_directory(directory)
         self.directory = directory
         free = iter(ports)
@@ -112,7 +116,7 @@ class LocalZones:
         return (GLOBAL_REPLICAS + zone_replicas + zones - 1) * len(ZONE_PORTS) + PORTS * zones
 
     def processes(self) -> list[Process]:
-        """In the order in which they are started."""
+        """Return all processes in start order."""
         replicas = [replica.process for replica in self.global_.replicas]
         return replicas + [process for zone in self.zones for process in zone.processes()]
 
@@ -148,7 +152,7 @@ class LocalZones:
 
     async def stop(self) -> None:
         """Stop the proxies before the replicas, to which they report that they drain."""
-        replicas = [each.process for each in self._replicas()]
+        replicas = [replica.process for replica in self._replicas()]
         await stop_all(process for process in self.processes() if process not in replicas)
         await stop_all(replicas)
 
@@ -166,7 +170,11 @@ class LocalZones:
 
 
 def _zone(cluster: Cluster, free: Iterator[int], *, calls: bool) -> LocalZone:
-    """calls: whether its service is `web`, which calls `backend`."""
+    """Create a zone's service, ingress and egress, without starting them.
+
+    Args:
+        calls: Whether the service is `web`, which calls `backend`, instead of `backend` itself.
+    """
     directory, name = cluster.directory, cluster.directory.name
     ingress, egress, inbound, port, outbound = (next(free) for _ in range(PORTS))
     border = [

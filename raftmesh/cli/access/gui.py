@@ -1,4 +1,4 @@
-"""`raftmesh gui`: open the web page, signed in as the user of the command line."""
+"""`raftmesh gui`: open the web UI, signed in as the command line's user."""
 
 from __future__ import annotations
 
@@ -61,9 +61,9 @@ def _open(link: str) -> None:
 
 
 def _redirecting_page(link: str) -> str:
-    """The URL of a private file that leads to the link; other users could read an argument, and use the link first.
+    """Write a private HTML file that redirects to the sign-in link, and return its URL. Raises CommandError.
 
-    Raises CommandError.
+    The link is not passed to the browser as an argument, because other users could read it there and use it first.
     """
     path = default_path().with_name("sign-in.html")
     try:

@@ -1,4 +1,4 @@
-"""`raftmesh revoke dataplane` and `raftmesh readmit`: shut one instance out, and let proxies in again."""
+"""`raftmesh revoke dataplane` and `raftmesh readmit`: revoke one instance, and readmit rejected proxies."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def expired_tokens(flags: ReadmissionFlags, mesh: str, output: str, connection: 
 
 
 def _readmit_tokens(flags: ReadmissionFlags, mesh: str, connection: Connection) -> list[str]:
-    """List the expired tokens, ask, and return the IDs of those that were readmitted."""
+    """Print the expired tokens, prompt for confirmation, and return the IDs of those that were readmitted."""
     client = connection.client()
     body = ReadmissionRequest("" if flags.zone_proxies else mesh, valid_for=flags.valid_for)
     listed = client.request(READMIT_TOKENS, body).expired

@@ -1,4 +1,4 @@
-"""`raftmesh get tokens`: the records of issued tokens, which are no resources."""
+"""`raftmesh get tokens`: list the records of issued tokens, which are not mesh resources."""
 
 from __future__ import annotations
 

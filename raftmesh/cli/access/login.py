@@ -1,4 +1,4 @@
-"""`raftmesh login` and `raftmesh logout`: a short-lived token of one's own, kept in the current context."""
+"""`raftmesh login` and `raftmesh logout`: manage a user's short-lived token in the current context."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def logout(output: str, connection: Connection) -> None:
 
 
 def _check_context(connection: Connection, control_plane: ControlPlane, overwrite: bool) -> None:
-    """Raise CommandError for what would go wrong after the person has logged in."""
+    """Raise CommandError if there is no context for the new token, or if saving it would lose another token."""
     file = connection.context_file()
     if file is None or file.current(connection.context) not in file.control_planes():
         raise CommandError(
@@ -134,7 +134,10 @@ def _is_of_login(token: str) -> bool:
 
 
 def _save(connection: Connection, name: str, token: str) -> None:
-    """The file is read again: while a person logs in, another command may change it, or switch the context."""
+    """Save a token in the context file.
+
+    The file is read again, because another command may have changed it or switched the context during the login.
+    """
     if file := connection.context_file():
         file.set_token(name, token)
         save_contexts(file)

@@ -21,7 +21,7 @@ FILE_BYTES_MAX = 1 << 20
 
 @dataclass(frozen=True)
 class ValueFlags:
-    """The flags of kumactl that set a value."""
+    """The kumactl flags that set a chart value."""
 
     mode: str | None = flag("--mode", type=click.Choice(("zone", "global")), help="sets controlPlane.mode")
     zone: str = flag("--zone", default="", metavar="NAME", help="sets controlPlane.zone")
@@ -70,14 +70,21 @@ def control_plane(
         return
     if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", namespace):
         raise CommandError(f"--namespace: {namespace!r} must be 1 to 63 lower case letters, digits or '-'")
-    given = [*map(_read_values, paths), *(each for text in assignments for each in parse_assignments(text))]
+    given = [
+        *map(_read_values, paths),
+        *(override for text in assignments for override in parse_assignments(text)),
+    ]
     given += _values_of(flags)
     manifests = render(given, namespace)
     print(f'apiVersion: v1\nkind: Namespace\nmetadata:\n  name: "{namespace}"', *manifests, sep="\n---\n")
 
 
 def render(given: Iterable[dict[str, Any]], namespace: str) -> list[str]:
-    """Return the YAML of each object, for documents of values of which the later ones win. Raises CommandError."""
+    """Render the chart, and return the YAML of each object. Raises CommandError.
+
+    Args:
+        given: Overrides of the default values. Later ones take precedence.
+    """
     import msgspec
 
     from mesh.formats import yaml_loader
@@ -112,8 +119,8 @@ def render(given: Iterable[dict[str, Any]], namespace: str) -> list[str]:
         rendered = [templates.render(name, dot) for name in texts if name.endswith(".yaml")]
     except TemplateError as error:
         raise CommandError(f"values: {error}") from error
-    documents = (each.strip() for text in rendered for each in re.split(r"^---$", text, flags=re.MULTILINE))
-    return [each for each in documents if re.search(r"^kind:", each, re.MULTILINE)]
+    documents = (part.strip() for text in rendered for part in re.split(r"^---$", text, flags=re.MULTILINE))
+    return [document for document in documents if re.search(r"^kind:", document, re.MULTILINE)]
 
 
 def chart_folder() -> Path:
@@ -128,7 +135,7 @@ def chart_folder() -> Path:
 
 
 def parse_assignments(text: str) -> Iterator[dict[str, Any]]:
-    """Yield the documents of `a.b=1,c={x,y}`, in Helm's syntax: a backslash escapes a dot or a comma."""
+    """Parse Helm's `a.b=1,c={x,y}` into one nested map per assignment. A backslash escapes a dot or a comma."""
     for assignment in re.findall(r"(?:\\.|=\{[^}]*\}|[^,])+", text):
         key, equals, value = assignment.partition("=")
         if not equals or not key:
@@ -137,9 +144,9 @@ def parse_assignments(text: str) -> Iterator[dict[str, Any]]:
             raise CommandError(f"--set: {key}: indexes are not supported; write KEY={{a,b}}, or use --values")
         is_list = value.startswith("{") and value.endswith("}")
         parsed = (
-            [_typed(each) for each in re.findall(r"(?:\\.|[^,])+", value[1:-1])] if is_list else _typed(value)
+            [_typed(item) for item in re.findall(r"(?:\\.|[^,])+", value[1:-1])] if is_list else _typed(value)
         )
-        yield _nested([_unescaped(each) for each in re.findall(r"(?:\\.|[^.])+", key)], parsed)
+        yield _nested([_unescaped(segment) for segment in re.findall(r"(?:\\.|[^.])+", key)], parsed)
 
 
 def _typed(text: str) -> Any:
@@ -157,7 +164,7 @@ def _nested(path: Sequence[str], value: Any) -> Any:
 
 
 def _without_nulls(document: dict[str, Any]) -> dict[str, Any]:
-    """As in Helm, null removes a default."""
+    """Return the values without null entries, except within `config`. As in Helm, null removes a default."""
     return {
         key: _without_nulls(value) if isinstance(value, dict) and key != "config" else value
         for key, value in document.items()

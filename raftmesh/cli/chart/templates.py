@@ -22,7 +22,12 @@ Variables = ChainMap[str, Any]  # with the dot as "."
 
 
 class Block(NamedTuple):
-    """An action that lasts until its `end`. tokens: those after the keyword."""
+    """A template action that is closed by `end`, such as `if` or `range`.
+
+    Attributes:
+        tokens: The tokens after the keyword.
+        otherwise: The `else` branch.
+    """
 
     keyword: str
     tokens: list[Token]
@@ -34,7 +39,7 @@ Node = str | list[Token] | Block
 
 
 def merge(base: dict[str, Any], *others: Mapping[str, Any]) -> dict[str, Any]:
-    """Overwrite `base` with the others, map by map, and return it."""
+    """Merge maps recursively into the first one, and return it. Later values take precedence."""
     for other in others:
         for key, value in other.items():
             are_maps = isinstance(value, dict) and isinstance(base.get(key), dict)
@@ -46,7 +51,7 @@ def _to_json(value: Any, indent: int | None = None) -> str:
     """Encode as Go does, since a checksum of the text is in the manifests."""
     separators = (",", ": " if indent else ":")
     text = json.dumps(value, sort_keys=True, ensure_ascii=False, indent=indent, separators=separators)
-    return text.translate({ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"})
+    return text.translate({ord(char): f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"})
 
 
 def _from_yaml(text: str) -> dict[str, Any]:
@@ -68,8 +73,8 @@ def _fail(message: str) -> None:
 
 FUNCTIONS: Mapping[str, Callable[..., Any]] = {
     **{name: GO_FUNCTIONS[name] for name in ("eq", "ne", "not", "printf")},
-    "and": lambda *values: next((each for each in values if not each), values[-1]),
-    "or": lambda *values: next((each for each in values if each), values[-1]),
+    "and": lambda *values: next((value for value in values if not value), values[-1]),
+    "or": lambda *values: next((value for value in values if value), values[-1]),
     "append": lambda items, item: [*items, item],
     "concat": lambda *lists: [item for items in lists for item in items],
     "default": lambda default, value: value or default,
@@ -104,7 +109,7 @@ class Templates:
     def __init__(self, texts: Mapping[str, str]) -> None:
         self._parsed = {name: _parse(_split(text))[0] for name, text in texts.items()}
         for nodes in list(self._parsed.values()):
-            blocks = (each for each in nodes if isinstance(each, Block) and each.keyword == "define")
+            blocks = (node for node in nodes if isinstance(node, Block) and node.keyword == "define")
             self._parsed |= {block.tokens[0].value: block.body for block in blocks}
 
     def render(self, name: str, dot: Any) -> str:
@@ -122,7 +127,9 @@ class Templates:
         if len(node) > 1 and node[1].text in (":=", "="):
             name = node[0].text
             scope = (
-                variables if node[1].text == ":=" else next(each for each in variables.maps if name in each)
+                variables
+                if node[1].text == ":="
+                else next(candidate for candidate in variables.maps if name in candidate)
             )
             scope[name] = self._pipeline(iter(node[2:]), variables)
             return ""
@@ -158,7 +165,7 @@ class Templates:
                 commands[-1].append(self._operand(token, variables))
         piped: list[Any] = []
         for first, *operands in commands:
-            arguments = (each() if callable(each) else each for each in operands)
+            arguments = (operand() if callable(operand) else operand for operand in operands)
             piped = [first(*arguments, *piped) if callable(first) else first]
         return piped[0]
 

@@ -29,7 +29,7 @@ from raftmesh_api.version import version
 from raftstore.private_files import private_file
 
 DEFAULT_NAME = "raftmesh-bundle-TIME.tar.gz"
-# Of one request, and of all together.
+# The timeouts for one request and for the whole bundle.
 REQUEST_S, TOTAL_S = 10.0, 180.0
 PROXIES_MAX = 5
 HISTORY_EVENTS = 1_000
@@ -73,7 +73,7 @@ def write_bundle(
     try:
         with private_file(path) as opened, tarfile.open(fileobj=opened, mode="w:gz") as archive:
             collector = _Collector(connection)
-            collector.add("doctor.json", [each._asdict() for each in results])
+            collector.add("doctor.json", [result._asdict() for result in results])
             collector.collect(mesh, proxy)
             for name, content in collector.contents():
                 member = tarfile.TarInfo(f"raftmesh-bundle/{name}")
@@ -90,7 +90,11 @@ def write_bundle(
 
 
 class _Collector:
-    """missing: a line for each file that could not be read."""
+    """A collector of the bundle's files, which requests them from the API and redacts them.
+
+    Attributes:
+        missing: A line for each file that could not be read.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self.missing: list[str] = []
@@ -104,7 +108,7 @@ class _Collector:
         self._files[name] = self._scrubber.hide(content)
 
     def collect(self, mesh: str, proxy: tuple[str, str] | None) -> None:
-        """Ask every replica about itself, and the most current one about the rest."""
+        """Collect each replica's own state, and the cluster-wide data from the most up-to-date replica."""
         about = {"version": version(), "python": platform.python_version(), "system": platform.platform()}
         self.add("client.json", about | {"addresses": list(self._control_plane.addresses)})
         addresses = self._control_plane.addresses
@@ -157,37 +161,37 @@ class _Collector:
     def _resources(self, client: Client, mesh: str) -> bool:
         """Add all resources except Secrets, which are never requested. Returns whether all could be read."""
         is_complete = True
-        for kind in (each for each in KINDS.values() if each.path and not each.admin_only):
+        for kind in (
+            candidate for candidate in KINDS.values() if candidate.path and not candidate.admin_only
+        ):
             name = f"resources/{kind.path}.json"
             try:
                 self._check_time()
-                documents = [self._scrubber.hide_resource(each) for each in client.items(f"/{kind.path}")]
+                documents = [self._scrubber.hide_resource(item) for item in client.items(f"/{kind.path}")]
             except CommandError as error:
                 self.missing.append(f"{name}: {error}")
                 is_complete &= error.status == 404 or not (kind.is_policy or kind.scope == "mesh")
                 if isinstance(error, Unreachable):
                     return False
                 continue
-            if documents := [each for each in documents if not mesh or each.get("mesh", mesh) in (mesh, "")]:
+            if documents := [item for item in documents if not mesh or item.get("mesh", mesh) in (mesh, "")]:
                 self._files[name] = documents
         return is_complete
 
     def _proxies(self, chosen: tuple[str, str] | None) -> list[Proxy]:
-        """The chosen proxy, or those that the problems name, filled up with others that are connected."""
+        """Select the proxies to dump: the requested one, or else connected proxies, those with problems first."""
         rows = _items(self._files.get("topology.json"), "proxies")
-        known = {(each["type"], each["mesh"], each["name"]): each["status"] for each in rows}
+        known = {(row["type"], row["mesh"], row["name"]): row["status"] for row in rows}
         if chosen is not None:  # at Global, a name has a suffix
-            same_kind = [each for each in known if each[0] == chosen[0]]
-            found = [each for each in same_kind if each[2] == chosen[1]]
-            return (found or [each for each in same_kind if each[2].startswith(f"{chosen[1]}-")])[
-                :PROXIES_MAX
-            ]
+            same_kind = [key for key in known if key[0] == chosen[0]]
+            found = [key for key in same_kind if key[2] == chosen[1]]
+            return (found or [key for key in same_kind if key[2].startswith(f"{chosen[1]}-")])[:PROXIES_MAX]
         named: list[Proxy] = []
         for problem in _items(self._files.get("problems.json"), "items"):
             mesh = problem.get("mesh", "")
             named += [(problem["type"], mesh, problem["name"])] if problem.get("type") in TYPE_OF_KIND else []
-            named += [("Dataplane", mesh, each) for each in problem.get("instances", ())]
-        connected = (each for each in (*named, *known) if known.get(each, "offline") != "offline")
+            named += [("Dataplane", mesh, instance) for instance in problem.get("instances", ())]
+        connected = (key for key in (*named, *known) if known.get(key, "offline") != "offline")
         return list(dict.fromkeys(connected))[:PROXIES_MAX]
 
     def _get(
@@ -202,7 +206,7 @@ class _Collector:
         try:
             self._check_time()
             body = client.call("GET", path, params=params).body
-            if name.endswith(".json") and isinstance(body, str):  # its fields could not be told apart
+            if name.endswith(".json") and isinstance(body, str):  # secret fields could not be found
                 raise CommandError("the response is not valid JSON")
         except CommandError as error:
             self.missing.append(f"{name}: {error}")
@@ -220,8 +224,11 @@ def _items(body: Any, field: str) -> list[dict[str, Any]]:
 
 
 def _without_contents(history: Any) -> list[dict[str, Any]]:
-    """Who changed what, and when. Former versions of resources have secrets that the present ones do not tell."""
+    """Return the history events without their resource bodies.
+
+    Old versions may contain secrets that the scrubber cannot learn from the current resources.
+    """
     return [
-        {name: value for name, value in each.items() if name != "resource"}
-        for each in _items(history, "items")
+        {name: value for name, value in event.items() if name != "resource"}
+        for event in _items(history, "items")
     ]

@@ -127,9 +127,9 @@ def doctor(
         time.sleep(during_s)
         while True:
             results = (
-                _of_named(connection, part, name, to, mesh)
+                _check_named(connection, part, name, to, mesh)
                 if part and name
-                else _of_cluster(connection, part, mesh, config)
+                else _check_cluster(connection, part, mesh, config)
             )
             if not count(results, "error") or time.monotonic() >= deadline:
                 break
@@ -137,11 +137,11 @@ def doctor(
                 f"{pluralize(count(results, 'error'), 'error')}; retrying for {deadline - time.monotonic():.0f} s"
             )
             time.sleep(RETRY_S)
-    shown = [each for each in results if not quiet or each.status != "ok"]
+    shown = [result for result in results if not quiet or result.status != "ok"]
     if output in ("table", "wide") and is_terminal(sys.stdout):
         print_fitted(shown, shutil.get_terminal_size().columns, folds_ok=output == "table" and not name)
     else:
-        show(output, [each._asdict() for each in shown], report(shown))
+        show(output, [result._asdict() for result in shown], report(shown))
     if bundle_file:
         proxy = (PROXIES[part], name) if part in PROXIES else None
         print(bundle.write_bundle(bundle_file, connection, results, mesh, proxy), file=sys.stderr)
@@ -170,7 +170,7 @@ def _check_arguments(part: str | None, name: str, to: str, mesh: str, config: Pa
         raise CommandError(f"--mesh: does not apply to {part}; omit it")
 
 
-def _of_named(connection: Connection, part: str, name: str, to: str, mesh: str) -> list[CheckResult]:
+def _check_named(connection: Connection, part: str, name: str, to: str, mesh: str) -> list[CheckResult]:
     client, mesh = connection.client(), (mesh or "default") if part in ("dataplane", *OF_SERVICES) else ""
     try:
         client.find_replica(_probe_s(connection))
@@ -187,13 +187,13 @@ def _of_named(connection: Connection, part: str, name: str, to: str, mesh: str) 
         return [_unanswered(name, "replicas", error)]
 
 
-def _of_cluster(
+def _check_cluster(
     connection: Connection, part: str | None, mesh: str, config: Path | None
 ) -> list[CheckResult]:
     control_plane, results = connection.control_plane(), list[CheckResult]()
     may_be_stopped = bool(config and not connection.cp_addresses)
     if config:
-        own_address, results = _of_file(config)
+        own_address, results = _check_file(config)
         if own_address and may_be_stopped:
             control_plane = ControlPlane(addresses=(own_address,))
     answered: dict[Client, replicas.Replica] = {}
@@ -206,13 +206,13 @@ def _of_cluster(
         except CommandError as error:
             results.append(_unanswered(address, "replicas", error, "warning" if may_be_stopped else "error"))
     if answered and config and own_address:
-        results += _of_zone_name(config, next(iter(answered)))
+        results += _check_zone_name(config, next(iter(answered)))
     if answered and not may_be_stopped:
         others = list(replicas.examine_others(answered))
         results += (result for replica in others for result in replica.results)
         results += replicas.compare([*answered.values(), *others])
     if answered and part is None:
-        newest = max(answered, key=lambda each: answered[each].status.applied_index)
+        newest = max(answered, key=lambda responder: answered[responder].status.applied_index)
         try:
             listed = problems.of_meshes(newest, mesh)
             # A replica also reports a disconnected zone, for `doctor replicas`.
@@ -226,7 +226,7 @@ def _of_cluster(
 
 
 def _with_fallback(connection: Connection, answered: Sized) -> Iterator[str]:
-    """Yield the configured addresses; then a learned replica, if `answered` is still empty."""
+    """Yield the configured addresses, and then that of a discovered replica if none of them has responded."""
     client = connection.client()
     yield from client.addresses
     if not answered and client.known_addresses != client.addresses:
@@ -250,7 +250,7 @@ def _unanswered(where: str, name: str, error: CommandError, status: Status = "er
     return CheckResult(where, name, status, message)
 
 
-def _of_zone_name(path: Path, client: Client) -> list[CheckResult]:
+def _check_zone_name(path: Path, client: Client) -> list[CheckResult]:
     """Return an error if a valid settings file contradicts the name of the running cluster."""
     from cp.runtime.settings.federation import name_conflict
     from cp.runtime.settings.loader import load
@@ -263,24 +263,27 @@ def _of_zone_name(path: Path, client: Client) -> list[CheckResult]:
     return [CheckResult(str(path), "settings", "error", conflict)] if conflict else []
 
 
-def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
-    """The URL of the API in a settings file ("" if it is invalid), and its checks. As for `raftmesh cp run`, the
-    environment takes precedence. Imports are late, because they load most of the server."""
+def _check_file(path: Path) -> tuple[str, list[CheckResult]]:
+    """Check a settings file, and return its API URL ("" if the file is invalid) and the results.
+
+    As for `raftmesh cp run`, the environment takes precedence. Imports are deferred, because they load most of the
+    server.
+    """
     from cp.runtime.settings.loader import load
     from mesh.formats.settings import SettingsError
 
     try:
         loaded = load(path, os.environ)
     except SettingsError as error:
-        return "", [CheckResult(str(path), "settings", "error", each) for each in error.problems]
-    results = [CheckResult(str(path), "settings", "warning", each) for each in loaded.warnings]
-    results += _of_host(path, loaded.config)
+        return "", [CheckResult(str(path), "settings", "error", problem) for problem in error.problems]
+    results = [CheckResult(str(path), "settings", "warning", warning) for warning in loaded.warnings]
+    results += _check_host(path, loaded.config)
     http = loaded.config.api_server.http
     host = "localhost" if http.interface in ("", "auto", "0.0.0.0", "::") else http.interface
     return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", results
 
 
-def _of_host(path: Path, config: Config) -> list[CheckResult]:
+def _check_host(path: Path, config: Config) -> list[CheckResult]:
     """Return the checks of the certificates, the disk and the access that valid settings describe."""
     if find_spec("observe") is None:
         message = "certificates and disk are not checked, because the package observe is not installed"

@@ -1,4 +1,4 @@
-"""What would break if a namespace of Kubernetes joined or left the mesh."""
+"""Report what would break if a Kubernetes namespace joined or left the mesh."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from raftmesh_api.inspection import REVIEW_NAMESPACE
 
 
 def of_namespace(client: Client, name: str) -> list[CheckResult]:
-    """Return where a namespace stands, and a row for each finding. Raises CommandError."""
+    """Return a row with a namespace's sidecar injection state, and one for each finding. Raises CommandError."""
     review = client.request(REVIEW_NAMESPACE, name=name)
     new_pods = f"join the mesh {review.mesh}" if review.injects else "get no sidecar"
     state = f"{pluralize(review.pods, 'pod')}, {review.sidecars} with a sidecar; new pods {new_pods}"
     findings = (
-        CheckResult(each.subject, each.check, each.severity, each.message) for each in review.findings
+        CheckResult(finding.subject, finding.check, finding.severity, finding.message)
+        for finding in review.findings
     )
     return [CheckResult(f"namespace {name}", "sidecars", "ok", state), *findings]

@@ -24,7 +24,11 @@ def of_pod(client: Client, text: str) -> list[CheckResult]:
 
 
 def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
-    """Return a row for each namespace and reason. mesh: "" for all. Raises CommandError."""
+    """Report the pods without a sidecar, in one row per namespace and reason. A failed request becomes a row, too.
+
+    Args:
+        mesh: The mesh to check, or "" for all.
+    """
     try:
         response = client.request(LIST_PODS_WITHOUT_SIDECAR)
     except CommandError as error:
@@ -43,9 +47,9 @@ def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
         for (namespace, message), pods in groups.items()
     ]
     rows += (
-        CheckResult(f"namespace {each.name}", "sidecars", "warning", each.message)
-        for each in response.refusing
-        if mesh in ("", each.mesh)
+        CheckResult(f"namespace {refusal.name}", "sidecars", "warning", refusal.message)
+        for refusal in response.refusing
+        if mesh in ("", refusal.mesh)
     )
     if more := response.total - len(response.items):
         rows.append(

@@ -1,4 +1,4 @@
-"""The list of problems as rows: of all meshes, one service or one call. The server finds them (ADR 96)."""
+"""Format the server's diagnostics as `doctor` rows, for all meshes, one service or one call (ADR 96)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CALLS_MIN = 5
 
 
 def headline(problem: Diagnostic) -> str:
-    """Return one sentence: who has which problem."""
+    """Return a one-sentence summary that names the affected resource and its problem."""
     subject = " ".join(filter(None, (problem.type, problem.name)))
     return f"{subject} {problem.message}" + (f": {problem.detail}" if problem.detail else "")
 
@@ -31,12 +31,12 @@ def rows_of(diagnosis: Diagnosis) -> list[CheckResult]:
     """Return a row for each problem, whose lines lead from the symptom to the remedy."""
     rows = [
         CheckResult(
-            "/".join(filter(None, (each.mesh, each.name))) or "meshes",
-            each.code,
-            _status(each),
-            "\n".join(_lines(each, diagnosis.time)),
+            "/".join(filter(None, (problem.mesh, problem.name))) or "meshes",
+            problem.code,
+            _status(problem),
+            "\n".join(_lines(problem, diagnosis.time)),
         )
-        for each in diagnosis.items
+        for problem in diagnosis.items
     ]
     if more := diagnosis.total - len(diagnosis.items):
         rows.append(
@@ -85,7 +85,11 @@ def _change(change: Change) -> str:
 
 
 def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
-    """Return the rows of all problems. mesh: "" for all. Raises CommandError."""
+    """Return a row for each problem, including advice. Raises CommandError.
+
+    Args:
+        mesh: The mesh to check, or "" for all.
+    """
     if mesh:
         client.call("GET", f"/meshes/{quote(mesh, safe='')}")
     rows = rows_of(client.problems(mesh=mesh, advice=True))
@@ -97,18 +101,19 @@ def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
 
 
 def of_service(client: Client, mesh: str, service: str, caller: str = "") -> list[CheckResult]:
-    """Return the problems of a service, its instances and its calls; with `caller`, only of its calls to the service.
+    """Return the check results for a service, its instances and its calls. Raises CommandError.
 
-    Raises CommandError.
+    Args:
+        caller: If set, check only this caller's calls to the service.
     """
     client.call("GET", f"/meshes/{quote(mesh, safe='')}")
-    known = [each for each in client.request(GET_TOPOLOGY).services if each.mesh == mesh]
-    names = {name for each in known for name in (each.name, *each.callers)}
-    service, caller = (_full_name(each, known) for each in (service, caller))
+    known = [entry for entry in client.request(GET_TOPOLOGY).services if entry.mesh == mesh]
+    names = {name for entry in known for name in (entry.name, *entry.callers)}
+    service, caller = (_full_name(given, known) for given in (service, caller))
     diagnosis = client.problems(mesh=mesh, service=service, caller=caller)
-    calls = [call for each in diagnosis.items for call in each.calls]
+    calls = [call for problem in diagnosis.items for call in problem.calls]
     for name in filter(None, (caller, service)):
-        if name not in names and all(name not in (each.caller, each.service) for each in calls):
+        if name not in names and all(name not in (failing.caller, failing.service) for failing in calls):
             hint = (
                 f"did you mean {similar}?"
                 if (similar := closest(name, names))
@@ -125,16 +130,18 @@ def of_service(client: Client, mesh: str, service: str, caller: str = "") -> lis
         if summary.name == service and summary.unmeshed:
             message = f"ready pods without a sidecar, which get its calls in plain text: {summary.unmeshed}"
             rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
-    # A pod calls as NAME_NAMESPACE_svc_PORT.
+    # In traffic reports, a calling pod is named NAME_NAMESPACE_svc_PORT.
     source = caller or service
-    sources = {source, *(name for each in known if each.name == source for name in each.callers)}
+    sources = {source, *(name for entry in known if entry.name == source for name in entry.callers)}
     return rows + _other_calls(client, mesh, service, caller, sources, calls)
 
 
 def _full_name(name: str, services: Sequence[ServiceSummary]) -> str:
-    """The name of a service with its namespace, if only one has it."""
+    """Qualify a service name with its namespace. An unknown or ambiguous name is returned unchanged."""
     names = {
-        each.name for each in services if name in (each.name, each.name.removesuffix(f".{each.namespace}"))
+        service.name
+        for service in services
+        if name in (service.name, service.name.removesuffix(f".{service.namespace}"))
     }
     return names.pop() if len(names) == 1 else name
 
@@ -147,8 +154,12 @@ def _other_calls(
     sources: Collection[str],
     failing: Sequence[FailingCall],
 ) -> list[CheckResult]:
-    """The rates of the calls that no problem affects. sources: the names of the caller, else the service, in calls."""
-    affected, rows = {(each.caller, each.service) for each in failing}, []
+    """Return rows with the rates of the calls that no problem affects.
+
+    Args:
+        sources: The names that traffic reports use for the caller or, if there is none, for the service.
+    """
+    affected, rows = {(call.caller, call.service) for call in failing}, []
     only = (caller or service).partition(".")[0] if len(sources) == 1 else ""
     traffic = client.traffic(mesh=mesh, service=only)
     for edge in traffic.edges:
@@ -161,7 +172,7 @@ def _other_calls(
             message = (
                 f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge.rate:.2g} {unit}/s{latency}"
             )
-            if doubt := _doubt(edge, traffic.window_seconds):
+            if doubt := _inconclusive_reason(edge, traffic.window_seconds):
                 message += f"; inconclusive, because {doubt}"
             rows.append(CheckResult(f"{mesh}/{service}", "calls", "unknown" if doubt else "ok", message))
     if not rows and not failing:
@@ -171,8 +182,8 @@ def _other_calls(
     return rows[:PASSING_CALLS_SHOWN_MAX]
 
 
-def _doubt(edge: TrafficEdge, window_s: float) -> str:
-    """Return why the absence of a problem does not show that some calls work, or ""."""
+def _inconclusive_reason(edge: TrafficEdge, window_s: float) -> str:
+    """Return why an edge's traffic does not prove that its calls work; "" if enough of them succeed."""
     succeeded = edge.rate - edge.error_rate
     if edge.grpc_statuses:
         succeeded = edge.grpc_statuses.get("OK", 0.0)

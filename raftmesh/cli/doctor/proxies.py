@@ -1,4 +1,4 @@
-"""The rows for one proxy: its connection, certificate and token, and its share of the list of problems (ADR 96)."""
+"""Check one proxy: its connection, certificate and token, and the diagnostics that concern it (ADR 96)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ from raftmesh_api.topology import GET_TOPOLOGY, ProxyState
 
 
 def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResult]:
-    """Return what the control plane knows about a proxy. mesh: "" for a zone proxy. Raises CommandError."""
+    """Return the check results for one proxy. Raises CommandError.
+
+    Args:
+        mesh: Empty for a zone ingress or egress.
+    """
     where = f"{mesh}/{name}" if mesh else name
     path = path_of(KINDS[kind], mesh, name)
     resource = client.call("GET", path, missing_ok=True)
@@ -26,20 +30,20 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
     topology = client.request(GET_TOPOLOGY)
     own = (kind, mesh, name)
     diagnosis = client.problems(mesh=mesh, instance=name)
-    results = [each for each in rows_of(diagnosis) if each.name != "proxy-offline"]
-    if not any(each.name.startswith(("token-expir", "proxy-refused")) for each in results):
+    results = [row for row in rows_of(diagnosis) if row.name != "proxy-offline"]
+    if not any(row.name.startswith(("token-expir", "proxy-refused")) for row in results):
         results += _token(client, where, own)
-    proxy = next((each for each in topology.proxies if _key(each) == own), None)
+    proxy = next((candidate for candidate in topology.proxies if _key(candidate) == own), None)
     if proxy is None or proxy.status == "offline":
         state = (
             f"has been disconnected since {proxy.since}" if proxy and proxy.since else "has never connected"
         )
         remedy = "start `raftmesh dp run`; its log shows whether the address, CA or token is wrong"
-        if any(each.name == "proxy-awaited" for each in results):
+        if any(row.name == "proxy-awaited" for row in results):
             remedy = "do not restart it while it cannot reach the control plane"
         return [*results, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
     is_proxyless = f"{PROXYLESS}=true" in proxy.tags
-    if _is_starting(client, path) and not any(each.status == "error" for each in results):
+    if _is_starting(client, path) and not any(row.status == "error" for row in results):
         who = "its gRPC application" if is_proxyless else "Envoy"
         results.append(
             CheckResult(where, "start", "error", f"{who} has not accepted its listeners yet; use --wait")
@@ -47,7 +51,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
     envoy = "proxyless" if is_proxyless else f"Envoy {proxy.envoy_version}"
     versions = f"runner {proxy.version}, {envoy}"
     results.append(CheckResult(where, "connection", "ok", f"connected since {proxy.since}; {versions}"))
-    if proxy.certificate_expires and not any(each.name.startswith("certificate") for each in results):
+    if proxy.certificate_expires and not any(row.name.startswith("certificate") for row in results):
         results.append(CheckResult(where, "certificate", "ok", f"valid until {proxy.certificate_expires}"))
     if proxy.role == "gateway":
         results += _listener_certificates(client, where, proxy)
@@ -55,7 +59,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
 
 
 def _listener_certificates(client: Client, where: str, proxy: ProxyState) -> Iterator[CheckResult]:
-    """The time left of the certificates that a gateway presents to its clients, unless a problem announces it."""
+    """Yield the remaining lifetime of each gateway listener certificate that no diagnostic reports."""
     for item in client.request(LIST_EXPIRATIONS, params={"type": "MeshGateway", "mesh": proxy.mesh}).items:
         if f"{SERVICE_TAG}={item.service}" in proxy.tags and not item.announced:
             yield CheckResult(where, "listener certificate", "ok", f"{item.source} {item.message}")
@@ -63,12 +67,12 @@ def _listener_certificates(client: Client, where: str, proxy: ProxyState) -> Ite
 
 def _is_starting(client: Client, path: str) -> bool:
     overview = client.call("GET", f"{path}/_overview", missing_ok=True).body
-    insight = next((each for field, each in overview.items() if field.endswith("Insight")), None) or {}
-    return any(each.get("state") == "starting" for each in insight.get("subscriptions", ())[-1:])
+    insight = next((value for field, value in overview.items() if field.endswith("Insight")), None) or {}
+    return any(stream.get("state") == "starting" for stream in insight.get("subscriptions", ())[-1:])
 
 
 def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[CheckResult]:
-    """The time left of a proxy's token, if it is not announced by a diagnostic."""
+    """Yield a row with the remaining lifetime of a proxy's token, and whether it is renewed automatically."""
     params = dict(zip(("type", "mesh", "name"), proxy, strict=True))
     for expiration in client.request(LIST_EXPIRATIONS, params=params).items:
         is_over = datetime.fromisoformat(expiration.expires).timestamp() <= time.time()

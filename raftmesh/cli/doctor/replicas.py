@@ -26,8 +26,12 @@ CLUSTER = "cluster"
 
 
 class Replica(NamedTuple):
-    """What a replica answered. status: of `GET /cluster`. settings: those that all replicas must share, by path;
-    None if it does not tell."""
+    """The state and check results that one replica reported.
+
+    Attributes:
+        status: The response to `GET /cluster`.
+        settings: The settings that all replicas must share, by path; None if the replica did not report them.
+    """
 
     id: str
     version: str
@@ -37,7 +41,7 @@ class Replica(NamedTuple):
 
 
 def examine(client: Client) -> Replica:
-    """Ask the one replica of a client. Raises CommandError."""
+    """Fetch the status and checks of the single replica that a client addresses. Raises CommandError."""
     status = client.request(GET_CLUSTER)
     before_s = time.time()
     try:
@@ -54,7 +58,7 @@ def examine(client: Client) -> Replica:
 
 
 def examine_others(answered: Mapping[Client, Replica]) -> Iterator[Replica]:
-    """Ask the remaining members through one that has answered. `compare` reports those that stay unchecked."""
+    """Query the remaining members through one that has responded. `compare` reports those that stay unchecked."""
     client = max(answered, key=lambda client: answered[client].status.applied_index)
     status = answered[client].status
     asked = {replica.status.id for replica in answered.values()}
@@ -84,7 +88,7 @@ def _results_of(response: ReplicaChecks, before_s: float) -> list[CheckResult]:
 
 
 def _log_check(client: Client, where: str) -> CheckResult:
-    """A linearizable read is answered only when the replica has applied all that the leader has committed."""
+    """Check with a linearizable read that the replica has applied everything that the leader has committed."""
     try:
         client.call("GET", "/meshes", params={"consistency": "linearizable", "size": "1"})
     except CommandError as error:
@@ -94,7 +98,12 @@ def _log_check(client: Client, where: str) -> CheckResult:
 
 
 def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> CheckResult:
-    """Whether the replica's clock agrees with this machine's. before_s, after_s: when it was asked, and answered."""
+    """Check the skew between a replica's clock and this host's.
+
+    Args:
+        before_s: The local Unix time at which the request was sent.
+        after_s: The local Unix time after the response arrived.
+    """
     where, then_s = response.id, datetime.fromisoformat(response.time).timestamp()
     difference_s = max(before_s - then_s, then_s - after_s, 0.0)
     if difference_s <= CLOCK_DIFFERENCE_MAX_S:
@@ -106,24 +115,24 @@ def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> Che
 
 
 def compare(replicas: Sequence[Replica]) -> Iterator[CheckResult]:
-    """Yield what no replica can find alone. Needs at least one. Pure."""
-    if clusters := _differences([(each.id, each.status.cluster_id) for each in replicas]):
+    """Compare the cluster IDs, versions and settings of one or more replicas, and report unchecked members. Pure."""
+    if clusters := _differences([(replica.id, replica.status.cluster_id) for replica in replicas]):
         remedy = "correct the addresses of the context; after a restore, stop the replicas of the old cluster"
         yield CheckResult(CLUSTER, "members", "error", f"these are different clusters: {clusters}; {remedy}")
         return
-    if versions := _differences([(each.id, each.version) for each in replicas]):
+    if versions := _differences([(replica.id, replica.version) for replica in replicas]):
         yield CheckResult(
             CLUSTER, "versions", "warning", f"{versions}; finish the upgrade: `raftmesh docs howto/upgrade`"
         )
     else:
         yield CheckResult(CLUSTER, "versions", "ok", f"raftmesh {replicas[0].version}")
-    told = [(each.id, each.settings) for each in replicas if each.settings is not None]
+    told = [(replica.id, replica.settings) for replica in replicas if replica.settings is not None]
     for path in sorted({path for _, settings in told for path in settings}):
         if values := _differences([(name, settings.get(path, "the default")) for name, settings in told]):
             remedy = "give all replicas the same value, and restart those that change"
             yield CheckResult(CLUSTER, "settings", "warning", f"{path} differs: {values}; {remedy}")
-    newest = max(replicas, key=lambda each: each.status.applied_index)
-    yield from _members(newest.status.members, {each.status.id for each in replicas})
+    newest = max(replicas, key=lambda replica: replica.status.applied_index)
+    yield from _members(newest.status.members, {replica.status.id for replica in replicas})
 
 
 def _differences(values: Sequence[tuple[str, object]]) -> str:
@@ -134,7 +143,7 @@ def _differences(values: Sequence[tuple[str, object]]) -> str:
 
 
 def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[CheckResult]:
-    if others := [each.id for each in members if each.connected and each.id not in asked]:
+    if others := [member.id for member in members if member.connected and member.id not in asked]:
         remedy = (
             "if they have finished starting, add their API addresses to the context, or with --cp-address"
         )

@@ -16,7 +16,13 @@ _INDENT = " " * 9
 
 
 class CheckResult(NamedTuple):
-    """where: a replica, file, mesh or proxy. name: what was checked. message: unless it is ok, with the remedy."""
+    """The result of one `doctor` check.
+
+    Attributes:
+        where: The replica, file, mesh or proxy that was checked.
+        name: The name of the check.
+        message: The finding. Unless the status is "ok", it includes the remedy.
+    """
 
     where: str
     name: str
@@ -26,14 +32,14 @@ class CheckResult(NamedTuple):
 
 def count(results: Sequence[CheckResult], status: Status) -> int:
     """Return the number of results with a status."""
-    return sum(each.status == status for each in results)
+    return sum(result.status == status for result in results)
 
 
 def report(results: Sequence[CheckResult]) -> str:
     """Return a table and a line with the totals. Errors come first, where `head` and a pager show them."""
     rows = [
-        [each.status, each.where, each.name, " ".join(each.message.split())]
-        for each in sorted(results, key=lambda each: -_ORDER.index(each.status))
+        [result.status, result.where, result.name, " ".join(result.message.split())]
+        for result in sorted(results, key=lambda result: -_ORDER.index(result.status))
     ]
     text = table(["STATUS", "WHERE", "CHECK", "MESSAGE"], rows) if rows else ""
     return text + _totals(results)
@@ -42,7 +48,8 @@ def report(results: Sequence[CheckResult]) -> str:
 def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool) -> None:
     """Print the report for a terminal: coloured, and with each message wrapped below its heading.
 
-    folds_ok: name the checks that are ok in one entry for each place, without their messages.
+    Args:
+        folds_ok: Collapse the passed checks into one entry per replica, file, mesh or proxy, without their messages.
     """
     passed: dict[str, list[str]] = {}
     for result in results:
@@ -51,14 +58,14 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
     folded = [
         CheckResult(where, ", ".join(dict.fromkeys(names)), "ok", "") for where, names in passed.items()
     ]
-    others = (each for each in results if not folds_ok or each.status != "ok")
+    others = (check for check in results if not folds_ok or check.status != "ok")
     wrapper = textwrap.TextWrapper(
         max(columns, 40), _INDENT, _INDENT, break_long_words=False, break_on_hyphens=False
     )
-    for result in sorted([*folded, *others], key=lambda each: _ORDER.index(each.status)):
+    for result in sorted([*folded, *others], key=lambda check: _ORDER.index(check.status)):
         texts = (
             f"{result.where}: {result.name}",
-            *(" ".join(each.split()) for each in result.message.splitlines()),
+            *(" ".join(paragraph.split()) for paragraph in result.message.splitlines()),
         )
         lines = [line for text in texts for line in wrapper.wrap(printable(text))]
         write_raw(

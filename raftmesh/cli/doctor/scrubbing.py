@@ -26,16 +26,16 @@ _SUBTREE = re.compile(r"body|receive|private_?key|password|generic_?secret", re.
 _USER_IN_URL = re.compile(r"(?<=://)([^\s/]+)(?=@)")
 _QUERY = re.compile(r"(?<=[\w/]\?)([^\s\"'=?]{1,100}=[^\s\"']+)")
 _WORD = re.compile(r"[\w+-]{8,}", re.ASCII)
-# A word of a language, or a constant of Envoy. As a part of a secret, it is too common to be hidden by itself.
+# An ordinary word or an Envoy constant. If it is part of a secret, it is too common to redact wherever it occurs.
 _COMMON = re.compile(r"[A-Za-z][a-z]{0,14}|[A-Z]{1,15}(?:_[A-Z]+)*|[a-z]+(?:_[a-z]+)+")
 _FIELD = re.compile(r"[a-z][A-Za-z_]*")
 _ENVOYS_NAME = re.compile(r"(?:type\.googleapis\.com/|envoy\.)[\w.]+")
-# A shorter value is hidden only where it is a whole text.
+# The length range of secrets that are also redacted as substrings, and not only where they are a whole string.
 _PART_CHARS_MIN, _PART_CHARS_MAX = 6, 200
 
 
 class Scrubber:
-    """Pass all documents through `hide` before the first through `scrub`."""
+    """A two-pass redactor of secrets. Pass all documents through `hide` before passing any through `scrub`."""
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
         self._secrets = set(filter(None, secrets))
@@ -57,28 +57,28 @@ class Scrubber:
     def hide(self, value: Any) -> Any:
         """Return any JSON value without the fields that may hold secrets."""
         if isinstance(value, list):
-            return [self.hide(each) for each in value]
+            return [self.hide(item) for item in value]
         if isinstance(value, str):
             return _QUERY.sub(self._hide_match, _USER_IN_URL.sub(self._hide_match, value))
         if not isinstance(value, dict):
             return value
         is_pair = "name" in value or "key" in value  # a header, a query parameter or an attribute
         return {
-            name: self._hide_all(each)
+            name: self._hide_all(child)
             if _SUBTREE.fullmatch(name)
-            or (isinstance(each, str) and _TEXT.search(name))
+            or (isinstance(child, str) and _TEXT.search(name))
             or (is_pair and name in ("value", "raw_value"))
-            else self.hide(each)
-            for name, each in value.items()
+            else self.hide(child)
+            for name, child in value.items()
         }
 
     def scrubber(self) -> Callable[[Any], Any]:
         """Return `scrub`: a function that removes keys, tokens and all that was hidden so far from a JSON value."""
-        whole = {each for each in self._secrets - self._names if not _ENVOYS_NAME.fullmatch(each)}
-        parts = {word for each in whole for word in _WORD.findall(each) if not _COMMON.fullmatch(word)}
+        whole = {secret for secret in self._secrets - self._names if not _ENVOYS_NAME.fullmatch(secret)}
+        parts = {word for secret in whole for word in _WORD.findall(secret) if not _COMMON.fullmatch(word)}
         parts -= self._names
-        parts |= {each for each in whole if _PART_CHARS_MIN <= len(each) <= _PART_CHARS_MAX}
-        whole |= {base64.b64encode(each.encode(errors="replace")).decode() for each in whole}
+        parts |= {secret for secret in whole if _PART_CHARS_MIN <= len(secret) <= _PART_CHARS_MAX}
+        whole |= {base64.b64encode(secret.encode(errors="replace")).decode() for secret in whole}
         longest_first = sorted(parts - {HIDDEN, HIDDEN.strip("()")}, key=len, reverse=True)
         pattern = re.compile("|".join(map(re.escape, longest_first)) or r"(?!)")
 
@@ -89,14 +89,14 @@ class Scrubber:
             return HIDDEN if text in whole else pattern.sub(HIDDEN, without_keys(text))
 
         def scrub_name(name: str) -> str:
-            """The keys of maps are data, but a patch also has the names of fields in its values."""
+            """Redact a map key unless it looks like a field name, which may also occur in a patch's values."""
             return name if _FIELD.fullmatch(name) and name not in whole else scrub_text(name)
 
         def scrub(value: Any) -> Any:
             if isinstance(value, dict):
-                return {scrub_name(name): scrub(each) for name, each in value.items()}
+                return {scrub_name(name): scrub(child) for name, child in value.items()}
             if isinstance(value, list):
-                return [scrub(each) for each in value]
+                return [scrub(item) for item in value]
             return scrub_text(value) if isinstance(value, str) else value
 
         return scrub
@@ -111,17 +111,17 @@ class Scrubber:
         return HIDDEN if texts else value
 
     def _hide_patch(self, value: Any) -> str:
-        """A patch may be YAML in a text. Its values are remembered, and not the names of its fields."""
+        """Redact a patch, which may be a YAML string. Record its values as secrets, but not its field names."""
         with contextlib.suppress(yaml_loader.YamlError):
             value = yaml_loader.load(value) if isinstance(value, str) else value
         self._secrets.update(
-            each for each in _texts(value) if not (each.isupper() and _COMMON.fullmatch(each))
+            text for text in _texts(value) if not (text.isupper() and _COMMON.fullmatch(text))
         )
         return HIDDEN
 
 
 def _texts(value: Any) -> Iterator[str]:
-    """All texts in a JSON value, without the names of fields."""
+    """Yield all strings in a JSON value, except map keys."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, dict | list):
@@ -133,6 +133,7 @@ def _replace(value: Any, field: str, new: Callable[[Any], Any]) -> Any:
     """A JSON value in which each field of this name is replaced."""
     if isinstance(value, dict):
         return {
-            name: new(each) if name == field else _replace(each, field, new) for name, each in value.items()
+            name: new(child) if name == field else _replace(child, field, new)
+            for name, child in value.items()
         }
-    return [_replace(each, field, new) for each in value] if isinstance(value, list) else value
+    return [_replace(item, field, new) for item in value] if isinstance(value, list) else value

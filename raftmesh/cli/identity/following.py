@@ -78,7 +78,7 @@ def follow(client: Client, rollout: RolloutStatus, timeout_s: float, prefix: str
 
 
 def resume_hint(rollout: RolloutStatus) -> str:
-    """Return the commands that end a pause."""
+    """Return a hint with the commands that resume or abort a paused rollout."""
     return f"`raftmesh mesh rollout resume --mesh {rollout.mesh}` continues, and `abort` rolls back"
 
 

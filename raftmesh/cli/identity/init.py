@@ -1,4 +1,4 @@
-"""`raftmesh mesh init`: begin a mesh with mTLS whose CA keys stay in their zones (ADR 166)."""
+"""`raftmesh mesh init`: create a mesh with mTLS whose CA keys stay in their zones (ADR 166)."""
 
 from __future__ import annotations
 
@@ -180,7 +180,8 @@ def _require_unused(client: Client, mesh: dict[str, Any]) -> None:
     migrate = f"run `raftmesh mesh migrate-identity --mesh {name}`"
     if mesh.get("mtls", {}).get("enabledBackend"):
         raise CommandError(f'mesh "{name}" has Mesh.mtls; to replace it, {migrate}')
-    # After an empty start, proxies keep their mTLS until they are confirmed. Without an identity, they would lose it.
+    # After the control plane starts with an empty store, held proxies keep their mTLS configuration until an operator
+    # confirms them. Without an identity, they would then lose it.
     if not all(map(_is_held, client.items(f"/meshes/{name}/dataplanes/_overview"))):
         raise CommandError(
             f'mesh "{name}" has proxies, whose calls would fail; '

@@ -1,4 +1,4 @@
-"""Let a restored Global catch up with the rotations of MeshIdentities that its backup lacks (ADR 239).
+"""Replay on a restored Global the MeshIdentity rotations that happened after its backup (ADR 239).
 
 Zones delete the key of a retired CA, so they cannot return to it. Global therefore adopts the MeshIdentity that they
 use, with the settings that the backup has for its predecessor.

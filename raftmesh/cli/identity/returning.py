@@ -19,7 +19,7 @@ from raftmesh_api.zones import ZoneLink
 
 @dataclass(frozen=True, slots=True)
 class Return:
-    """The change of the CA of one mesh. All methods raise CommandError.
+    """The rollout that returns one mesh to a restored Global's CA. All methods raise CommandError.
 
     Attributes:
         zones: The zones that hold another CA. Empty if an interrupted command has already released them.

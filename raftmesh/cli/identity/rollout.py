@@ -36,7 +36,7 @@ _FLAG_OF_FIELD = {
 
 @dataclass(frozen=True)
 class StepFlags:
-    """How a rollout proceeds."""
+    """The flags that control where a rollout pauses and which proxies it waits for."""
 
     until: PauseAfter | None = flag(
         "--until", type=click.Choice(("trust", "issue")), help="pause when all proxies have applied this step"
@@ -226,7 +226,7 @@ def _report(rollout: RolloutStatus) -> str:
 
 
 def limited(lines: Sequence[str]) -> list[str]:
-    """Return the first lines of a list that may have one for each proxy."""
+    """Truncate a list to SHOWN_MAX lines, followed by the number of omitted ones."""
     if len(lines) <= SHOWN_MAX:
         return list(lines)
     return [*lines[:SHOWN_MAX], f"    and {len(lines) - SHOWN_MAX} more"]

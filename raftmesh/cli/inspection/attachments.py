@@ -1,4 +1,4 @@
-"""Policies by where they attach to a proxy, as kumactl prints the older inspection API of Kuma.
+"""Print policies by attachment point, as kumactl prints the responses of Kuma's legacy inspection API.
 
     inspect meshtimeout slow                 proxies, and where in each the policy applies
     inspect dataplane web                    of a control plane that is too old for `_rules`
@@ -33,9 +33,9 @@ def _affected(item: Document) -> str:
 
 def _titles(attachments: Sequence[Document]) -> list[str]:
     """One title per attachment; none if the policy applies to the whole proxy only."""
-    if [each["type"] for each in attachments] == ["dataplane"]:
+    if [attachment["type"] for attachment in attachments] == ["dataplane"]:
         return []
-    return [_title(each) for each in attachments]
+    return [_title(attachment) for attachment in attachments]
 
 
 def _title(attachment: Document) -> str:

@@ -89,7 +89,7 @@ def explain(
 
 
 def value_text(answer: Explanation) -> str:
-    """Return the value, since when it is set, what determines it, and what does not apply."""
+    """Format the explanation of an Envoy value: its last change, its sources, and the policies that do not apply."""
     kind = answer.type.rpartition(".")[2]
     heading = f"{kind} {answer.resource}" + (f" {answer.path}" if answer.path else "")
     lines = [heading]
@@ -110,7 +110,7 @@ def _since(since: ValueOrigin, index: int) -> str:
     index_text = f"index {since.index}"
     if not events:
         return index_text
-    changed = ", ".join(f"{each.op} {each.type} {each.name}" for each in events[:3])
+    changed = ", ".join(f"{event.op} {event.type} {event.name}" for event in events[:3])
     return f"{index_text}  {events[0].time}  {changed}{' …' if len(events) > 3 else ''}{_by(events[0])}"
 
 
@@ -152,7 +152,7 @@ def _shown(value: Any) -> str:
 def _not_applied(passed: Sequence[UnappliedPolicy]) -> str:
     if not passed:
         return ""
-    rows = [[f"{each.type} {each.name}", each.rule or "-", each.reason] for each in passed]
+    rows = [[f"{policy.type} {policy.name}", policy.rule or "-", policy.reason] for policy in passed]
     return "\n" + table(["NOT FROM", "RULE", "BECAUSE IT"], rows)
 
 
@@ -165,8 +165,8 @@ def proxy_text(answer: Explanation) -> str:
     for type_url, names in answer.resources.items():
         text += f"{type_url.rpartition('.')[2]}\n" + "".join(f"  {name}\n" for name in names)
     rows = [
-        [f"{each.type} {each.name}", ", ".join(each.inbounds) or "-", str(each.index)]
-        for each in answer.sources
+        [f"{policy.type} {policy.name}", ", ".join(policy.inbounds) or "-", str(policy.index)]
+        for policy in answer.sources
     ]
     if rows:
         text += "\n" + table(["SELECTED BY", "INBOUNDS", "INDEX"], rows)

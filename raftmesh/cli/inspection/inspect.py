@@ -61,7 +61,7 @@ _COUNTERS = ("responsesSent", "responsesAcknowledged", "responsesRejected")
 
 @dataclass(frozen=True)
 class InspectFlags:
-    """What to show of a list, a proxy or a policy."""
+    """The flags of `raftmesh inspect` that filter a list or select a view of a proxy or policy."""
 
     tags: Sequence[str] = flag("--tag", multiple=True, metavar="K=V", help="dataplanes with this tag")
     gateway: bool = flag("--gateway", is_flag=True, help="dataplanes that are gateways")
@@ -158,9 +158,9 @@ def _list(client: Client, kind_name: str, mesh: str, flags: InspectFlags, output
     params = {"gateway": "true"} if flags.gateway else {}
     items = client.items(path + _tags(flags.tags), params)
     if flags.ingress:
-        items = [each for each in items if _is_ingress(each)]
+        items = [item for item in items if _is_ingress(item)]
     if output == "name":
-        return "".join(f"{each['name']}\n" for each in items)
+        return "".join(f"{item['name']}\n" for item in items)
     if output not in ("table", "wide"):
         return render({"total": len(items), "items": items, "next": None}, output)
     columns, rows = TABLES[path.strip("/").split("/")[-1 if kind_name in ("meshes", "services") else -2]]
@@ -168,7 +168,7 @@ def _list(client: Client, kind_name: str, mesh: str, flags: InspectFlags, output
 
 
 def _is_ingress(overview: Document) -> bool:
-    """Whether a Dataplane is an ingress: since Kuma 1.2, ZoneIngress is its own kind, and none is."""
+    """Return whether a Dataplane is a legacy ingress, which the kind ZoneIngress replaced in Kuma 1.2."""
     return bool(((overview.get("dataplane") or {}).get("networking") or {}).get("ingress"))
 
 
@@ -177,7 +177,7 @@ def _table(columns: Sequence[str], row: Row, documents: Sequence[Document], *, i
     rows = [row(document, now) for document in documents]
     if is_wide or not (is_terminal(sys.stdout) or os.environ.get("COLUMNS")):
         return table(columns, rows)  # all columns, for scripts
-    if is_terminal(sys.stdout) and any(namespaces := [label_of(each, NAMESPACE) for each in documents]):
+    if is_terminal(sys.stdout) and any(namespaces := [label_of(item, NAMESPACE) for item in documents]):
         columns = [*columns, "NAMESPACE"]
         rows = [[*cells, namespace] for cells, namespace in zip(rows, namespaces, strict=True)]
     spare = [name for name in SPARE if name in columns]
@@ -185,7 +185,7 @@ def _table(columns: Sequence[str], row: Row, documents: Sequence[Document], *, i
 
 
 def _tags(tags: Sequence[str]) -> str:
-    """The filter of a list; each tag is a parameter of its own. Raises CommandError."""
+    """Return the query string for the --tag filters, with one parameter per tag. Raises CommandError."""
     parts = []
     for tag in tags:
         key, equals, value = tag.partition("=")
@@ -228,7 +228,7 @@ def _proxy(client: Client, base: str, aspect: str, flags: InspectFlags, output: 
 
 
 def _policies_of(client: Client, base: str) -> Document:
-    """The policies of a proxy; from a Kuma too old for `_rules`, by their attachments."""
+    """Fetch a proxy's policies from `_rules`, falling back to `policies` for older Kuma versions."""
     try:
         response = client.call("GET", f"{base}/_rules")
     except CommandError as error:

@@ -130,7 +130,7 @@ def _dataplane(overview: Document, now: datetime) -> list[str]:
 
 
 def _cert_backend(mtls: Document | None) -> str:
-    """ "-" without a certificate; "unknown" when the control plane that issued it did not say."""
+    """Return the backend that issued the certificate: "-" without a certificate, "unknown" if it was not reported."""
     return "-" if mtls is None else str(mtls.get("issuedBackend") or "unknown")
 
 

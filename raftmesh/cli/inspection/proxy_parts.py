@@ -29,7 +29,7 @@ ASPECTS = ("layout", "rules", "routes", "loading")
 
 @dataclass(frozen=True)
 class Part:
-    """A part of a proxy, by the KRI that `--type layout` prints."""
+    """The flags that select an inbound, outbound or route by its Kuma resource identifier (see `--type layout`)."""
 
     inbound: str = flag(
         "--inbound", default="", metavar="KRI", help="with --type=policies: only those of this inbound"
@@ -51,7 +51,11 @@ def is_about_a_part(aspect: str, part: Part) -> bool:
 
 
 def part_text(client: Client, base: str, aspect: str, part: Part, output: str) -> str:
-    """Return the text about a part of the proxy whose API path is `base`. Raises CommandError."""
+    """Fetch and format the requested part of a proxy. Raises CommandError.
+
+    Args:
+        base: The proxy's API path.
+    """
     document = client.call("GET", f"{base}/{_suffix(aspect, part)}").body
     if output == "table" and aspect == "layout":
         return layout_text(document)
@@ -61,7 +65,7 @@ def part_text(client: Client, base: str, aspect: str, part: Part, output: str) -
 
 
 def _suffix(aspect: str, part: Part) -> str:
-    inbound, outbound, route = (quote(each, safe="") for each in (part.inbound, part.outbound, part.route))
+    inbound, outbound, route = (quote(kri, safe="") for kri in (part.inbound, part.outbound, part.route))
     if aspect in ("layout", "rules", "loading"):
         if inbound or outbound or route:
             raise CommandError(
@@ -84,13 +88,13 @@ def _suffix(aspect: str, part: Part) -> str:
 
 
 def loading_text(loading: ProxyLoading) -> str:
-    """Return how a proxy loads its destinations, and those that it has because its workload has called them."""
+    """Format a proxy's destination loading mode, and the destinations that its workload has loaded on demand."""
     text = f"Loading: {loading.loading}, because {loading.reason}.\n"
     if loading.loading == "All":
         return text
     if not loading.destinations:
         return f"{text}The workload {loading.workload} has not called any destination yet.\n"
-    rows = [[each.kind, each.name, each.called] for each in loading.destinations]
+    rows = [[destination.kind, destination.name, destination.called] for destination in loading.destinations]
     heading = f"Loaded because the workload {loading.workload} has called them:"
     return f"{text}{heading}\n\n{table(['KIND', 'NAME', 'CALLED'], rows)}"
 

@@ -32,21 +32,21 @@ def status(output: str, connection: Connection) -> int:
     cluster = client.request(GET_CLUSTER)
     topology = client.request(GET_TOPOLOGY)
     links, problems = topology.links, client.problems()
-    members = [each for each in cluster.members if each.role != "removed"]
+    members = [member for member in cluster.members if member.role != "removed"]
     summary = {
         "address": client.last_url,
         "leader": cluster.leader,
         "hasQuorum": cluster.has_quorum,
-        "replicas": {"connected": sum(each.connected for each in members), "total": len(members)},
-        "zoneLinks": {"connected": sum(each.connected for each in links), "total": len(links)},
-        "meshes": [_mesh(each, topology) for each in topology.meshes],
+        "replicas": {"connected": sum(member.connected for member in members), "total": len(members)},
+        "zoneLinks": {"connected": sum(link.connected for link in links), "total": len(links)},
+        "meshes": [_mesh(mesh, topology) for mesh in topology.meshes],
         "problems": msgspec.to_builtins(problems),
     }
     if output != "text":
         show(output, summary)
     for line in _lines(summary, problems) if output == "text" else ():
         print_coloured(line)
-    has_errors = any(each.severity == "error" for each in problems.items)
+    has_errors = any(problem.severity == "error" for problem in problems.items)
     return int(has_errors or not cluster.has_quorum)
 
 
@@ -56,7 +56,7 @@ def _mesh(mesh: MeshSummary, topology: MeshTopology) -> Document:
     return {
         "name": mesh.name,
         "mtls": mesh.mtls or ("MeshIdentity" if "MeshIdentity" in mesh.resources else "off"),
-        "proxies": {"connected": sum(each.status != "offline" for each in proxies), "total": len(proxies)},
+        "proxies": {"connected": sum(state.status != "offline" for state in proxies), "total": len(proxies)},
         "services": len(services),
         "policies": sum(
             count for kind, count in mesh.resources.items() if kind in KINDS and KINDS[kind].is_policy
@@ -74,13 +74,13 @@ def _lines(summary: Document, problems: Diagnosis) -> Iterator[str]:
         yield f"Zone links:     {_connected(summary['zoneLinks'])} connected"
     rows = [
         (
-            each["name"],
-            each["mtls"],
-            _connected(each["proxies"]),
-            str(each["services"]),
-            str(each["policies"]),
+            mesh["name"],
+            mesh["mtls"],
+            _connected(mesh["proxies"]),
+            str(mesh["services"]),
+            str(mesh["policies"]),
         )
-        for each in summary["meshes"]
+        for mesh in summary["meshes"]
     ]
     yield "\n" + table(("MESH", "mTLS", "PROXIES", "SERVICES", "POLICIES"), rows)
     for problem in problems.items[:PROBLEMS_SHOWN_MAX]:

@@ -1,6 +1,7 @@
-"""`raftmesh suggest`: prints the documents that fit the observed traffic. It changes nothing.
+"""`raftmesh suggest`: print permissions or reachable backends that match the observed traffic. It changes nothing.
 
-How much was observed is said in comments, which stay with the file, and on standard error if that goes elsewhere.
+The observation period is printed as YAML comments, so that it stays with the file, and also on standard error if that
+is a different stream.
 """
 
 from __future__ import annotations
@@ -53,8 +54,8 @@ def suggest(what: str, mesh: str, since_s: float, strict: bool, output: str, con
     observed = human_duration(coverage.observed_seconds)
     remarks = [
         f"Based on the calls in mesh {mesh} during {observed} of observation since {coverage.since}.",
-        *(f"Warning: {each}" for each in warnings),
-        *(f"Note: {each}" for each in response.notes),
+        *(f"Warning: {warning}" for warning in warnings),
+        *(f"Note: {note}" for note in response.notes),
         *([UNVERIFIED] if response.items else []),
         "Calls that were not seen will fail. Review it, then: raftmesh plan -f FILE"
         if response.items

@@ -80,14 +80,14 @@ def tap(
 def _events(
     session: Session, path: str, params: Mapping[str, str], duration_s: float
 ) -> Iterator[tuple[str, Json]]:
-    """The events of a tap, which goes on at another replica if its own is lost. Raises CommandError."""
+    """Yield a tap's events, reconnecting to another replica if the stream is lost. Raises CommandError."""
     ends, was_connected = time.monotonic() + duration_s, False
     while (left_s := ends - time.monotonic()) > 0:
         reader, query = EventReader(), {**params, "duration": f"{math.ceil(left_s)}s"}
         try:
             with session.stream(path, query, silence_s=SILENCE_S) as chunks:
                 was_connected = True
-                for event in (each for chunk in chunks for each in reader.feed(chunk)):
+                for event in (parsed for chunk in chunks for parsed in reader.feed(chunk)):
                     body = json.loads(event.data)
                     if event.name == "end" and time.monotonic() < ends:
                         raise CommandError(body["reason"])

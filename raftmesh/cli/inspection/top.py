@@ -1,4 +1,4 @@
-"""`raftmesh top`: who calls whom, as a table that a terminal refreshes. A pipe gets it once."""
+"""`raftmesh top`: a table of the traffic between services, refreshed on a terminal and printed once to a pipe."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def top(service: str, mesh: str, window_s: float, once: bool, output: str, conne
 
 
 def screen(lines: list[str], width: int, height: int) -> str:
-    """As much of the lines as fits a terminal, and a last line that says how much does not."""
+    """Crop lines to the terminal's size, and add a footer with the number of hidden lines."""
     shown = lines[: max(height - 1, 1)]
     more = (
         f"{len(lines) - len(shown)} more: specify a service, or use --once. "
@@ -95,25 +95,25 @@ def screen(lines: list[str], width: int, height: int) -> str:
 
 
 def lines_of(traffic: Traffic, problems: Sequence[Diagnostic] = ()) -> list[str]:
-    """A heading, warnings, problems and the table, for a response of `GET /traffic`. Empty columns are left out."""
+    """Format a `GET /traffic` response as a heading, warnings, problems and a table without empty columns."""
     edges, window_s = traffic.edges, traffic.window_seconds
     window = f"averages over {window_s:g}s" if window_s else "newest reports"
     lines = [f"{traffic.time}, {window}, reporting proxies: {traffic.proxies}"]
-    lines += [f"Warning: {each}" for each in traffic.warnings]
-    problems = [each for each in problems if each.calls or each.severity != "warning"]
+    lines += [f"Warning: {warning}" for warning in traffic.warnings]
+    problems = [problem for problem in problems if problem.calls or problem.severity != "warning"]
     lines += [
-        f"{'Silenced' if each.silence else each.severity.capitalize()}: {headline(each)}"
-        for each in problems[:PROBLEMS_SHOWN_MAX]
+        f"{'Silenced' if problem.silence else problem.severity.capitalize()}: {headline(problem)}"
+        for problem in problems[:PROBLEMS_SHOWN_MAX]
     ]
     if len(problems) > PROBLEMS_SHOWN_MAX:
         lines.append(f"`raftmesh doctor` lists {len(problems) - PROBLEMS_SHOWN_MAX} more.")
     if not edges and not traffic.handshakes:
         return [*lines, "No calls were reported in the last hour."]
     needed = {
-        "MESH": len({each.mesh for each in (*edges, *traffic.handshakes)}) > 1,
+        "MESH": len({flow.mesh for flow in (*edges, *traffic.handshakes)}) > 1,
         "FROM": traffic.unknown_zones is not None
-        or any(each.seen_by for each in edges),  # callers of several zones
-        "ZONE": any(each.destination.zone != each.source.zone for each in edges),
+        or any(flow.seen_by for flow in edges),  # callers of several zones
+        "ZONE": any(flow.destination.zone != flow.source.zone for flow in edges),
     }
     now = datetime.fromisoformat(traffic.time)
     rows = [_ends_of_handshakes(port) | _cells(port, now) for port in traffic.handshakes]
@@ -168,7 +168,7 @@ def _share(part: float, whole: float) -> str:
 
 
 def _commonest_grpc_error(edge: Flow) -> str:
-    """gRPC responds with the HTTP status 200 even if a call fails, so the status classes say little about it."""
+    """Return the most frequent gRPC error and its share. HTTP statuses hide these, since failed calls also get 200."""
     errors = [(rate, name) for name, rate in edge.grpc_statuses.items() if rate and name != "OK"]
     if not errors:
         return "-"

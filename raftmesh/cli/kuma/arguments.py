@@ -24,7 +24,12 @@ class Refused(Exception):
 
 
 class Translation(NamedTuple):
-    """arguments: for the parser. warnings: one sentence for each flag or variable that has no effect."""
+    """A translated command line.
+
+    Attributes:
+        arguments: The arguments for raftmesh's parser.
+        warnings: One sentence for each flag or environment variable that has no effect.
+    """
 
     arguments: list[str]
     warnings: list[str]
@@ -79,7 +84,7 @@ def _has_subcommands(command: str) -> bool:
 
 
 def _takes_next(flag: str) -> bool:
-    """Whether a flag that precedes its command is followed by its value. As in Go, an unknown flag is."""
+    """Return whether a flag before its command consumes the next argument. As in Go, an unknown flag does."""
     if "=" in flag or flag in _HELP or (not flag.startswith("--") and len(flag) > 2):
         return False
     entries = (entry for command in commands().values() for entry in command.entries)
@@ -87,7 +92,7 @@ def _takes_next(flag: str) -> bool:
 
 
 def _extract(arguments: list[str], entries: Mapping[str, Entry], given: list[tuple[Entry, str]]) -> list[str]:
-    """Append the recorded flags and their values to `given`, and return the other arguments."""
+    """Append Kuma's flags and their values to `given`, and return the other arguments."""
     by_name = {
         name: entry for entry in entries.values() for name in (entry.name, entry.short) if name[:1] == "-"
     }
@@ -120,7 +125,7 @@ def _switch(name: str, value: str) -> str:
 
 
 def _written(command: str, entry: Entry, name: str, value: str) -> list[str]:
-    """Return the arguments for one flag that works."""
+    """Return the raftmesh arguments for one supported Kuma flag."""
     if (
         entry.type == SWITCH
         and (name if command.startswith(KUMA_DP) else command) not in verdicts.SWITCHES_WITH_VALUES

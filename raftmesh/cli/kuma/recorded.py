@@ -18,10 +18,13 @@ SWITCH, PAIRS, VARIABLE = "bool", "stringToString", "variable"
 
 
 class Entry(NamedTuple):
-    """A flag or a variable.
+    """A flag or environment variable of a Kuma command.
 
-    name: `--mesh` or `KUMA_DNS_ENABLED`. short: `-m`, or "". type: Go's type of a flag's value, or VARIABLE.
-    versions: the Kuma versions that have it.
+    Attributes:
+        name: For example, `--mesh` or `KUMA_DNS_ENABLED`.
+        short: The short flag, such as `-m`, or "".
+        type: The Go type of the flag's value, or VARIABLE.
+        versions: The Kuma versions that have it.
     """
 
     name: str

@@ -1,6 +1,6 @@
-"""What raftmesh does with the commands, flags and variables of kumactl and kuma-dp.
+"""The commands, flags and variables of kumactl and kuma-dp that raftmesh renames, ignores or rejects.
 
-Whatever is recorded and not listed here works under its own name. A test proves that.
+Everything else in recorded.txt works under its own name. A test proves that.
 """
 
 from __future__ import annotations
@@ -12,7 +12,11 @@ from raftmesh.cli.kuma.recorded import ancestry
 
 
 class Verdict(NamedTuple):
-    """text: for "renamed" the flag of raftmesh, otherwise the reason, with a remedy if there is one."""
+    """How raftmesh treats a Kuma command, flag or environment variable.
+
+    Attributes:
+        text: For "renamed", the raftmesh flag. Otherwise the reason, with a remedy if there is one.
+    """
 
     outcome: Literal["works", "renamed", "no effect", "refused"]
     text: str = ""
@@ -107,8 +111,8 @@ ENTRIES: Mapping[str, Mapping[str, Verdict]] = {
         **_refused(
             _NO_CNI,
             *(
-                f"--cni-{each}"
-                for each in ("bin-dir", "chained", "conf-name", "enabled", "net-dir", "node-selector")
+                f"--cni-{suffix}"
+                for suffix in ("bin-dir", "chained", "conf-name", "enabled", "net-dir", "node-selector")
             ),
         ),
         **_refused(
@@ -219,5 +223,5 @@ def of_command(command: str) -> Verdict:
 
 def of_entry(command: str, name: str) -> Verdict:
     """Return the verdict on a flag or a variable of a command."""
-    listed = (ENTRIES[each][name] for each in ancestry(command) if name in ENTRIES.get(each, ()))
+    listed = (ENTRIES[ancestor][name] for ancestor in ancestry(command) if name in ENTRIES.get(ancestor, ()))
     return next(listed, WORKS)

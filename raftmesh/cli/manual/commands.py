@@ -1,4 +1,4 @@
-"""What is generated from the commands: scripts for shell completion, and man pages."""
+"""Generate shell completion scripts and man pages from the command definitions."""
 
 from __future__ import annotations
 
@@ -61,14 +61,16 @@ def walk(parent: click.Context | None = None) -> Iterator[click.Context]:
 
 def man_pages(version: str) -> dict[str, str]:
     """Return the man page of each command, by its path below a directory of MANPATH."""
-    return {f"man1/{each.command_path.replace(' ', '-')}.1": _man_page(each, version) for each in walk()}
+    return {
+        f"man1/{context.command_path.replace(' ', '-')}.1": _man_page(context, version) for context in walk()
+    }
 
 
 def _man_page(context: click.Context, version: str) -> str:
     title, *lines = generate_man_page(context, version).splitlines()
-    arguments = [each for each in context.command.params if isinstance(each, click.Argument)]
+    arguments = [param for param in context.command.params if isinstance(param, click.Argument)]
     if arguments:
-        lines += _section("ARGUMENTS", (each.get_help_record(context) for each in arguments))
+        lines += _section("ARGUMENTS", (argument.get_help_record(context) for argument in arguments))
     if examples := examples_text(context.command_path):
         lines += [".SH EXAMPLES", ".nf", *examples.splitlines(), ".fi"]
     if context.parent:

@@ -126,12 +126,12 @@ completion bash > /etc/bash_completion.d/raftmesh  # for all users
 docs concepts/policies  # without a page, it lists all pages
 version  # of this command, and of the control plane
 """
-# The first example of each of these is one of `raftmesh` itself.
+# `raftmesh --help` shows the first example of each of these commands.
 _FIRST_STEPS = ("up", "get", "plan", "apply", "top", "doctor")
 
 
 def examples_of(command: str) -> list[tuple[str, str]]:
-    """(command line, what it does) for a command such as "raftmesh cluster", with those of its subcommands."""
+    """Return the (command line, description) examples of a command such as "raftmesh cluster" and its subcommands."""
     if command == "raftmesh":
         return [examples_of(f"raftmesh {name}")[0] for name in _FIRST_STEPS]
     lines = (f"raftmesh {line}".partition("  # ") for line in _EXAMPLES.strip().splitlines())
@@ -139,5 +139,5 @@ def examples_of(command: str) -> list[tuple[str, str]]:
 
 
 def examples_text(command: str) -> str:
-    """The same, to paste into a shell; "" if there are none."""
+    """Return a command's examples as commented shell lines; "" if there are none."""
     return "\n".join(f"# {comment}\n{line}\n" for line, comment in examples_of(command))

@@ -1,10 +1,10 @@
-"""A running Kuma global: its own resources, and by zone those that the zones have sent to it.
+"""Read a running Kuma global control plane: its own resources, and those that each zone has synced to it.
 
 A global control plane on Kubernetes names its resources `<name>.<namespace>` in its API. The zones know them without
 the namespace of the system, and compute the names of their copies from the labels. So the names are changed to what
 the zones know, and the labels stay, `k8s.kuma.io/namespace` included.
 
-A zone that runs alone is its own Global: its meshes, secrets and keys are taken over in the same way.
+A standalone zone acts as its own Global: its meshes, secrets and keys are taken over in the same way.
 """
 
 from __future__ import annotations
@@ -28,7 +28,11 @@ from raftmesh.client.client import Client
 
 
 class ZoneThere(NamedTuple):
-    """A zone as its global control plane knows it. since: of the newest connection, "" if there was none."""
+    """A zone's connection state, as its global control plane reports it.
+
+    Attributes:
+        since: The start time of the newest connection; "" if the zone has never connected.
+    """
 
     name: str
     connected: bool = False
@@ -39,10 +43,17 @@ class ZoneThere(NamedTuple):
 
 @dataclass
 class GlobalInventory:
-    """own: what is written on Global. copies: what each zone has sent. cluster_id: shared with the zones, "" if
-    unknown. requires_tokens: only zones with a token may connect. namespace: of the system on Kubernetes, where the
-    API is read-only; "" elsewhere. is_alone: the source is a zone without a Global; `own` is what it needs.
-    own_secrets: those that such a zone keeps (mesh/records/permissions.py)."""
+    """The resources and zones of the Kuma global control plane that is being taken over.
+
+    Attributes:
+        own: The resources that originate on Global.
+        cluster_id: The ID that Global shares with its zones; "" if unknown.
+        copies: The resources that each zone has synced, by zone.
+        namespace: The system namespace on Kubernetes, where the API is read-only; "" elsewhere.
+        is_alone: Whether the source is a standalone zone. `own` then holds the resources that its Global will need.
+        own_secrets: The secrets that a standalone zone keeps as its own (mesh/records/permissions.py).
+        requires_tokens: Whether zones need a token to connect.
+    """
 
     own: Inventory
     cluster_id: str = ""
@@ -69,31 +80,35 @@ class GlobalInventory:
 def read_global(
     client: Client, report: Callable[[str], None], *, translates: bool = False
 ) -> GlobalInventory:
-    """Read everything by the API. Raises CommandError if it is a zone that has a Global.
+    """Read the source's resources and zones through its API. Raises CommandError if it is a federated zone.
 
-    translates: add what replaces policies of removed kinds. The zones get it, and it takes precedence there.
+    Args:
+        translates: Also add translations of legacy policies. They are synced to the zones, and take precedence there.
     """
     own = take_inventory(client, report, also=_sent_by_zones, translates=translates)
     is_alone = bool(own.config) and own.mode != "global"
-    # A zone that was given the address of this Global too early is refused, and still has nothing of any Global.
+    # A zone that was pointed at this Global too early is rejected by it. It has no resource from any Global, and so
+    # still counts as standalone.
     if (
         is_alone
         and own.federated
-        and any(at(each, "labels").get(ORIGIN) == "global" for each in own.documents)
+        and any(at(resource, "labels").get(ORIGIN) == "global" for resource in own.documents)
     ):
         raise CommandError(
             "--address: the source is a zone that has a Global; give the address of that Global"
         )
-    own.mode, own.is_taken_over = "global", True  # an administrator says so if the configuration is denied
+    own.mode, own.is_taken_over = "global", True  # assumed if the settings cannot be read
     namespace = _system_namespace(own)
     if namespace:
         own.documents = [_as_zones_know_it(document, namespace) for document in own.documents]
     if is_alone:
-        secrets = [key_of(each) for each in own.documents if each["type"] in ("Secret", "GlobalSecret")]
+        secrets = [
+            key_of(resource) for resource in own.documents if resource["type"] in ("Secret", "GlobalSecret")
+        ]
         # Of a key for zone tokens, Global sends the public part under another name, and the zone needs that.
         kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKEN_KEY))
         kept += ("/".join(CLUSTER_ID.key()),)
-        own.documents = [_of_global(each, own.zone) for each in own.documents if _is_needed(each)]
+        own.documents = [_of_global(resource, own.zone) for resource in own.documents if _is_needed(resource)]
         own.translated, own.differences = Counter(), []  # its policies stay its own
         own.documents.append({"type": "Zone", "name": own.zone, "enabled": True})
         zones = {
@@ -111,7 +126,7 @@ def read_global(
 
 
 def _is_needed(document: Document) -> bool:
-    """Whether Global must have a resource of a zone that ran alone. Its policies, services and proxies stay its own."""
+    """Return whether Global needs this resource of a standalone zone. Policies, services and proxies stay there."""
     if document["type"] == "GlobalSecret":
         return str(document["name"]).startswith(("zone-token-", "dataplane-token-"))
     return document["type"] in KINDS_TO_COPY
@@ -125,18 +140,20 @@ def _of_global(document: Document, zone: str) -> Document:
 
 
 def _sent_by_zones(kind: str) -> bool:
-    """Whether zones send resources of a kind, also if only control planes write it."""
+    """Return whether zones sync a kind to Global, even if only control planes write it."""
     return kind in KINDS and Kds.ZONE_TO_GLOBAL in KINDS[kind].kds
 
 
 def _system_namespace(own: Inventory) -> str:
-    """The namespace that names end with; "" on virtual machines."""
+    """Return the Kubernetes system namespace, which is the suffix of resource names; "" on virtual machines."""
     store = at(own.config, "store")
     namespace = str(at(store, "kubernetes").get("systemNamespace") or SYSTEM_NAMESPACE)
     if store:
         return namespace if store.get("type") == "kubernetes" else ""
     # The configuration was denied. On Kubernetes, every resource has its display name as a label.
-    is_suffixed = any(_display_name(each) + f".{namespace}" == each["name"] for each in own.documents)
+    is_suffixed = any(
+        _display_name(document) + f".{namespace}" == document["name"] for document in own.documents
+    )
     return namespace if is_suffixed else ""
 
 
@@ -151,10 +168,12 @@ def _as_zones_know_it(document: Document, namespace: str) -> Document:
 def _zones(client: Client) -> Iterator[ZoneThere]:
     for overview in client.items("/zones/_overview"):
         subscriptions = at(overview, "zoneInsight").get("subscriptions") or []
-        newest: Document = max(subscriptions, key=lambda each: str(each.get("connectTime", "")), default={})
+        newest: Document = max(
+            subscriptions, key=lambda stream: str(stream.get("connectTime", "")), default={}
+        )
         yield ZoneThere(
             str(overview.get("name", "")),
-            any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions),
+            any(stream.get("connectTime") and not stream.get("disconnectTime") for stream in subscriptions),
             str(newest.get("connectTime", "")),
             str(at(newest, "version", "kumaCp").get("version", "")),
             is_kuma='"type": "raft"' not in str(newest.get("config", "")),  # the store of raftmesh

@@ -37,7 +37,8 @@ from raftmesh.cli.resources.export import OWN_CAS
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Unreachable
 
-# In raftmesh's pods. Kuma's chart calls the Secret NAME-tls-cert, and all else NAME-control-plane.
+# Where raftmesh's pods mount Kuma's certificate. Kuma's chart names the Secret NAME-tls-cert, and all other objects
+# NAME-control-plane.
 CERTIFICATE_DIR = "/etc/raftmesh/kuma"
 _DEFAULT_SERVICE = "kuma-control-plane"
 _WEBHOOKS = "mutatingwebhookconfigurations,validatingwebhookconfigurations"
@@ -61,7 +62,12 @@ _PROXIES = {
 
 
 class _Installation(NamedTuple):
-    """The system namespace, and the name of a control plane's Service and of its pods' label `app`."""
+    """The location of a control plane on Kubernetes.
+
+    Attributes:
+        namespace: The system namespace.
+        name: The name of its Service, which is also its pods' `app` label.
+    """
 
     namespace: str
     name: str
@@ -115,9 +121,9 @@ def _limits(inventory: Inventory) -> Iterator[Difference]:
         text = "policies and routes that name its tag stay as they are; replace it by a MeshExternalService first"
         yield Difference("breaks", "ExternalService", text)
     builtin = [
-        each["name"]
-        for each in inventory.documents
-        if each["type"] == "Dataplane" and at(each, "networking", "gateway").get("type") == "BUILTIN"
+        document["name"]
+        for document in inventory.documents
+        if document["type"] == "Dataplane" and at(document, "networking", "gateway").get("type") == "BUILTIN"
     ]
     if builtin:
         text = (
@@ -162,7 +168,10 @@ def chart_values(inventory: Inventory) -> dict[str, Any]:
 def _before_installing(flags: MigrateFlags, inventory: Inventory) -> Result:
     assert flags.settings
     kept = Migration(
-        [Item(key_of(each), "create" if _is_translation(each) else "keep") for each in inventory.documents]
+        [
+            Item(key_of(document), "create" if _is_translation(document) else "keep")
+            for document in inventory.documents
+        ]
     )
     for line in plan_lines(inventory, kept, verbose=flags.verbose):
         print_coloured(line)
@@ -231,19 +240,24 @@ def _is_translation(document: Document) -> bool:
 
 
 def _compared(inventory: Inventory, target: Client, namespace: str) -> Iterator[Item]:
-    """An item for each resource of Kuma, refused unless the target has it, and for each policy that only that has."""
+    """Compare Kuma's resources with the target's, and yield a plan item for each.
+
+    The action is "refuse" if the target is missing the resource, has different secret data, or has an extra policy.
+    """
 
     def key(
         document: Document,
     ) -> ResourceKey:  # Kuma keeps the copies from other control planes in its namespace
         return key_of(document)._replace(name=document["name"].removesuffix(f".{namespace}"))
 
-    there = {key(each): each for each in inventory.documents if not _is_translation(each)}
+    there = {key(item): item for item in inventory.documents if not _is_translation(item)}
     for kind in KINDS.values():
         if kind.name not in inventory.kinds - inventory.denied.keys() - inventory.left.keys() - {"Zone"}:
             continue
-        here = {key(each): each for each in target.items(f"/{kind.path}") if not _is_translation(each)}
-        for ref in sorted(each for each in there.keys() | here.keys() if each.kind == kind.name):
+        here = {key(item): item for item in target.items(f"/{kind.path}") if not _is_translation(item)}
+        for ref in sorted(
+            candidate for candidate in there.keys() | here.keys() if candidate.kind == kind.name
+        ):
             if ref not in there:
                 if kind.is_policy:
                     yield Item(

@@ -1,6 +1,6 @@
-"""Finds what this control plane created at its first start, and the one that it takes over does not have.
+"""Find the default resources that the target created at its first start, but that the source does not have.
 
-Otherwise the zones would get it: a hostname generator or a default policy that somebody has deleted there on purpose.
+Unless they are deleted, zones would get a hostname generator or default policy that was removed on purpose.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ from raftmesh.client.client import Client, path_of
 
 
 def superfluous(target: Client, source: Inventory) -> Iterator[ResourceKey]:
-    """Unchanged initial resources of the target that the source lacks. A mesh is deleted with everything in it."""
+    """Yield the target's unchanged default resources that the source does not have.
+
+    Deleting a mesh deletes everything in it, so the default mesh is included only if it is unused.
+    """
     there = {key_of(document) for document in source.documents}
     initial = [*hostname_generators("global"), *_initial_policies()]
     for resource in initial:
@@ -59,7 +62,7 @@ def _is_stored(target: Client, resource: Resource) -> bool:
 
 
 def _spec(resource: Resource) -> Any:
-    """The spec, without what a control plane adds when it creates a mesh."""
+    """Return the spec without the fields that a control plane sets when it creates a mesh."""
     if MESH.owns(resource):
         return msgspec.structs.replace(resource.spec, compatibility=None, mesh_services=None)
     return resource.spec
@@ -75,4 +78,4 @@ def _is_untouched(target: Client, mesh: Resource, initial: list[Resource]) -> bo
         for document in target.items(path_of(kind, mesh.name))
     ]
     keys = token_key_prefix(mesh.name)
-    return all(key_of(each) in known or each["name"].startswith(keys) for each in documents)
+    return all(key_of(item) in known or item["name"].startswith(keys) for item in documents)

@@ -1,4 +1,4 @@
-"""The settings of a Kuma, as settings of a control plane here, so that its clients and proxies keep working.
+"""Convert Kuma's settings into raftmesh settings under which its clients and proxies keep working.
 
 Settings that have the same value here by default are omitted, and so are those that have no effect here. Kuma's API
 accepts clients without a token, and so does its diagnostics port; here, both are settings.
@@ -16,7 +16,7 @@ from cp.runtime.settings.loader import SCHEMA, load_tree
 from cp.runtime.settings.shared import flat, tree_of
 from mesh.view import View
 
-# What Kuma always does, whatever its settings.
+# The settings that reproduce behaviour which is not configurable in Kuma.
 ALWAYS = {
     "apiServer.authn.openToNetwork": True,
     "diagnostics.interface": "0.0.0.0",
@@ -32,7 +32,12 @@ _HIDDEN = "*****"
 
 
 def kept_settings(config: Mapping[str, Any], version: str) -> dict[str, Any]:
-    """Return the settings of a file, as a tree. config: Kuma's `/config`, {} if it was denied. version: Kuma's."""
+    """Return the contents of a settings file that preserves Kuma's behaviour, as a nested map.
+
+    Args:
+        config: Kuma's `/config` response; empty if access was denied.
+        version: The Kuma version.
+    """
     kept = {
         path: value for path, value in flat(config).items() if path not in _NOT_KEPT and _differs(path, value)
     }
@@ -50,7 +55,7 @@ def kept_settings(config: Mapping[str, Any], version: str) -> dict[str, Any]:
 
 
 def what_they_allow(tree: Mapping[str, Any]) -> str:
-    """Return one line about what is open to whom with these settings; roles are not considered."""
+    """Summarize in one line the access that these settings grant. Roles are not considered."""
     return summary(grants(load_tree(tree), View.empty()))
 
 

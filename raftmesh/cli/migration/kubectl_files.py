@@ -25,7 +25,11 @@ COMMANDS = {
 
 
 def manifest_of(document: Mapping[str, Any], namespace: str) -> Manifest:
-    """Return the manifest of a resource. namespace: of the system; a global control plane accepts no other."""
+    """Return the Kubernetes manifest of a resource.
+
+    Args:
+        namespace: The system namespace. A global control plane accepts no other.
+    """
     manifest = to_kubernetes(decode(document), namespace)
     if "namespace" in manifest["metadata"]:
         manifest["metadata"]["namespace"] = namespace
@@ -35,7 +39,7 @@ def manifest_of(document: Mapping[str, Any], namespace: str) -> Manifest:
 
 
 def reference_to(manifest: Manifest) -> Manifest:
-    """Return what `kubectl delete` needs of a manifest."""
+    """Reduce a manifest to the identifying fields that `kubectl delete` needs."""
     metadata = {key: value for key, value in manifest["metadata"].items() if key in ("name", "namespace")}
     return {"apiVersion": manifest["apiVersion"], "kind": manifest["kind"], "metadata": metadata}
 
@@ -54,10 +58,13 @@ def check_names(keys: Sequence[ResourceKey]) -> None:
 
 
 def write_files(directory: Path, files: Mapping[str, Sequence[Manifest]]) -> list[str]:
-    """Write the manifests, by the names of COMMANDS; returns the commands to run. Raises CommandError.
+    """Write the manifests, and return the kubectl commands that apply them. Raises CommandError.
 
     Only the user can read the files, which may have keys. The directory must be empty, so that no file of an earlier
     run is applied again.
+
+    Args:
+        files: The manifests by file name, which is a key of COMMANDS.
     """
     commands = []
     try:
@@ -67,7 +74,7 @@ def write_files(directory: Path, files: Mapping[str, Sequence[Manifest]]) -> lis
         for name in filter(files.get, COMMANDS):
             path = directory / name
             with private_file(path) as file:
-                file.writelines(f"---\n{render(each, 'yaml')}".encode() for each in files[name])
+                file.writelines(f"---\n{render(manifest, 'yaml')}".encode() for manifest in files[name])
             commands.append(f"{COMMANDS[name]} -f {shlex.quote(str(path))}")
     except OSError as error:
         raise CommandError(f"--output-dir: cannot write to {directory}: {error.strerror}") from None

@@ -31,12 +31,18 @@ _PROXIES = {insight: kind for kind, insight in INSIGHT_OF_KIND.items()}
 
 @dataclass
 class Inventory:
-    """The source's resources. left: kind -> (count, why they are not copied); denied: kind -> why access was denied.
+    """The resources and settings that were read from the source control plane.
 
-    is_taken_over: its zones will follow, so they must not notice a difference: labels are copied as they are.
-    config: its settings, {} if it does not show them. kinds: those that it serves.
-    translated: the number of policies of each removed kind that `documents` has in their new form.
-    differences: how requests fare differently with those. self_registered: the proxies that sent their own resource.
+    Attributes:
+        is_taken_over: Whether its zones will move to the target. They must not notice a difference, so labels are
+            copied unchanged.
+        config: Its settings; empty if it does not expose them.
+        kinds: The kinds that it serves.
+        left: The count and the reason for each kind that is not copied.
+        denied: The message for each kind to which access was denied.
+        translated: The number of policies of each legacy kind whose translations are in `documents`.
+        differences: The changes in request handling that the translations cause.
+        self_registered: The proxies that sent their own resource.
     """
 
     product: str
@@ -63,9 +69,12 @@ def take_inventory(
     *,
     translates: bool = True,
 ) -> Inventory:
-    """Read everything; `report` gets the progress. Raises CommandError if the address is not a control plane's.
+    """Read all resources of the source. Raises CommandError if the address is not a control plane's.
 
-    also: whether a kind is wanted that users cannot write. translates: add what replaces policies of removed kinds.
+    Args:
+        report: Receives progress messages.
+        also: Selects the read-only kinds to include.
+        translates: Whether to add translations of legacy policies.
     """
     inventory = _identified(client)
     legacy: list[Document] = []
@@ -94,10 +103,10 @@ def take_inventory(
         )
         if inventory.mode == "global":
             inventory.differences += [
-                _in_zones_of_kuma(each) for each in legacy if each["type"] == "ExternalService"
+                _egress_requirement(old) for old in legacy if old["type"] == "ExternalService"
             ]
     else:
-        counts = Counter(str(each["type"]) for each in legacy)
+        counts = Counter(str(old["type"]) for old in legacy)
         inventory.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
     return inventory
 
@@ -108,15 +117,15 @@ def _self_registered(client: Client, kind: str, path: str) -> set[ResourceKey]:
         insights = client.items(f"/{path}")
     except CommandError:
         return set()
-    sent = (each for each in insights if at(each, "metadata").get("dataplane.resource"))
-    return {ResourceKey(kind, each.get("mesh", ""), each["name"]) for each in sent}
+    sent = (insight for insight in insights if at(insight, "metadata").get("dataplane.resource"))
+    return {ResourceKey(kind, insight.get("mesh", ""), insight["name"]) for insight in sent}
 
 
 def _not_translated(kind: str) -> str:
     return f"stays in the zones that have it; write {REMOVED[kind].instead} for new zones"
 
 
-def _in_zones_of_kuma(external: Document) -> Difference:
+def _egress_requirement(external: Document) -> Difference:
     text = (
         "zones that run Kuma reach its MeshExternalService only through an egress, also by its real host name"
     )
@@ -162,13 +171,16 @@ def at(document: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
 
 
 def _served(client: Client) -> list[tuple[str, str, bool]]:
-    """(kind, path, computed) of the kinds it serves; before Kuma 2.9, which does not list them, those we know."""
+    """Return (kind, path, is computed) for each kind that the source serves.
+
+    Kuma before 2.9 does not list its kinds, so raftmesh's own are assumed.
+    """
     response = client.call("GET", "/_resources", missing_ok=True)
     listed = served_kinds(response.body)
     if response.status == 404 or listed is None:
         return [(kind.name, kind.path, kind.read_only) for kind in KINDS.values() if kind.path]
     # On Kubernetes, and in a zone with a Global, Kuma calls every kind read-only, also those that users write.
-    is_flag_useful = not all(each.get("readOnly") for each in listed)
+    is_flag_useful = not all(entry.get("readOnly") for entry in listed)
 
     def is_computed(served: Mapping[str, Any]) -> bool:
         name = str(served["name"])
@@ -176,7 +188,9 @@ def _served(client: Client) -> list[tuple[str, str, bool]]:
             return bool(served.get("readOnly"))
         return KINDS[name].read_only if name in KINDS else name.endswith(("Insight", "Overview"))
 
-    return [(str(each["name"]), str(each["path"]), is_computed(each)) for each in listed if each.get("path")]
+    return [
+        (str(entry["name"]), str(entry["path"]), is_computed(entry)) for entry in listed if entry.get("path")
+    ]
 
 
 def _count(client: Client, path: str) -> int:

@@ -39,7 +39,7 @@ def add_manifests(inventory: GlobalInventory, files: Sequence[str]) -> None:
 
 
 def _items(manifests: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
-    """The manifests, also those in lists."""
+    """Yield the manifests, expanding Kubernetes List objects into their items."""
     for manifest in manifests:
         items = manifest.get("items") if str(manifest.get("kind", "")).endswith("List") else None
         yield from (

@@ -118,8 +118,12 @@ def result_of(status: int, migration: Migration, deletions: Sequence[ResourceKey
 
 
 def settings_of(target: Client, inventory: Inventory) -> dict[str, Any]:
-    """Return the target's configuration. Raises CommandError if its mode differs from the source's: origins, zones and
-    rights to write of a zone's resources differ from those of a global control plane."""
+    """Return the target's settings.
+
+    Raises:
+        CommandError: The target is not raftmesh, or its mode differs from the source's. Resources have different
+            origins, zones and write permissions in a zone than on Global.
+    """
     index = target.call("GET", "/").body
     if not isinstance(index, dict) or "raftmesh" not in index:
         raise CommandError("--cp-address: the target is not a raftmesh control plane")
@@ -136,9 +140,13 @@ def settings_of(target: Client, inventory: Inventory) -> dict[str, Any]:
 
 
 def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | None) -> Iterator[str]:
-    """Yield the source's settings that this control plane does not have, and what they allow; saves them in `file`.
+    """Yield lines about the source's settings that the target is missing, and the access that they grant.
 
-    Raises CommandError if the file exists, or cannot be written.
+    Args:
+        file: If given, save the source's settings there instead of listing them.
+
+    Raises:
+        CommandError: The file exists, or cannot be written.
     """
     if file is not None:
         save_settings(kept, file)
@@ -179,8 +187,8 @@ def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str
 
 
 def _opened(inventory: Inventory) -> Iterator[str]:
-    """The permissions that allow more here than in Kuma, which ignores `from` at proxies with a MeshIdentity."""
-    meshes = {each.get("mesh") for each in inventory.documents if each["type"] == "MeshIdentity"}
+    """Yield a warning for each permission that allows more than in Kuma, which ignores `from` with a MeshIdentity."""
+    meshes = {item.get("mesh") for item in inventory.documents if item["type"] == "MeshIdentity"}
     for document in inventory.documents:
         if document["type"] != "MeshTrafficPermission" or document.get("mesh") not in meshes:
             continue
@@ -194,7 +202,7 @@ def _opened(inventory: Inventory) -> Iterator[str]:
 
 
 def plan_lines(inventory: Inventory, migration: Migration, *, verbose: bool) -> Iterator[str]:
-    """The counts, then what changes, then what is not copied and why."""
+    """Yield the plan as text: the counts, the changes, and the resources that are not copied, with reasons."""
     yield from _counts(migration)
     for item in migration.of("update"):
         yield f"update {_name(item)}"
@@ -227,12 +235,12 @@ def _left(inventory: Inventory, migration: Migration) -> Iterator[str]:
         yield f"translated: {count} {kind} into {REMOVED[kind].instead}"
     for effect, heading in _EFFECTS.items():
         yield from (
-            f"{heading}: {each.subject}: {each.text}"
-            for each in inventory.differences
-            if each.effect == effect
+            f"{heading}: {difference.subject}: {difference.text}"
+            for difference in inventory.differences
+            if difference.effect == effect
         )
     for item in migration.of("create", "update", "keep"):
-        yield from (f"warning: {_name(item)}: {each}" for each in item.warnings if is_about_service(each))
+        yield from (f"warning: {_name(item)}: {text}" for text in item.warnings if is_about_service(text))
     for reason, items in _by_reason(migration.of("skip")):
         yield f"not copied: {format_names([_name(item) for item in items])}: {reason}"
     for item in migration.of("refuse"):
@@ -259,10 +267,12 @@ def _name(item: Item) -> str:
 def breaking_changes(inventory: Inventory, migration: Migration) -> int:
     """Return how many differences would make requests fail or escape a policy, including refused translations."""
     translations = {
-        key_of(each) for each in inventory.documents if TRANSLATED_FROM in (each.get("labels") or {})
+        key_of(document)
+        for document in inventory.documents
+        if TRANSLATED_FROM in (document.get("labels") or {})
     }
     refused = sum(item.key in translations for item in migration.of("refuse"))
-    return refused + sum(each.effect == "breaks" for each in inventory.differences)
+    return refused + sum(difference.effect == "breaks" for difference in inventory.differences)
 
 
 def may_write(flags: MigrateFlags, inventory: Inventory, migration: Migration) -> bool:

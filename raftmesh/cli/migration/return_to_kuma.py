@@ -1,7 +1,7 @@
-"""`raftmesh migrate kuma --global --back`: copy what has changed here since a takeover to the Kuma that was taken over.
+"""`raftmesh migrate kuma --global --back`: copy the changes made since a takeover back to the original Kuma.
 
-Then zones can return to it: a zone has what its Global has. Resources of zones are left out, as they come with the
-zones. The plan is shown first, and nothing is changed here.
+Zones mirror their Global, so they can then return to it. Zone-owned resources are omitted, because the zones sync them.
+The plan is shown first, and this control plane is not changed.
 """
 
 from __future__ import annotations
@@ -32,12 +32,16 @@ from raftmesh.client.client import Client, path_of
 
 _COMPUTED = frozenset({ORIGIN, MESH, DISPLAY_NAME})
 _COMPUTED_ON_KUBERNETES = _COMPUTED | {ENV, K8S_NAMESPACE, "kuma.io/policy-role"}
-_SECRETS_OF_LINKS = "zone-link-"  # of the links of this control plane with its zones
+_SECRETS_OF_LINKS = "zone-link-"  # name prefix of the secrets for this Global's zone links
 _COMPUTED_FIELDS = ("creationTime", "modificationTime", "kri", "snis", "status")
 
 
 class Change(NamedTuple):
-    """new: the document to write at the source; None to delete the resource there."""
+    """A write to the source Kuma.
+
+    Attributes:
+        new: The document to write; None to delete the resource.
+    """
 
     action: str
     key: ResourceKey
@@ -93,11 +97,11 @@ def _for_kubectl(inventory: GlobalInventory, changes: Sequence[Change], director
             yield kubectl_files.manifest_of(document, inventory.namespace)
 
     # Secrets come first: Kuma generates the CA and the keys of a Mesh that has none.
-    new = sorted((each.new for each in changes if each.new), key=lambda each: each["type"] != "Secret")
+    new = sorted((update.new for update in changes if update.new), key=lambda item: item["type"] != "Secret")
     files = {
         kubectl_files.BEFORE: list(stored("update")),
-        kubectl_files.CHANGED: [kubectl_files.manifest_of(each, inventory.namespace) for each in new],
-        kubectl_files.DELETED: [kubectl_files.reference_to(each) for each in stored("delete")],
+        kubectl_files.CHANGED: [kubectl_files.manifest_of(item, inventory.namespace) for item in new],
+        kubectl_files.DELETED: [kubectl_files.reference_to(manifest) for manifest in stored("delete")],
     }
     commands = kubectl_files.write_files(directory, files)
     print("next: run these commands in the cluster of the source, then repeat this one until nothing differs")
@@ -106,14 +110,15 @@ def _for_kubectl(inventory: GlobalInventory, changes: Sequence[Change], director
 
 
 def _differing(source: Client, target: Client, written: Sequence[Change]) -> list[str]:
-    """What the source does not store as it is here: Kuma 3.0 drops fields such as `mtls` of a Mesh.
+    """Verify the writes, and return a message for each resource that still differs at the source.
 
-    A new mesh gets initial policies from the source. They are corrected first.
+    Kuma 3.0 drops fields such as a Mesh's `mtls`. The source also adds default policies to a new mesh; these are
+    corrected first.
     """
     with Progress() as progress:
         changes = _changes(source, target, progress)
         new_meshes = {
-            each.key.name for each in written if each.key.kind == "Mesh" and each.action == "create"
+            done.key.name for done in written if done.key.kind == "Mesh" and done.action == "create"
         }
         initial = [change for change in changes if change.key.mesh in new_meshes]
         for change in initial:
@@ -134,7 +139,7 @@ def _name(change: Change) -> str:
 
 
 def _own(target: Client, inventory: GlobalInventory, progress: Progress) -> list[Resource]:
-    """What this Global has of the kinds that the source has, without copies from zones."""
+    """Read this Global's own resources of the kinds that the source serves, without copies from zones."""
     resources = []
     for kind in KINDS.values():
         if kind.name not in inventory.own.kinds or kind.name in inventory.own.denied or kind.read_only:
@@ -142,7 +147,9 @@ def _own(target: Client, inventory: GlobalInventory, progress: Progress) -> list
         progress.show(f"reading {kind.path} here")
         resources += [decode(document) for document in target.items(f"/{kind.path}")]
     return [
-        each for each in resources if each.origin != "zone" and not each.name.startswith(_SECRETS_OF_LINKS)
+        resource
+        for resource in resources
+        if resource.origin != "zone" and not resource.name.startswith(_SECRETS_OF_LINKS)
     ]
 
 
@@ -173,11 +180,11 @@ def _comparable(value: Any) -> Any:
     """A document with its durations as Kuma stores them: `1h` as `1h0m0s`. Labels and tags are kept."""
     if isinstance(value, dict):
         return {
-            key: each if key.lower().endswith(("labels", "tags")) else _comparable(each)
-            for key, each in value.items()
+            key: child if key.lower().endswith(("labels", "tags")) else _comparable(child)
+            for key, child in value.items()
         }
     if isinstance(value, list | tuple):
-        return [_comparable(each) for each in value]
+        return [_comparable(item) for item in value]
     if isinstance(value, str):
         with suppress(ValueError):
             return canonical(value)
@@ -185,7 +192,7 @@ def _comparable(value: Any) -> Any:
 
 
 def _decoded(document: Mapping[str, Any]) -> Resource | None:
-    """None for a resource that raftmesh does not accept: it was not copied, so it has not changed."""
+    """Decode a document; None if raftmesh rejects it, in which case it was never copied and cannot have changed."""
     try:
         return decode(document)
     except (Invalid, BadRequest):
@@ -193,7 +200,11 @@ def _decoded(document: Mapping[str, Any]) -> Resource | None:
 
 
 def _document(resource: Resource, computed: frozenset[str]) -> dict[str, Any]:
-    """What Kuma stores, without what a control plane computes. computed: such labels."""
+    """Return a resource as a Kuma document, without computed fields and labels.
+
+    Args:
+        computed: The labels to omit.
+    """
     if MESH_KIND.owns(resource):
         spec = msgspec.structs.replace(resource.spec, compatibility=None)  # only raftmesh has this field
         resource = replace(resource, spec=spec)

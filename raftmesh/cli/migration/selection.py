@@ -46,10 +46,12 @@ class Item(NamedTuple):
 
 @dataclass
 class Migration:
-    """The plan: items in the order in which they are written.
+    """A migration plan.
 
-    only_here: policies, and copies of proxies that never came, that the target has and the source has not; they stay,
-    and are in force. If zones follow, also everything else that they would get.
+    Attributes:
+        items: The planned actions, in write order.
+        only_here: The resources that only the target has, which stay in force: policies, and copied proxies that never
+            connected. In a takeover, all resources that zones would receive.
     """
 
     items: list[Item] = field(default_factory=list)
@@ -70,14 +72,14 @@ def plan(target: Client, inventory: Inventory, report: Callable[[str], None]) ->
         else:
             wanted.append(document)
     if inventory.is_taken_over:
-        operations = [takeover_operation(each) for each in in_order(wanted)]
+        operations = [takeover_operation(resource) for resource in in_order(wanted)]
     else:
         documents = (
-            _for_proxy(each) if key_of(each) in inventory.self_registered else each
-            for each in arrange_documents(wanted)
+            _for_proxy(resource) if key_of(resource) in inventory.self_registered else resource
+            for resource in arrange_documents(wanted)
         )
         operations = [copy_operation(copy_document(document, present)) for document in documents]
-    meshes = [each for each in operations if each["resource"]["type"] == "Mesh"]
+    meshes = [operation for operation in operations if operation["resource"]["type"] == "Mesh"]
     for batch in batches(operations, count_max=DRY_RUN_BATCH):
         report(f"planning {len(migration.items)} of {len(inventory.documents)}")
         migration.items += _planned(target, batch, [mesh for mesh in meshes if mesh not in batch])
@@ -134,7 +136,11 @@ def _skip_reason(document: Document, inventory: Inventory) -> str:
 
 
 def copy_document(document: Document, present: Mapping[str, Mapping[str, Any]]) -> Document:
-    """Return a document without what a control plane computes. present: the target's meshes by name."""
+    """Return a document without the fields and labels that a control plane computes.
+
+    Args:
+        present: The target's meshes, by name.
+    """
     labels = {
         name: value for name, value in (document.get("labels") or {}).items() if name not in _COMPUTED_LABELS
     }
@@ -154,7 +160,7 @@ def copy_operation(document: Document) -> Document:
 
 
 def takeover_operation(document: Document) -> Document:
-    """The operation that writes a document as its zones know it: with the same labels, and without further policies."""
+    """Return the operation that writes a document as zones know it, without adding labels or default policies."""
     copy = {name: value for name, value in document.items() if name not in _NOT_COPIED}
     return {"op": "put", "resource": copy, "initialPolicies": False, "addLabels": False}
 
@@ -163,9 +169,10 @@ def takeover_operation(document: Document) -> Document:
 
 
 def _planned(target: Client, batch: list[Document], first: list[Document]) -> Iterator[Item]:
-    """The outcome of each operation, by a dry run. A rejected batch is halved until the invalid ones are isolated.
+    """Yield a plan item for each operation, from a dry run. A rejected batch is bisected to find the invalid ones.
 
-    first: meshes that the plan creates elsewhere, without which their resources would be rejected.
+    Args:
+        first: Operations of other batches that create meshes, without which their resources would be rejected.
     """
     try:
         response = _dry_run(target, [*first, *batch])
@@ -174,7 +181,7 @@ def _planned(target: Client, batch: list[Document], first: list[Document]) -> It
             raise
         if len(batch) > 1:
             half = len(batch) // 2
-            ahead = [each for each in batch[:half] if each["resource"]["type"] == "Mesh"]
+            ahead = [put for put in batch[:half] if put["resource"]["type"] == "Mesh"]
             yield from _planned(target, batch[:half], first)
             yield from _planned(target, batch[half:], [*first, *ahead])
         else:
@@ -200,7 +207,13 @@ def _dry_run(target: Client, operations: list[Document]) -> Plan:
 
 
 class Outcome(NamedTuple):
-    """written: resources, in so many `transactions`; failed: (size, reason) of each rejected batch."""
+    """The result of writing a migration.
+
+    Attributes:
+        written: The number of resources written.
+        failed: The size and error message of each rejected batch.
+        differing: The number of resources that differed when they were verified.
+    """
 
     written: int
     transactions: int
@@ -216,11 +229,11 @@ def write(
     The signing keys of user tokens come last, after the check: they may invalidate the caller's token.
     """
     operations = [item.operation for item in migration.of("create", "update") if item.operation is not None]
-    ends = [each for each in operations if is_user_key(each)]
+    ends = [operation for operation in operations if is_user_key(operation)]
     written, transactions = 0, 0
     failed: list[tuple[int, str]] = []
     differing = 0
-    for part in ([each for each in operations if not is_user_key(each)], ends):
+    for part in ([operation for operation in operations if not is_user_key(operation)], ends):
         for batch in batches(part):
             report(f"writing {written} of {len(operations)}")
             try:

@@ -44,9 +44,16 @@ FOLLOW_INTERVAL_S = 5.0
 
 
 class Takeover(NamedTuple):
-    """What is written, and in this order: deletions, resources, the id, copies of zones, and keys of users' tokens.
+    """The plan for taking over a global control plane.
 
-    deletions: initial resources of the target that the source lacks. cluster_id: "" if it stays.
+    The write order is: deletions, resources, the cluster ID, the zones' copies, and the user token signing keys.
+
+    Attributes:
+        found: The source's inventory.
+        made: The plan for Global's own resources.
+        deletions: The target's default resources that the source does not have.
+        cluster_id: The new cluster ID; "" if it does not change.
+        address: The URL at which zones reach the target.
     """
 
     found: GlobalInventory
@@ -58,7 +65,7 @@ class Takeover(NamedTuple):
 
     @property
     def copies(self) -> dict[str, list[dict[str, Any]]]:
-        """Resources of the zones of which the source has newer ones than this control plane."""
+        """The resources to copy, by zone, for the zones whose state is newer at the source."""
         return {
             move.zone: self.found.copies.get(move.zone, []) for move in self.moves if move.newest_is_there
         }
@@ -85,7 +92,7 @@ def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
         settings = settings_of(target, inventory.own)
         if inventory.is_alone and _other_zones(inventory, target):  # their zone tokens must stay valid
             inventory.own.documents = [
-                each for each in inventory.own.documents if each["type"] != "GlobalSecret"
+                document for document in inventory.own.documents if document["type"] != "GlobalSecret"
             ]
         migration = plan(target, inventory.own, progress.show)
         takeover = _planned(inventory, migration, target, settings)
@@ -126,9 +133,9 @@ def _print_plan(flags: MigrateFlags, takeover: Takeover, settings: dict[str, Any
     print(
         f"plan: from {own.product} ({'a zone without a Global' if inventory.is_alone else 'global'}) at {address}"
     )
-    for line in chain(plan_lines(own, takeover.made, verbose=flags.verbose), _more_lines(takeover)):
+    for line in chain(plan_lines(own, takeover.made, verbose=flags.verbose), _zone_plan_lines(takeover)):
         print_coloured(line)
-    if not inventory.is_alone:  # which keeps its settings
+    if not inventory.is_alone:  # a standalone zone keeps its settings
         for line in settings_lines(kept_settings(own.config, own.version), settings, flags.settings):
             print(line)
     elif flags.settings or flags.follow:
@@ -164,7 +171,7 @@ def _other_zones(inventory: GlobalInventory, target: Client) -> list[str]:
 
 
 def _require_no_conflict(takeover: Takeover, target: Client) -> None:
-    """Raises CommandError if a zone that ran alone would replace the meshes or keys that other zones use."""
+    """Raise CommandError if a standalone zone would replace the meshes or keys that other zones use."""
     changed = [item.key for item in takeover.made.of("update")]
     if changed and (zones := _other_zones(takeover.found, target)):
         raise CommandError(
@@ -177,7 +184,7 @@ def _meshes(keys: Sequence[ResourceKey]) -> set[str]:
     return {key.name for key in keys if key.kind == "Mesh"}
 
 
-def _more_lines(takeover: Takeover) -> Iterator[str]:
+def _zone_plan_lines(takeover: Takeover) -> Iterator[str]:
     """The part of the plan that concerns the zones."""
     for key in takeover.deletions:
         name = f"{key.mesh}/{key.name}" if key.mesh else key.name
@@ -202,7 +209,7 @@ def _more_lines(takeover: Takeover) -> Iterator[str]:
 
 def _has_producers(takeover: Takeover, zone: str) -> bool:
     copies = takeover.found.copies.get(zone, ())
-    return any((each.get("labels") or {}).get(POLICY_ROLE) == PRODUCER for each in copies)
+    return any((copy.get("labels") or {}).get(POLICY_ROLE) == PRODUCER for copy in copies)
 
 
 def _copied_lines(copied: Copied) -> Iterator[str]:
@@ -247,8 +254,11 @@ def _write(
 
 
 def _follow(source: Client, target: Client, headers: Mapping[str, str]) -> None:
-    """Copy what the zones at the source change, until all zones are connected here. Prints where they are, and what
-    changed at the source besides, which the next run copies after showing it."""
+    """Keep copying the resources of the zones still at the source, until all zones are connected to the target.
+
+    Prints the zones' connection states and any errors whenever they change. Global's own resources are only copied by
+    the next run, after it has shown them.
+    """
     shown: list[str] = []
     while True:
         try:

@@ -1,4 +1,4 @@
-"""Copy what zones have sent to another global control plane, until they send it here themselves.
+"""Copy zone-owned resources from the source Global, until the zones sync them to the target themselves.
 
 Without it, the first zone that moves would lose the services of all other zones: a zone deletes what its Global does
 not have.
@@ -19,7 +19,12 @@ from raftmesh_api.zones import STORE_COPIES, RefusedCopy, ZoneCopies
 
 
 class Copied(NamedTuple):
-    """changed: resources that were written or deleted. problems: one line for each that was refused."""
+    """The result of copying zone-owned resources.
+
+    Attributes:
+        changed: The number of resources written or deleted.
+        problems: One line for each rejected resource or batch.
+    """
 
     changed: int
     problems: tuple[str, ...]
@@ -39,19 +44,19 @@ def copy_zones(
         for kind in sorted({key[0] for key in wanted | stored[zone]}):
             report(f"copying {kind} of zone {zone}")
             gone = [{"mesh": mesh, "name": name} for k, mesh, name in stored[zone] - wanted if k == kind]
-            for body in _bodies(kind, [each for each in documents if each["type"] == kind], gone):
+            for body in _bodies(kind, [copy for copy in documents if copy["type"] == kind], gone):
                 try:
                     response = target.request(STORE_COPIES, body, zone=zone, headers=headers)
                 except CommandError as error:
                     problems.append(f"{kind} of zone {zone}: {' '.join(str(error).split())}")
                     continue
                 changed += response.changed
-                problems += [_problem(kind, zone, each) for each in response.refused]
+                problems += [_problem(kind, zone, refusal) for refusal in response.refused]
     return Copied(changed, tuple(problems))
 
 
 def _stored(target: Client, zones: Iterable[str]) -> dict[str, set[tuple[str, str, str]]]:
-    """What this control plane has of these zones."""
+    """Return the keys of the copies that the target already stores, by zone."""
     by_zone: dict[str, set[tuple[str, str, str]]] = {zone: set() for zone in zones}
     for kind in KINDS.values():
         if kind.path and kind.kds:

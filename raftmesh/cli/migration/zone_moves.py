@@ -1,4 +1,4 @@
-"""Where each zone is while its zones move from one global control plane to another, and what to do next."""
+"""Track the zones' move from one global control plane to another, and tell the operator the next step."""
 
 from __future__ import annotations
 
@@ -17,9 +17,12 @@ KDS_PORT = 5685
 
 
 class Move(NamedTuple):
-    """One zone on both sides. since_here: of its newest connection here, "" if there was none.
+    """A zone's connection state at the source ("there") and at the target ("here").
 
-    needs_signing_keys: it runs Kuma, and the operator has not decided whether it gets the keys for dataplane tokens.
+    Attributes:
+        since_here: The start time of its newest connection to the target; "" if there was none.
+        needs_signing_keys: Whether it runs Kuma, and the operator has not decided if it gets the signing keys for
+            dataplane tokens.
     """
 
     there: ZoneThere
@@ -34,7 +37,7 @@ class Move(NamedTuple):
 
     @property
     def newest_is_there(self) -> bool:
-        """Whether the source knows the zone's resources better than this control plane."""
+        """Whether the source has a more recent state of the zone than the target."""
         return not self.connected_here and (self.there.connected or self.there.since >= self.since_here)
 
 
@@ -46,7 +49,8 @@ def moves_of(inventory: GlobalInventory, target: Client) -> list[Move]:
 
 def _move(there: ZoneThere, link: ZoneLink | None) -> Move:
     permissions = link.permissions if link else ZonePermissions()
-    # The permissions of an earlier release, without networks, can only be changed together with those.
+    # An earlier release could admit a zone without a token or networks. Such permissions can only be changed by also
+    # setting networks.
     is_changeable = bool(permissions.networks) or not permissions.without_token
     return Move(
         there,
@@ -73,7 +77,12 @@ def zone_lines(moves: Iterable[Move]) -> Iterator[str]:
 
 
 def next_lines(moves: Sequence[Move], address: str, *, is_alone: bool = False) -> Iterator[str]:
-    """Yield what to do next. address: of this control plane for zones. is_alone: the source is the zone itself."""
+    """Yield the instructions for moving the next zone.
+
+    Args:
+        address: The URL at which zones reach the target.
+        is_alone: Whether the source is itself a standalone zone.
+    """
     waiting = [move for move in moves if not move.connected_here]
     if not moves:
         yield "the source has no zones"

@@ -19,8 +19,15 @@ DATA_INTERVAL = "30s"
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """directory: absolute. name: of the control plane. replicas: HOST:PORT of diagnostics. discovery: URLs; none for a
-    control plane without proxies. otlp_backend: URL to which the collector forwards; "" for its log."""
+    """The inputs for the generated monitoring files.
+
+    Attributes:
+        directory: The absolute output directory.
+        name: The control plane's name, for the label `control_plane`.
+        replicas: The HOST:PORT of each replica's diagnostics server.
+        discovery: The URLs at which Prometheus discovers proxies; empty for a control plane without proxies.
+        otlp_backend: The URL to which the collector forwards; "" to log instead.
+    """
 
     directory: Path
     name: str
@@ -49,8 +56,8 @@ def contents(setup: Setup) -> dict[str, str]:
         **{name: yaml.safe_dump(document, sort_keys=False) for name, document in documents.items()},
         "prometheus/alerts.yaml": resources.files(__package__).joinpath("alerts.yaml").read_text("utf-8"),
         **{
-            f"grafana/dashboards/{name}.json": json.dumps(each, indent=2) + "\n"
-            for name, each in dashboards().items()
+            f"grafana/dashboards/{name}.json": json.dumps(dashboard, indent=2) + "\n"
+            for name, dashboard in dashboards().items()
         },
     }
 
@@ -71,7 +78,7 @@ def _prometheus(setup: Setup) -> Json:
 
 
 def _collector(setup: Setup) -> Json:
-    """Only components that every distribution of the collector has."""
+    """Return the OpenTelemetry Collector configuration, using only components that every distribution has."""
     backend = {"endpoint": setup.otlp_backend, "tls": {"insecure": setup.otlp_backend.startswith("http:")}}
     exporters: Json = {"otlp": backend} if setup.otlp_backend else {"debug": {"verbosity": "normal"}}
     processors = {"memory_limiter": {"check_interval": "1s", "limit_mib": 512}, "batch": {}}
@@ -88,7 +95,10 @@ def _collector(setup: Setup) -> Json:
 
 
 def _mesh_metric(mesh: str) -> Json:
-    """With counters that are still 0: a rate does not show the first failures of a series that begins with them."""
+    """Return a MeshMetric that exposes the proxies' metrics to Prometheus.
+
+    It includes counters that are still 0, because `rate` misses the first failures of a series that starts with them.
+    """
     backend = {"type": "Prometheus", "prometheus": {"port": 5670, "path": "/metrics"}}
     return {
         "type": "MeshMetric",

@@ -47,7 +47,12 @@ class _Graph(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _Dashboard(msgspec.Struct, forbid_unknown_fields=True):
-    """problems: queries by their title. variables: for each label, the series whose values can be chosen."""
+    """A dashboard as declared in dashboards.yaml.
+
+    Attributes:
+        problems: The PromQL queries of the stat panels, by title.
+        variables: For each label, the series from which its selectable values come.
+    """
 
     title: str
     description: str
@@ -65,7 +70,7 @@ def dashboards() -> dict[str, Json]:
     for name, selector in abbreviations["selectors"].items():
         text = text.replace("{" + name, "{" + selector)
     declared = msgspec.convert(load(text)["dashboards"], dict[str, _Dashboard])
-    return {name: _dashboard(name, each) for name, each in declared.items()}
+    return {name: _dashboard(name, dashboard) for name, dashboard in declared.items()}
 
 
 def _dashboard(name: str, declared: _Dashboard) -> Json:
@@ -94,7 +99,7 @@ def _dashboard(name: str, declared: _Dashboard) -> Json:
 
 
 def _variable(label: str, series: str) -> Json:
-    """Sorted by name, and read again when the time range changes."""
+    """Return a dashboard variable for a label's values, sorted by name and refreshed when the time range changes."""
     query = f"label_values({series}, {label})"
     return {
         "type": "query",

@@ -81,16 +81,16 @@ def observability(directory: str, flags: SetupFlags, overwrite: bool, output: st
     from raftmesh.cli.observability.files import Setup, contents
 
     exclusive({"--discovery": flags.discovery, "--no-proxies": flags.no_proxies})
-    replicas = [_address("--replica", each, DIAGNOSTICS_PORT) for each in flags.replicas or ["127.0.0.1"]]
-    discovery = flags.discovery or [f"http://{each.rpartition(':')[0]}:{DISCOVERY_PORT}" for each in replicas]
+    replicas = [_address("--replica", text, DIAGNOSTICS_PORT) for text in flags.replicas or ["127.0.0.1"]]
+    discovery = flags.discovery or [
+        f"http://{replica.rpartition(':')[0]}:{DISCOVERY_PORT}" for replica in replicas
+    ]
     setup = Setup(
         directory=Path(directory).resolve(),
         name=_name("--name", flags.name),
         mesh=_name("--mesh", flags.mesh),
         replicas=replicas,
-        discovery=[]
-        if flags.no_proxies
-        else [_url("--discovery", each) for each in dict.fromkeys(discovery)],
+        discovery=[] if flags.no_proxies else [_url("--discovery", url) for url in dict.fromkeys(discovery)],
         prometheus_url=_url("--prometheus-url", flags.prometheus_url),
         collector_address=_address("--collector-address", flags.collector_address, OTLP_PORT),
         otlp_backend=flags.otlp_backend and _backend(flags.otlp_backend),

@@ -117,7 +117,7 @@ def _content(header: Header) -> str:
 
 
 def _download(client: Client, take: Callable[[bytes], None]) -> None:
-    """Pass on the backup of the first replica that responds. The timeout applies to each read, not to the whole."""
+    """Stream the backup from the first replica that responds to a callback. The timeout applies to each read."""
     has_begun = False
     try:
         with client.stream("/cluster/backup") as chunks:
@@ -276,7 +276,7 @@ def _omitted_secrets(records: Sequence[Record], choice: str | None, config: Path
 
 
 def _decrypted(state: State, config: Path | None) -> list[Record]:
-    """The plain records of a backup; a missing key is thus noticed before anything is written. Raises CommandError."""
+    """Decrypt a backup's records, which detects a missing key before anything is written. Raises CommandError."""
     keyring = state.get(KEYRING)
     if keyring is None:
         return list(state.scan())
@@ -284,7 +284,8 @@ def _decrypted(state: State, config: Path | None) -> list[Record]:
         keys = DataKeys(load(config, os.environ).config.encryption)
         asyncio.run(keys.unlock(read_keyring(keyring.value)))
         return [
-            msgspec.structs.replace(each, value=keys.plain(each.key, each.value)) for each in state.scan()
+            msgspec.structs.replace(record, value=keys.plain(record.key, record.value))
+            for record in state.scan()
         ]
     except (SettingsError, KeyProblem) as error:
         raise CommandError(

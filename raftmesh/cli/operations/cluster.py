@@ -85,7 +85,7 @@ def members(output: str, connection: Connection) -> None:
 
 
 def _row(member: ClusterMember, status: ClusterStatus) -> tuple[str, ...]:
-    """LOG is the last index known to be in a replica's log: its own, and on the leader everyone's."""
+    """Return a member's table row. LOG is its last log index, which only the member itself and the leader know."""
     index = status.durable_index if member.id == status.id else member.match_index
     pending = {"voter": "becomes a voter", "removed": "is being removed"}.get(member.wanted, "-")
     connected = "yes" if member.connected else "no"
@@ -107,11 +107,12 @@ def versions(output: str, connection: Connection) -> None:
         return
     replicas, version = status.members, status.version
     rows = [
-        (each.id, each.role, each.release or "unknown", str(each.version or "unknown")) for each in replicas
+        (replica.id, replica.role, replica.release or "unknown", str(replica.version or "unknown"))
+        for replica in replicas
     ]
     print(f"Cluster version: {version}\nLeader: {status.leader or 'none'}")
     sys.stdout.write(table(("ID", "ROLE", "RELEASE", "NEWEST VERSION"), rows))
-    if any((each.version or 0) > version for each in replicas):
+    if any((replica.version or 0) > version for replica in replicas):
         print("The upgrade is not finished: upgrade all replicas, then run `raftmesh cluster finish-upgrade`")
 
 

@@ -75,7 +75,7 @@ def confirm(selectors: Sequence[str], flags: ConfirmFlags, output: str, connecti
 def _confirm(
     client: Client, selectors: Sequence[str], changes: Sequence[HeldChange], flags: ConfirmFlags
 ) -> Confirmed | None:
-    """Show the plan, ask, and carry it out. Returns None if the operator declines."""
+    """Show the plan, prompt the operator, and release the held changes. Returns None if the operator declines."""
     for line in _lines(changes):
         print(line)
     chosen = []

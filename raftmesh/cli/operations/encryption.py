@@ -50,7 +50,10 @@ def new_key(file: Path | None, output: str) -> None:
 
 
 def _prepend(path: Path, line: bytes) -> None:
-    """Replace the file in one step, with its owner and mode: replicas read it at any time, and need its older keys."""
+    """Prepend a line to the key file atomically, preserving its owner and mode.
+
+    Replicas may read the file at any time, and still need its older keys.
+    """
     with private_file(path) as file:
         file.write(line)
         if path.exists():

@@ -107,7 +107,7 @@ class DataplaneFlags:
     )
     proxy_type: str | None = flag(
         "--proxy-type",
-        type=click.Choice([each for each in PROXY_TYPES if each]),
+        type=click.Choice([type_name for type_name in PROXY_TYPES if type_name]),
         help="the type of the proxy",
     )
     workload: str = flag(
@@ -166,7 +166,7 @@ def _bound_request(flags: DataplaneFlags) -> tuple[dict[str, Any], dict[str, Any
 
 def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
     documents = read([path], variables(pairs))
-    if [each.get("type") for each in documents] != ["Dataplane"]:
+    if [item.get("type") for item in documents] != ["Dataplane"]:
         raise CommandError(
             f"-f {path}: must contain one Dataplane; "
             "a ZoneIngress or ZoneEgress needs `raftmesh generate zone-token`"
@@ -268,7 +268,7 @@ def zone_token(
 ) -> None:
     """Create a token for the ingresses and egresses of a zone."""
     scope = _parts(scopes) or list(ZONE_PROXY_TYPES)
-    for unknown in (each for each in scope if each not in SCOPES):
+    for unknown in (name for name in scope if name not in SCOPES):
         raise CommandError(f"--scope: unknown scope {unknown!r}; allowed: {', '.join(SCOPES)}")
     _print_token(
         _sign(connection, signing, "zone", {"zone": zone, "scope": scope}, zone_claims(zone, scope)), output
@@ -323,7 +323,7 @@ def _sign(
     body: Mapping[str, Any],
     claims: Mapping[str, Any],
 ) -> str:
-    """Return a token: the claims, signed with a key file, or what the control plane issues for the body."""
+    """Return a token: either sign the claims with a local key file, or send the body to the control plane."""
     if bool(signing.signing_key_path) != bool(signing.kid):
         raise CommandError("--signing-key-path and --kid must be given together")
     if signing.signing_key_path:
@@ -348,11 +348,11 @@ def _print_token(token: str, output: str) -> None:
 
 
 def _parts(given: Sequence[str]) -> list[str]:
-    return [part for each in given for part in each.split(",") if part]
+    return [part for text in given for part in text.split(",") if part]
 
 
 def _tags(given: Sequence[str]) -> dict[str, list[str]]:
-    """`--tag a=1,2 --tag a=3`: each tag with all values that are allowed."""
+    """Parse `--tag a=1,2 --tag a=3` into the allowed values of each tag."""
     tags: dict[str, list[str]] = {}
     for pair in given:
         name, _, values = pair.partition("=")

@@ -46,7 +46,11 @@ _id_argument = click.argument("name", metavar="ID", help="of a guard; or a servi
 
 
 def wait_for_guard(client: Client, started: Guard, output: str, *, no_wait: bool = False) -> Guard:
-    """Print what a guard does until it ends, or with `no_wait` that it has started. Returns its last state."""
+    """Print the progress of an automatic-rollback guard until it ends, and return its last state.
+
+    Args:
+        no_wait: Only print that it has started.
+    """
     guard, share = started, 0
     with narration("json" if output == "name" else output):
         if guard.state == "watching":
@@ -102,11 +106,11 @@ def _details(guard: Guard) -> Iterator[str]:
     yield f"guard {guard.id}: {_subject(guard)}, by {guard.author} at index {guard.index}"
     yield _outcome(guard)
     if guard.canary is not None and guard.resources:
-        yield "resources: " + ", ".join(f"{each.type} {each.name}" for each in guard.resources)
+        yield "resources: " + ", ".join(f"{resource.type} {resource.name}" for resource in guard.resources)
     if guard.evidence:
         rows = [
-            (each.caller, each.service, each.verdict, numbers(each.before), numbers(each.after))
-            for each in guard.evidence
+            (edge.caller, edge.service, edge.verdict, numbers(edge.before), numbers(edge.after))
+            for edge in guard.evidence
         ]
         yield "\n" + table(("CALLER", "SERVICE", "VERDICT", "COMPARED WITH", "NOW"), rows)
 
@@ -149,12 +153,12 @@ def guard_group() -> None:
 def list_guards(mesh: str, output: str, connection: Connection) -> None:
     """List the running guards, and the last ones that ended."""
     guards = connection.client().guards(mesh=mesh)
-    rows = [(each.id, each.started, each.author, each.state, _subject(each)) for each in guards]
+    rows = [(guard.id, guard.started, guard.author, guard.state, _subject(guard)) for guard in guards]
     show(
         output,
         {"items": msgspec.to_builtins(guards)},
         *(
-            [each.id for each in guards]
+            [guard.id for guard in guards]
             if output == "name"
             else [table(("ID", "STARTED", "AUTHOR", "STATE", "CHANGE"), rows)]
         ),
@@ -197,8 +201,8 @@ def abort(name: str, mesh: str, reason: str, output: str, connection: Connection
 
 
 def _parse_steps(text: str) -> tuple[int, ...]:
-    parts = [each.strip().removesuffix("%") for each in text.split(",")]
-    if not all(each.isdecimal() and len(each) <= 3 for each in parts):
+    parts = [part.strip().removesuffix("%") for part in text.split(",")]
+    if not all(part.isdecimal() and len(part) <= 3 for part in parts):
         raise ValueError("must be percentages, such as 10,50,100")
     return tuple(map(int, parts))
 

@@ -25,7 +25,7 @@ def rate_limits(mesh: str, connection: Connection) -> None:
     if not policies:
         raise CommandError(f"mesh {mesh} has no {KIND.name}; apply one first")
     sys.stdout.write(
-        configuration(mesh, (msgspec.convert(each["spec"], KIND.spec_type) for each in policies))
+        configuration(mesh, (msgspec.convert(policy["spec"], KIND.spec_type) for policy in policies))
     )
 
 

@@ -77,7 +77,7 @@ def rotate_keys(flags: RotationFlags, output: str, connection: Connection) -> No
 def _run(connection: Connection, client: Client, flags: RotationFlags) -> KeyRotationStatus:
     control_plane = connection.control_plane()
     claims = unverified_claims(control_plane.token)
-    # The rotation ends this command's own token and CA, so it pauses until the command has new ones.
+    # The rotation invalidates this command's own token and CA, so it pauses until the command has new ones.
     loses_access = bool(claims or control_plane.ca_cert_file) and not flags.pause
     status = client.request(START_KEY_ROTATION, flags.request(pause=flags.pause or loses_access))
     with tempfile.TemporaryDirectory() as directory:

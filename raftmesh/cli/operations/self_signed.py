@@ -44,7 +44,7 @@ def tls_certificate(
     usage: str, hostnames: Sequence[str], key_type: KeyType, key_file: str, cert_file: str
 ) -> None:
     """Create a self-signed certificate and its key."""
-    hosts = [part for each in hostnames for part in each.split(",") if part]
+    hosts = [part for text in hostnames for part in text.split(",") if part]
     if usage == "server" and not hosts:
         raise CommandError("at least one hostname must be given")
     for host in hosts:

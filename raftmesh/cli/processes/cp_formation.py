@@ -1,6 +1,6 @@
-"""`raftmesh cp run --dns-name NAME --secret-file FILE`: find, found or leave the cluster of a name (ADR 242).
+"""`raftmesh cp run --dns-name NAME --secret-file FILE`: discover, bootstrap or leave a cluster by DNS (ADR 242).
 
-cp/membership/formation.py decides. The join itself is that of a token (cp_join.py).
+The decisions are made in cp/membership/formation.py. The join itself works as with a token (cp_join.py).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ HAND_OVER_S = 15.0
 
 
 async def become_member(config: Config, reload: Reload) -> None:
-    """Return once this host has a member's files, however long that takes.
+    """Join or bootstrap the cluster, and write the member's files. Retries without a timeout.
 
     Raises:
         SettingsError: The secret is missing or weak.
@@ -67,7 +67,7 @@ async def become_member(config: Config, reload: Reload) -> None:
 
 
 async def _found_with_data(config: Config, waiting: ThrottledLog) -> None:
-    """Make a restored or a single replica the first member, unless the name leads to another cluster.
+    """Bootstrap the cluster from a restored or single replica, unless the DNS name points to another cluster.
 
     It does not wait for hosts that are off: it is a control plane already, and its proxies need it.
     """
@@ -92,13 +92,13 @@ async def _wait_for_dns(name: str, waiting: ThrottledLog) -> list[str]:
 
 
 async def _next_step(config: Config, formation: Formation, waiting: ThrottledLog) -> JoinToken | None:
-    """Wait until there is a cluster, and return a token for it; None if this host is to found it."""
+    """Poll the DNS name's hosts until a cluster exists, and return a join token; None if this host must bootstrap."""
     name = config.cluster.dns_name
     while True:
         addresses = formation.addresses(await _wait_for_dns(name, waiting), time.monotonic())
         responses = await ask_hosts(config, addresses)
         has_allies = any(state.host_id != formation.state.host_id for state in responses.states.values())
-        # A stranger at one outdated address must not end this host.
+        # An unrelated replica at one stale address must not make this host exit.
         if 2 * len(responses.refusing) > len(responses.failures) and not has_allies:
             raise CannotJoin(
                 f"cluster.secretFile: the replicas of {name} at {', '.join(sorted(responses.refusing))} do not have "
@@ -151,7 +151,7 @@ async def hand_over_vote(config: Config, store: SocketStore) -> None:
 
 
 async def _try_hand_over(config: Config, store: SocketStore) -> bool:
-    """Return False if it must be tried again."""
+    """Try once to transfer this replica's vote to a standby. Returns False if the caller must retry."""
     interface = config.api_server.https.interface
     responses = await ask_hosts(config, [{"": "127.0.0.1", "::": "::1"}.get(interface, interface)])
     standbys = [standby for state in responses.states.values() for standby in state.standbys]

@@ -243,7 +243,7 @@ def _unusable_settings(reload: Reload, settings: Mapping[str, Any]) -> list[str]
 
 
 async def _ask(token: JoinToken, request: JoinRequest) -> JoinResponse:
-    """Return the response of the first replica that can decide. Raises CannotJoin."""
+    """Send a join request to each of the token's replicas, retrying while they are busy. Raises CannotJoin."""
     tls = verifying_context(ca_pem=token.ca_cert)
     deadline = time.monotonic() + PATIENCE_S
     while True:

@@ -1,4 +1,4 @@
-"""The life of a replica that keeps its own certificates: its preparation, and the upkeep beside its processes."""
+"""Prepare and run a replica that manages its own certificates, and follow changes of its address and membership."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def prepare(config: Config, token: str, reload: Callable[..., Loaded], is_rebuil
 
 
 def at_current_address(config: Config) -> Config:
-    """Return a member's settings with the address that it has now, and certify that. Raises StoreError, OSError."""
+    """Return a member's settings with its current address, and renew its certificate. Raises StoreError, OSError."""
     address = current_address(config)
     if address != config.raft.advertise:
         log.warning("this host no longer has the address %s; advertising %s", config.raft.advertise, address)

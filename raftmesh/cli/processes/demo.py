@@ -24,7 +24,11 @@ LINE_EVERY_S = 1.0
 
 
 class Demo(Protocol):
-    """A mesh on this machine. url: where a request goes through its proxies."""
+    """A demo mesh on this host.
+
+    Attributes:
+        url: The URL at which a request passes through its proxies.
+    """
 
     url: str
 
@@ -129,12 +133,16 @@ async def show_traffic(mesh: Demo, replicas: Sequence[Replica]) -> None:
 
 
 def raftmesh() -> str:
-    """Return the path of the command, as short as it can be pasted."""
+    """Return the relative path of the `raftmesh` executable, for pasting into a shell."""
     return os.path.relpath(Path(sys.executable).parent / "raftmesh")
 
 
 def hints(mesh: LocalMesh, link: str) -> str:
-    """Commands to try, ready to paste. link: to the page of the second replica."""
+    """Write an example route, and return commands for the user to try.
+
+    Args:
+        link: The sign-in link to the second replica's web UI.
+    """
     first, second = mesh.replicas[0], mesh.replicas[1]
     route = mesh.directory / "route.yaml"
     route.write_text(yaml.safe_dump(route_to("v2"), sort_keys=False))

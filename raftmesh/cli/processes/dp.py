@@ -97,7 +97,7 @@ def variables_without_effect(environ: Mapping[str, str]) -> list[str]:
 
 
 def _with_redirection(options: Options, flags: RunFlags) -> Options:
-    """Add what the command line says about redirection; the runner completes it (dp/redirection.py)."""
+    """Add the transparent proxy and DNS flags to the options. The runner completes them (dp/redirection.py)."""
     paths = ["/dev/stdin" if path == "-" else path for path in flags.transparent_proxy_config] or list(
         filter(None, [read_variables().dataplane_runtime_transparent_proxy_config])
     )
@@ -264,7 +264,7 @@ def _token(flags: RunFlags) -> str:
     if not path:
         return flags.dataplane_token
     content = read_limited(path, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")
-    if Path(path).stat().st_mode & 0o044 and not flags.pod:  # whose volume no other container mounts
+    if Path(path).stat().st_mode & 0o044 and not flags.pod:  # a pod's token volume is private
         log.warning(
             "--dataplane-token-file: other users can read the proxy's token; run `chmod 600 %s`", path
         )
@@ -381,7 +381,7 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
                 raise
             log.warning("%s: %s, so this host is a copy, and joins under its own name", options.name, IN_USE)
             _run(complete_options(service, described, flags, keeps_name=False), flags)
-    except OSError as error:  # of the work directory: others have a message of their own
+    except OSError as error:  # from the work directory; other causes have their own errors
         raise Unwritable(f"{error}; the disk may be full, or --work-dir unusable") from None
 
 
@@ -400,7 +400,7 @@ def _work_dir(flags: RunFlags, mesh: str, name: str) -> Path:
 
 
 def _access_log_dir(flags: RunFlags, work_dir: Path) -> str:
-    """Raises BadInput if policies could write to the runner's own files there."""
+    """Return the absolute --access-log-dir. Raises BadInput if policies could write to the runner's files there."""
     if not flags.access_log_dir:
         return ""
     directory = Path(os.path.abspath(flags.access_log_dir))

@@ -87,7 +87,7 @@ def joined_mesh(options: Options) -> str:
 
 
 def kept_name(options: Options, service: str) -> str:
-    """Return the name for which a proxy with a default name has a token. It differs if its host was renamed."""
+    """Return the name for which the proxy's token was issued. It differs from the default if the host was renamed."""
     suffix = options.name.removeprefix(name_on_host(service))
     if options.token:
         names = [str(unverified_claims(options.token).get("Name") or "")]
@@ -180,7 +180,7 @@ def _with_discovery(options: Options) -> Options:
 def _with_token_from_api(
     options: Options, kept: Issuer | None, connected_to: Callable[[Sequence[str], str], Options]
 ) -> Options:
-    """Use the token of the last start if it still fits; otherwise ask the API for one."""
+    """Reuse the token from the last start if it is still valid for this proxy; otherwise request one from the API."""
     path = _state_path(options, ".token")
     fallback = None
     if kept and path.exists():

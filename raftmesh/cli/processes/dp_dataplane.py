@@ -105,7 +105,7 @@ def inbounds_beside(ports: Sequence[ServicePort], listen_ports: Sequence[int]) -
 
 
 def _default_listen_port(app_port: int) -> int:
-    """Derive the port from the application's, so that it differs between instances and survives restarts."""
+    """Derive an inbound port from the application's, so that it differs between instances and survives restarts."""
     if app_port in LISTEN_PORTS:
         return app_port - len(LISTEN_PORTS)
     return LISTEN_PORTS[app_port % len(LISTEN_PORTS)]

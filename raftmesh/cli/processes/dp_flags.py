@@ -17,7 +17,7 @@ from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from raftmesh.cli.parameters import FILE, Parsed, duration, flag
 from raftmesh.cli.processes.dp_variables import SCHEMA
 
-# The environment variables that are read, without a prefix. Each flag adds those that stand for it.
+# The names of all supported environment variables, without their prefix. Each flag adds its own.
 VARIABLES = set(SCHEMA.variables)
 
 
@@ -30,7 +30,11 @@ _BOOLEAN: dict[str, Any] = {
 
 
 def _flag(*names: str, variables: str = "", **attributes: Any) -> Any:
-    """Declare a flag, by default an optional string. variables: those that stand for it, by precedence."""
+    """Declare a flag, by default an optional string.
+
+    Args:
+        variables: The environment variables that also set it, space-separated and in order of precedence.
+    """
     VARIABLES.update(variables.split())
     envvar = [prefix + name for name in variables.split() for prefix in reversed(PREFIXES)]
     return flag(*names, envvar=envvar or None, **{"default": "", **attributes})
@@ -42,7 +46,7 @@ def _port_flag(*names: str, **attributes: Any) -> Any:
 
 @dataclass(frozen=True)
 class RunFlags:
-    """The flags of `raftmesh dp run`, but those of its log."""
+    """The flags of `raftmesh dp run`, except the logging flags."""
 
     cp_addresses: Sequence[str] = flag(
         "--cp-address",

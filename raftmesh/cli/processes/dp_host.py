@@ -62,7 +62,7 @@ CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
 
 @dataclass(frozen=True)
 class InstallFlags:
-    """The proxy of a service of this host."""
+    """The flags of `raftmesh dp install`."""
 
     ports: Sequence[str] = flag(
         "--port",
@@ -213,7 +213,7 @@ def _warn_of_defaults(service: str, flags: InstallFlags, installation: Installat
 
 
 def _wait_until_redirected(pid: int) -> None:
-    """Wait for a proxy that needs longer than its unit waits, and test the host. Raises CannotInstall."""
+    """Wait for the proxy beyond its unit's startup wait, then verify the redirection. Raises CannotInstall."""
     from dp.host.reconciler import Reconciler
     from dp.host.service import START_S
     from dp.host.units import BOOT_S
@@ -228,7 +228,7 @@ def _wait_until_redirected(pid: int) -> None:
 
 
 def installation_from(service: str, flags: InstallFlags) -> Installation:
-    """Return what is to be installed. Raises BadInput."""
+    """Build the installation from the flags: Dataplane, credentials and redirection settings. Raises BadInput."""
     from dp.host.checks import is_loopback, own_address, route_to, routes_to
     from dp.host.desired import inbound_ports
     from dp.host.service import Installation, installed_name, preserves_addresses_by_default
@@ -306,7 +306,7 @@ def _ports(given: str, others: Iterable[int]) -> str:
 
 
 def options_of(installation: Installation) -> Options:
-    """Return the options of the runner, to ask the control plane whether it takes this proxy."""
+    """Return runner options with which to check whether the control plane accepts this proxy."""
     dataplane = installation.dataplane
     return Options(
         cp_addresses=tuple(installation.cp_addresses),
@@ -321,9 +321,10 @@ def options_of(installation: Installation) -> Options:
 
 
 def token_to_install(installation: Installation, join_token_file: str, join_token: str = "") -> str:
-    """Return the given token, or the one that a join token gives; its renewal if the running proxy has one.
+    """Return the dataplane token to install: the given one, or one obtained with a join token. Raises RunnerError.
 
-    So the same command can be repeated, even after that token has expired. Raises RunnerError.
+    If the running proxy has renewed that token, the renewed one is returned. The same command can thus be repeated even
+    after the original has expired.
     """
     from dp.credentials.credential import Credential
     from dp.credentials.state import Place, StateFile, file_name

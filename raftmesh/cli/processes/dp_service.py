@@ -162,7 +162,7 @@ def with_address(options: Options, flags: RunFlags) -> Options:
 def _port_problems(
     address: str, inbounds: Sequence[Mapping[str, Any]], outbounds: Sequence[Mapping[str, Any]]
 ) -> Iterator[str]:
-    """Yield why Envoy could not have its ports. It would silently share one with another Envoy (SO_REUSEPORT)."""
+    """Yield an error for each port that is not free. Envoy would silently share one with another (SO_REUSEPORT)."""
     listeners = [("--listen-port", address, inbound["port"]) for inbound in inbounds]
     listeners += [("--outbound", LOOPBACK, outbound["port"]) for outbound in outbounds]
     applications = {(LOOPBACK, inbound.get("servicePort")) for inbound in inbounds}

@@ -13,12 +13,12 @@ from dp.options import Options
 from mesh.formats.settings import Loader, Schema, SettingsError
 
 SPIRE_SOCKET = "/tmp/spire-agent/public/api.sock"
-# Of the memory of a container: for the runner, and for Envoy beside its heap.
+# The part of a container's memory that is reserved for the runner and for Envoy's non-heap use.
 RESERVED_BYTES = 96 << 20
 
 
 class RunnerVariables(Struct, frozen=True, rename="upper"):
-    """Each field is a variable, without the prefix RAFTMESH_ or KUMA_. None leaves the choice to the runner."""
+    """The runner's environment variables, without the prefix RAFTMESH_ or KUMA_. None selects the runner's default."""
 
     application_probes: str = ""
     control_plane_ca_cert: str = ""
@@ -50,7 +50,7 @@ def read_variables() -> RunnerVariables:
 
 
 def with_variables(options: Options) -> Options:
-    """Return the options with what the variables say. Raises BadInput."""
+    """Return the options with the environment variables applied. Raises BadInput."""
     variables = read_variables()
     # The features that the runner announces to the control plane, or withholds.
     features = {

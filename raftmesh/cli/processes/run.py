@@ -190,7 +190,7 @@ def _check_cluster_version(config: Config) -> None:
 
 
 def _prepare_member(config: Config, token: str, reload: Callable[..., Loaded], is_rebuilt: bool) -> Config:
-    """Join or found a cluster if that is asked for, and return the settings with which the replica runs."""
+    """Join or bootstrap a cluster if requested, and return the settings with which the replica runs."""
     if not token and not config.cluster.secret_file and not os.access(member_dir(config), os.F_OK):
         _check_is_alone(config)
         return config
@@ -227,7 +227,10 @@ def _writing_data_dir() -> Iterator[None]:
 
 
 def _prepare_rebuild(config: Config) -> None:
-    """Set the data aside. Not done by the store, which may start several times: it must happen once."""
+    """Move the replica's data aside, so that it is rebuilt from its peers.
+
+    This must happen only once, so it is not left to the store process, which may start several times.
+    """
     raft = config.raft
     if not raft.peers or not raft.tls_dir:
         raise Unusable(
@@ -281,7 +284,7 @@ async def _main(config: Config, reload: Callable[[], Loaded]) -> bool:
 
 
 async def _stop_once_founded(config: Config, reload: Callable[[], Loaded], stop: asyncio.Event) -> None:
-    """Wait until a worker has written the files of a first member, for `raftmesh cluster token`."""
+    """Trigger a restart once `raftmesh cluster token` has made this single replica a cluster's first member."""
     while not member_settings_file(config).exists():
         await asyncio.sleep(FOUNDING_POLL_S)
     try:

@@ -1,4 +1,4 @@
-"""`raftmesh install systemd` and `raftmesh install man`: what a package of a distribution would bring.
+"""`raftmesh install systemd` and `raftmesh install man`: write the files that an OS package would provide.
 
 Imports are late: `install transparent-proxy` imports this module, and runs at each start of a proxy.
 """
@@ -65,8 +65,10 @@ def systemd(directory: str, given_program: str, overwrite: bool, output: str) ->
     from dp.host.checks import HIDDEN
     from dp.host.units import NETWORK_MANAGERS, NETWORK_WAITERS, quote_command
 
-    program = Path(given_program or sys.argv[0]).absolute()  # links stay: an upgrade changes where they lead
-    is_hidden = any(path.is_relative_to(each) for each in HIDDEN for path in (program, program.resolve()))
+    program = Path(given_program or sys.argv[0]).absolute()  # keep symlinks: upgrades retarget them
+    is_hidden = any(
+        path.is_relative_to(hidden_dir) for hidden_dir in HIDDEN for path in (program, program.resolve())
+    )
     if is_hidden or not (given_program or os.access(program, os.X_OK)):
         remedy = "install raftmesh outside of home and temporary directories, e.g. in /opt/raftmesh, or set --program"
         raise CommandError(f"{program}: services cannot run this file; {remedy}")
@@ -77,7 +79,7 @@ def systemd(directory: str, given_program: str, overwrite: bool, output: str) ->
         "network_waiters": NETWORK_WAITERS,
     }
     units = sorted(Path(__file__).with_name("units").iterdir())
-    files = {f"systemd/system/{each.name}": each.read_text().format_map(values) for each in units}
+    files = {f"systemd/system/{unit.name}": unit.read_text().format_map(values) for unit in units}
     write_files(directory, files | {"sysusers.d/raftmesh.conf": _USER}, _NEXT, output, overwrite=overwrite)
 
 

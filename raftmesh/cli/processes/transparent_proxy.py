@@ -39,7 +39,12 @@ FILE_BYTES_MAX = 1 << 20
 
 
 class _Flag(NamedTuple):
-    """A flag, and the keys of the setting that it has in a file. is_list: may be repeated, and have commas."""
+    """A transparent proxy flag.
+
+    Attributes:
+        path: The dotted key of the same setting in a file.
+        is_list: Whether the flag may be repeated and take comma-separated values.
+    """
 
     name: str
     path: str
@@ -195,7 +200,12 @@ def uninstall_group() -> None:
 def settings_from(
     paths: Sequence[str], given: Mapping[str, Any], environ: Mapping[str, str], base: str = ""
 ) -> Settings:
-    """Merge the settings of `base` (YAML), files, variables and flags. given: the values of FLAGS. Raises BadInput."""
+    """Merge the transparent proxy settings from files, environment variables and flags. Raises BadInput.
+
+    Args:
+        given: The values of FLAGS.
+        base: The settings with the lowest precedence, as YAML.
+    """
     documents = [read_file(base, "--pod")] if base else []
     for path in paths:
         text = (

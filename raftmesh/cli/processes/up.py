@@ -64,7 +64,7 @@ def up(script: bool, given_directory: str, ports: str | None, zones_count: int |
 
 
 def _demo(directory: Path, zones_count: int | None, *, script: bool, is_fixed: bool) -> tuple[Demo, Body]:
-    """The mesh that the arguments ask for, and what is done with it. Raises UpError."""
+    """Return the requested demo mesh, and the coroutine function that runs it. Raises UpError."""
 
     def ports(count: int, replicas: Sequence[Sequence[int]]) -> list[int]:
         return fixed_ports(count, replicas) if is_fixed else free_ports(count)

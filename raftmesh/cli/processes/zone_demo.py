@@ -73,7 +73,11 @@ async def start_zones(mesh: LocalZones, api: Api) -> None:
 
 
 def hints(mesh: LocalZones, link: str) -> str:
-    """Commands to try, ready to paste. link: to the page of Global."""
+    """Return commands for the user to try.
+
+    Args:
+        link: The sign-in link to Global's web UI.
+    """
     first, zone = mesh.global_.replicas[0], mesh.zones[-1]
     own = zone.cluster.replicas[0].api
     pids = " ".join(str(replica.process.pid) for replica in mesh.global_.replicas)

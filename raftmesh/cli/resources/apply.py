@@ -102,13 +102,13 @@ def apply(
     keyed: list[tuple[Key, Operation]] = [
         (resource.key, Put(document, version)) for resource, document in writable
     ]
-    keyed += [((each.type, each.mesh, each.name), each) for each in pruned]
+    keyed += [((deletion.type, deletion.mesh, deletion.name), deletion) for deletion in pruned]
     sources: Sources = {resource.key: document for resource, document in writable}
     if is_dry_run:
         _print_dry_run(client, resources, [operation for _, operation in keyed], sources, output)
         return None
-    for each in pruned if output == "text" else ():
-        print(f"to be pruned: {_named(each)}")
+    for deletion in pruned if output == "text" else ():
+        print(f"to be pruned: {_named(deletion)}")
     if not in_batches:
         written = _write_changes(client, keyed, sources, reason, safeguards)
         return report_write(client, written, output, safeguards)
@@ -147,8 +147,8 @@ def report_write(client: Client, written: Written, output: str, safeguards: Safe
     """Print the outcome for each resource in the format of -o, wait for the guard, and return the exit status."""
     results = written.results
     lines = [
-        reference(each.key) if output == "name" else f"resource {_named(each)} {each.outcome.capitalize()}"
-        for each in results
+        reference(item.key) if output == "name" else f"resource {_named(item)} {item.outcome.capitalize()}"
+        for item in results
     ]
     keys = [result.key for result in results]
     return safeguards.report(client, written.guard, output, {"results": list(results)}, lines, keys)
@@ -178,7 +178,7 @@ def _print_dry_run(
         show(
             output,
             msgspec.to_builtins(planned),
-            *(reference(each.key) for each in planned.results),
+            *(reference(item.key) for item in planned.results),
         )
         return
     left = {result.key: result for result in planned.results}

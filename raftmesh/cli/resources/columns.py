@@ -19,9 +19,11 @@ STATUS = "computedStatus"
 
 
 def columns_of(kinds: Sequence[Kind], *, is_wide: bool, has_status: bool = False) -> tuple[Column, ...]:
-    """Return the heading and the cell of each column. `is_wide` adds details, and where a resource was written.
+    """Return the heading and the cell function of each column.
 
-    has_status: the documents have their computed status under STATUS.
+    Args:
+        is_wide: Add details, and the display name, namespace and zone.
+        has_status: Whether the documents have their computed status under STATUS.
     """
     if len(kinds) == 1:
         columns = _COLUMNS.get(kinds[0].name) or (_MESH_SCOPED if kinds[0].scope == "mesh" else _GLOBAL)
@@ -49,7 +51,7 @@ def tags_of(dataplane: Document) -> str:
     for part in [*(networking.get("inbound") or []), networking.get("gateway") or {}]:
         for key, value in (part.get("tags") or {}).items():
             values.setdefault(key, set()).add(value)
-    return " ".join(f"{key}={','.join(sorted(each))}" for key, each in sorted(values.items()))
+    return " ".join(f"{key}={','.join(sorted(tag_values))}" for key, tag_values in sorted(values.items()))
 
 
 def _at(document: Document, *path: str) -> Any:
@@ -64,7 +66,7 @@ def _field(name: str) -> Column:
 
 
 def _age(document: Document) -> str:
-    """As in kumactl, this is the time since the last change."""
+    """Return the AGE cell. As in kumactl, it is the time since the last change."""
     modified = document.get("modificationTime")
     return age(str(modified), datetime.now(UTC)) if modified else "-"
 
@@ -93,7 +95,7 @@ def _reference(target: Document | None) -> str:
 def _references(field: str) -> Callable[[Document], str]:
     def cell(document: Document) -> str:
         entries = _at(document, "spec", field) or ()
-        return " ".join(dict.fromkeys(_reference(each.get("targetRef")) for each in entries)) or "-"
+        return " ".join(dict.fromkeys(_reference(entry.get("targetRef")) for entry in entries)) or "-"
 
     return cell
 
@@ -101,7 +103,7 @@ def _references(field: str) -> Callable[[Document], str]:
 def _ports(document: Document) -> str:
     ports = _at(document, "spec", "ports") or filter(None, [_at(document, "spec", "match")])
     return (
-        ",".join(f"{each['port']}/{each.get('appProtocol') or each.get('protocol', 'tcp')}" for each in ports)
+        ",".join(f"{port['port']}/{port.get('appProtocol') or port.get('protocol', 'tcp')}" for port in ports)
         or "-"
     )
 
@@ -109,7 +111,9 @@ def _ports(document: Document) -> str:
 def _hostnames(document: Document) -> str:
     return (
         ",".join(
-            each["hostname"] for each in _at(document, "status", "addresses") or () if "hostname" in each
+            address["hostname"]
+            for address in _at(document, "status", "addresses") or ()
+            if "hostname" in address
         )
         or "-"
     )
@@ -130,13 +134,13 @@ def _affected(document: Document) -> str:
 
 
 def _state(document: Document) -> str:
-    """Return the state, with what overrides the policy or the names that do not exist."""
+    """Return a policy's STATUS cell, including the policies that override it or its unresolved references."""
     if (status := _status_of(document)) is None:
         return "-"
     is_active = status.state == "Active"
-    findings = [each for each in status.findings if each.severity == "warning" or not is_active]
-    by = ",".join(dict.fromkeys(name for each in findings for name in each.overridden_by))
-    missing = ",".join(dict.fromkeys(each.missing for each in findings if each.missing))
+    findings = [finding for finding in status.findings if finding.severity == "warning" or not is_active]
+    by = ",".join(dict.fromkeys(name for finding in findings for name in finding.overridden_by))
+    missing = ",".join(dict.fromkeys(finding.missing for finding in findings if finding.missing))
     if status.state == "Overridden":
         return f"Overridden by {by}"
     detail = missing or (by and f"partly overridden by {by}") or (is_active and findings and findings[0].code)

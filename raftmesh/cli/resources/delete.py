@@ -1,4 +1,4 @@
-"""`raftmesh delete`: by names, by files, or the silent proxies."""
+"""`raftmesh delete`: delete resources by name, or those that files declare."""
 
 from __future__ import annotations
 
@@ -102,7 +102,8 @@ def delete(
     if files:
         exclusive({"-f": files, "--mesh": is_mesh_given()})
         keys: list[Key] = [
-            each.key for each, _ in read_input(files, variables(pairs), recursive=recursive).writable()
+            resource.key
+            for resource, _ in read_input(files, variables(pairs), recursive=recursive).writable()
         ]
     elif recursive or pairs:
         raise CommandError("-R and -v: require -f")
@@ -115,17 +116,17 @@ def delete(
     else:
         results = deleter.delete_named(keys[0], version)
     lines = [
-        reference(each.key)
+        reference(result.key)
         if output == "name"
-        else f"deleted {describe_key(each.key, mesh)}" + " (dry run)" * is_dry_run
-        for each in results
+        else f"deleted {describe_key(result.key, mesh)}" + " (dry run)" * is_dry_run
+        for result in results
     ]
     return safeguards.report(deleter.client, deleter.guard, output, {"results": list(results)}, lines, keys)
 
 
 @dataclass
 class _Deleter:
-    """Deletes as the flags say. In a dry run, the results are those of the plan. All methods raise CommandError."""
+    """The deletion steps of one command. A dry run returns the plan's results. All methods raise CommandError."""
 
     client: Client
     reason: str
@@ -173,7 +174,8 @@ class _Deleter:
                 remedy = f'to delete the copy from another cluster, name it "{copy}"'
                 raise CommandError(f'there is no {kind.name} with name "{name}"; {remedy}')
             results = tuple(
-                msgspec.structs.replace(each, name=name) for each in self._try(kind, mesh, copy, version)[:1]
+                msgspec.structs.replace(result, name=name)
+                for result in self._try(kind, mesh, copy, version)[:1]
             )
         if not results and not self.ignore_not_found:
             hint = similar_name(self.client, kind, mesh, name)

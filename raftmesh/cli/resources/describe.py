@@ -60,10 +60,10 @@ def describe(kind_name: str, names: Sequence[str], mesh: str, output: str, conne
     keys, client = named_keys(kind_name, names, mesh), connection.client()
     kind, mesh, name = keys[0]
     if not name:
-        keys = [(kind, mesh, each["name"]) for each in client.list(kind, mesh=mesh)]
+        keys = [(kind, mesh, item["name"]) for item in client.list(kind, mesh=mesh)]
     problems = {mesh: _problems(client, mesh) for mesh in {mesh for _, mesh, _ in keys}}
     described = [_description(client, KINDS[kind], mesh, name, problems[mesh]) for kind, mesh, name in keys]
-    texts = ["\n".join(_lines(each)) + "\n" for each in described]
+    texts = ["\n".join(_lines(description)) + "\n" for description in described]
     documents = msgspec.json.decode(msgspec.json.encode(described))
     show(
         output, documents[0] if name and len(keys) == 1 else documents, "\n".join(texts) or f"no {kind} found"
@@ -82,7 +82,7 @@ def _description(
     description: Document = {"resource": redacted_document(stored.document), "version": stored.version}
     if kind.is_policy:
         page = _optional(client, f"{path}/_resources/dataplanes", {"size": str(SHOWN_MAX)})
-        description["proxies"] = {"total": page["total"], "names": [each["name"] for each in page["items"]]}
+        description["proxies"] = {"total": page["total"], "names": [proxy["name"] for proxy in page["items"]]}
     status = next(iter(statuses_of(client, [stored.document]).values()), None)
     if status:
         description["computedStatus"] = status
@@ -118,7 +118,7 @@ def _problems(client: Client, mesh: str) -> list[Diagnostic]:
 
 
 def _optional(client: Client, path: str, params: Mapping[str, str]) -> Document:
-    """Return a list of the API; an empty one with an unknown total if this user or control plane does not have it."""
+    """Fetch an API list. If access is denied or the route is missing, return an empty one with an unknown total."""
     with _unless_refused():
         return dict(client.call("GET", path, params=params).body)
     return {"items": [], "total": None}
@@ -136,7 +136,11 @@ def _lines(description: Document) -> Iterator[str]:
     computed: PolicyStatus | None = description.get("computedStatus")
     if computed:
         selected = pluralize(computed.selected, "selected proxy", "selected proxies")
-        notes = [f"{each.message}; {each.remedy}" for each in computed.findings if each.severity == "info"]
+        notes = [
+            f"{finding.message}; {finding.remedy}"
+            for finding in computed.findings
+            if finding.severity == "info"
+        ]
         yield _section("Effect", [f"{computed.state}: affects {computed.affected} of {selected}", *notes])
     status = document.pop("status", None)
     spec = document.get("spec", document)
@@ -151,7 +155,7 @@ def _lines(description: Document) -> Iterator[str]:
     problems: list[Diagnostic | StatusFinding] = description["problems"]
     yield _section(
         "Problems",
-        [f"{each.severity}: {each.message}; {each.remedy}" for each in problems],
+        [f"{problem.severity}: {problem.message}; {problem.remedy}" for problem in problems],
     )
     yield _section(
         "Recent changes",

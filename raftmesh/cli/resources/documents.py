@@ -60,7 +60,7 @@ class Unreadable(CommandError):
 
 
 class Input(NamedTuple):
-    """What a command has read.
+    """The documents that a command has read.
 
     Attributes:
         documents: Send these, not the decoded resources: the control plane warns about unknown fields.
@@ -77,10 +77,10 @@ class Input(NamedTuple):
             warn(
                 f"{kind} has no effect: the control plane computes it itself"
             )  # `kumactl export` prints these
-        return [each for each in decoded if not KINDS[each[0].kind].read_only]
+        return [pair for pair in decoded if not KINDS[pair[0].kind].read_only]
 
     def check_complete(self) -> None:
-        """Raise CommandError if there are gaps: what is declared there must not be pruned."""
+        """Raise CommandError if some input was skipped, because resources declared there must not be pruned."""
         if self.gaps:
             raise CommandError(f"refusing to prune, because not all documents were read: {self.gaps[0]}")
 
@@ -142,9 +142,10 @@ def read_input(
     allow_empty: bool = False,
     require_values: bool = False,
 ) -> Input:
-    """Read the sources, by default standard input, and warn about gaps. Raises CommandError.
+    """Read documents from the sources, by default standard input, and warn about skipped input. Raises CommandError.
 
-    require_values: fail if a variable has no value or an empty one, instead of keeping it or replacing it by nothing.
+    Args:
+        require_values: Fail if a template variable is unset or empty, instead of keeping or blanking it.
     """
     result, folders = Input([], []), _Folders(recursive)
     for source in sources or ["-"]:
@@ -171,7 +172,7 @@ def read_input(
 
 
 class _Folders:
-    """Finds the files of folders, and remembers what it skips: subfolders, or if `recursive`, what is hidden."""
+    """A finder of document files that records skipped paths: subfolders or, in recursive mode, hidden entries."""
 
     def __init__(self, recursive: bool) -> None:
         self._recursive = recursive
@@ -211,7 +212,10 @@ class _Folders:
                 yield f"{path} was skipped{' because it is hidden' * is_hidden}; {remedy}"
 
     def _may_declare(self, path: Path, is_hidden: bool) -> bool:
-        """Hidden files usually configure other tools, so these count only if they name one of our kinds."""
+        """Return whether a skipped path may contain resources.
+
+        Hidden files usually configure other tools, so they count only if they name one of our kinds.
+        """
         errors: list[OSError] = []
         below = (
             os.path.join(top, name)
@@ -266,11 +270,9 @@ def _add_rendered(
 ) -> None:
     """Replace mustache variables, and add the documents. A variable without a value becomes empty, as in kumactl."""
     # An empty value counts as none: `-v key=$KEY` would erase a Secret if the shell has no KEY.
-    missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if not values.get(each)))[
-        :_NAMED_MAX
-    ]
-    problem = f"no value for {', '.join(f'{{{{ {each} }}}}' for each in missing)}"
-    remedy = f"set {' '.join(f'-v {each}=VALUE' for each in missing)}"
+    missing = list(dict.fromkeys(var for var in _VARIABLE.findall(text) if not values.get(var)))[:_NAMED_MAX]
+    problem = f"no value for {', '.join(f'{{{{ {var} }}}}' for var in missing)}"
+    remedy = f"set {' '.join(f'-v {var}=VALUE' for var in missing)}"
     if missing and require_values:
         raise CommandError(f"{name}: {problem}; {remedy}")
     try:

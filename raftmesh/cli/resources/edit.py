@@ -24,7 +24,7 @@ from raftmesh_api.endpoint import Document
 from raftmesh_api.transactions import Put, Written
 
 _COMPUTED = ("creationTime", "modificationTime", "kri", "snis", "status")
-_MARK = "#> "  # of our own comments, which are replaced at each attempt
+_MARK = "#> "  # marks our own comments, which are replaced at each attempt
 _HELP = "Save and close the editor to write this resource. An unchanged or empty file cancels the edit."
 
 

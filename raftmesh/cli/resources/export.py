@@ -49,7 +49,12 @@ _ORDER = {
 
 
 class Chosen(NamedTuple):
-    """kinds: the known kinds of the profile; unknown: names of the kinds that this command does not know."""
+    """The resource kinds of an export.
+
+    Attributes:
+        kinds: The known kinds that the profile includes.
+        unknown: The names of the served kinds that this command does not know.
+    """
 
     kinds: list[Kind]
     unknown: list[str]
@@ -82,7 +87,7 @@ def export(
         print(f"WARNING: {warning}", file=sys.stderr)
     documents = read(client, chosen.kinds, at)
     if form == "kubernetes":
-        documents = [each for each in documents if not _is_derived(each)]
+        documents = [resource for resource in documents if not _is_derived(resource)]
     for document in arrange_documents(documents, profile):
         sys.stdout.write(f"---\n{_text(document, form, system_namespace)}")
 
@@ -101,11 +106,11 @@ def choose(resources: Any, profile: str, include_admin: bool) -> Chosen:
     if served is None:
         raise CommandError("/_resources: the response is not a list of kinds")
     kinds, unknown = [], []
-    for each in served:
-        kind = KINDS.get(each["name"])
+    for entry in served:
+        kind = KINDS.get(entry["name"])
         if kind is None:
-            unknown.append(str(each["name"]))
-        elif not kind.read_only and _is_in(profile, kind, each, include_admin):
+            unknown.append(str(entry["name"]))
+        elif not kind.read_only and _is_in(profile, kind, entry, include_admin):
             kinds.append(kind)
     return Chosen(sorted(kinds, key=lambda kind: (_ORDER.get(kind.name, _REST), kind.name)), unknown)
 
@@ -133,15 +138,15 @@ def read(client: Client, kinds: Iterable[Kind], at: str = "") -> list[Document]:
 
 
 def arrange_documents(documents: Iterable[Document], profile: str = "all") -> list[Document]:
-    """`in_order`, each document changed as the profile needs."""
+    """Return the documents in an order in which they can be applied, adapted to the export profile."""
     kept = in_order(documents)
-    secrets = {(each["mesh"], each["name"]) for each in kept if each["type"] == "Secret"}
+    secrets = {(item["mesh"], item["name"]) for item in kept if item["type"] == "Secret"}
     return [_exported(document, profile, secrets) for document in kept]
 
 
 def in_order(documents: Iterable[Document]) -> list[Document]:
     """Documents in an order in which they can be applied, without the exported control plane's own CAs."""
-    return sorted((each for each in documents if not _is_own_ca(each)), key=_rank)
+    return sorted((document for document in documents if not _is_own_ca(document)), key=_rank)
 
 
 def _is_own_ca(document: Document) -> bool:
@@ -149,7 +154,7 @@ def _is_own_ca(document: Document) -> bool:
 
 
 def _is_derived(document: Document) -> bool:
-    """Whether a control plane makes a resource from pods, Services or routes, and so refuses its manifest."""
+    """Return whether a control plane generates a resource from pods, Services or routes, and rejects its manifest."""
     labels = document.get("labels") or {}
     source = labels.get(SOURCE_KIND, document["type"])
     return source not in (document["type"], "Secret") or labels.get(MANAGED_BY) == MANAGER

@@ -58,13 +58,18 @@ GROUPS: dict[str, Callable[[Kind], bool]] = {
 
 @cache
 def _group(name: str) -> list[Kind]:
-    of_mesh = (each for each in KINDS.values() if each.scope == "mesh" and each.arg and not each.admin_only)
+    of_mesh = (kind for kind in KINDS.values() if kind.scope == "mesh" and kind.arg and not kind.admin_only)
     return [*([KINDS["Mesh"]] if name == "all" else []), *filter(GROUPS[name], of_mesh)]
 
 
 @dataclass(frozen=True)
 class _Selection:
-    """The resources that a command line asks for. `mesh` is None for all meshes, and `name` is "" for all names."""
+    """The resources that a command line selects.
+
+    Attributes:
+        mesh: None for all meshes.
+        name: Empty for all names.
+    """
 
     kinds: list[Kind]
     mesh: str | None
@@ -237,7 +242,7 @@ def resource_yaml(kind: Kind, document: Mapping[str, Any]) -> str:
 
 
 def _get_page(client: Client, selection: _Selection, output: str, paging: Mapping[str, str]) -> str:
-    """Return one page, as kumactl does. Names have no place for a hint at the next page, so they are complete."""
+    """Format one page of a list, as kumactl does. `-o name` has no next-page hint, so it lists all by default."""
     labels = selection.labels
     path, params = path_of(selection.kinds[0], selection.mesh), label_filters(labels.equalities)
     if len(params) < len(labels.terms):  # the API cannot filter by the others, so any page may have a match
@@ -288,16 +293,16 @@ def _formatted(
     kinds = selection.kinds
     if output == "name":
         implied_mesh = None if selection.mesh is None else "default"
-        return "".join(reference(key_of(each), implied_mesh) + "\n" for each in page["items"])
+        return "".join(reference(key_of(item), implied_mesh) + "\n" for item in page["items"])
     if output not in _TABLES:
         return render(page, output)
     # Scripts get kumactl's columns unless they ask for more.
-    has_namespaces = is_terminal(sys.stdout) and any(label_of(each, NAMESPACE) for each in page["items"])
+    has_namespaces = is_terminal(sys.stdout) and any(label_of(item, NAMESPACE) for item in page["items"])
     wants_status = output == "wide" or len(kinds) > 1 or is_terminal(sys.stdout)
     statuses = statuses_of(client, page["items"]) if client is not None and wants_status else {}
     rows = [
-        each | {STATUS: statuses[key]} if (key := key_of(each)) in statuses else each
-        for each in page["items"]
+        item | {STATUS: statuses[key]} if (key := key_of(item)) in statuses else item
+        for item in page["items"]
     ]
     columns = columns_of(kinds, is_wide=output == "wide" or has_namespaces, has_status=bool(statuses))
     if client is not None and kinds == [KINDS["Dataplane"]]:
@@ -307,7 +312,7 @@ def _formatted(
         if (states and wants_status) or reasons & {Reason.DRAINED, *NOT_LISTENING}:
             cells = {key: readiness_of(state) for key, state in states.items()}
             columns += (("STATUS", lambda document: cells.get(key_of(dict(document)), "-")),)
-    return table([name for name, _ in columns], [[cell(each) for _, cell in columns] for each in rows])
+    return table([name for name, _ in columns], [[cell(row) for _, cell in columns] for row in rows])
 
 
 def _proxy_states(client: Client, dataplanes: Sequence[Document]) -> dict[ResourceKey, ProxyState]:
@@ -326,9 +331,9 @@ def _proxy_states(client: Client, dataplanes: Sequence[Document]) -> dict[Resour
 def statuses_of(client: Client, documents: Sequence[Document]) -> dict[ResourceKey, PolicyStatus]:
     """Return the computed statuses of the policies and gateways among some resources; none from a control plane that
     has none, such as Kuma or an earlier release."""
-    kinds = {kind.name for each in documents if (kind := KINDS.get(each["type"])) and kind.is_policy}
-    keys = [key_of(each) for each in documents if each["type"] in (*kinds, "MeshGateway")]
-    # What all have in common narrows the request.
+    kinds = {kind.name for item in documents if (kind := KINDS.get(item["type"])) and kind.is_policy}
+    keys = [key_of(item) for item in documents if item["type"] in (*kinds, "MeshGateway")]
+    # Filter the request by the type, mesh or name that all of the resources share.
     parts = zip(("type", "mesh", "name"), zip(*keys, strict=True), strict=False)
     params = {name: values[0] for name, values in parts if len(set(values)) == 1}
     try:
@@ -368,7 +373,7 @@ def _watch(client: Client, selection: _Selection, output: str) -> None:
 
 
 def _changes(client: Client, selection: _Selection) -> Iterator[list[tuple[str, Document]]]:
-    """Yield the present resources, then the changes of each commit. What loses a selected label counts as deleted."""
+    """Yield the current resources, then each commit's changes. A resource that stops matching counts as deleted."""
     index, documents = _list(client, selection)
     known = {key_of(document): document for document in documents}
     yield [("ADDED", document) for document in documents]

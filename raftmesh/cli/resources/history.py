@@ -184,7 +184,7 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
     limit = count or (None if "since" in params else COMMITS_SHOWN)
     filters = {name: params[name] for name in ("mesh", "actor", "at") if name in params}
     printed = 0
-    for commit in takewhile(lambda each: each.index > first, commits_by_users(client, filters)):
+    for commit in takewhile(lambda summary: summary.index > first, commits_by_users(client, filters)):
         if printed == limit:
             print("Older changes are omitted; use --count N or --since 1h", file=sys.stderr)
             return

@@ -49,7 +49,13 @@ VALID, INVALID, UNREADABLE = 0, 1, 2
 
 
 class LintResult(NamedTuple):
-    """The errors and warnings of one document. key: None if it is not a resource."""
+    """The errors and warnings of one document.
+
+    Attributes:
+        key: None if the document is not a resource.
+        title: The error message; "" if there are only warnings.
+        faults: The path and the reason for each invalid field.
+    """
 
     position: int
     key: ResourceKey | None
@@ -87,11 +93,11 @@ def lint(
         print(f"Error: {error}", file=sys.stderr)
         return UNREADABLE if isinstance(error, Unreadable) else INVALID
     results = lint_documents(documents, _config(mode, zone))
-    failed = sum(bool(each.title) for each in results)
-    warned = sum(bool(each.warnings) for each in results)
+    failed = sum(bool(found.title) for found in results)
+    warned = sum(bool(found.warnings) for found in results)
     if output == "json":
         sys.stdout.write(
-            orjson.dumps([_document(each, documents[each.position]) for each in results]).decode() + "\n"
+            orjson.dumps([_document(found, documents[found.position]) for found in results]).decode() + "\n"
         )
     else:
         for result in results:
@@ -120,7 +126,7 @@ def _lint_each(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterat
                 view, [PutOp(document)], config, allowed=allow_everything, is_partial=True
             )
         except Problem as problem:
-            errors = tuple((each.field, each.reason) for each in problem.invalid)
+            errors = tuple((error.field, error.reason) for error in problem.invalid)
             yield LintResult(n, _key(document), problem.detail, errors, ())
             continue
         view, result = write_plan.view, write_plan.results[0]
@@ -138,9 +144,9 @@ def _meshes_first(numbered: tuple[int, Mapping[str, Any]]) -> int:
 
 def _assumed_meshes(documents: Iterable[Mapping[str, Any]]) -> View:
     """A view of a cluster of this release, with the meshes that documents refer to without containing them."""
-    resources = [each for each in map(_decoded, documents) if each is not None]
-    named = {each.mesh for each in resources if KINDS[each.kind].scope == "mesh" and each.mesh}
-    held = {each.name for each in resources if each.kind == "Mesh"}
+    resources = [resource for resource in map(_decoded, documents) if resource is not None]
+    named = {item.mesh for item in resources if KINDS[item.kind].scope == "mesh" and item.mesh}
+    held = {resource.name for resource in resources if resource.kind == "Mesh"}
     meshes = (decode({"type": "Mesh", "name": mesh}) for mesh in sorted(named - held))
     return View.of([version_record(), *meshes])
 

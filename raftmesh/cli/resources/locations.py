@@ -64,7 +64,7 @@ def annotation(document: object, field: str = "", reason: str = "") -> str:
     # A Kubernetes manifest has its name and labels below `metadata`, and the fields of old kinds below `spec`.
     prefixes = ("", "metadata.", "spec.") if "apiVersion" in document and field else ("",)
     steps, value, rest = min(
-        (_resolve(document, prefix + field) for prefix in prefixes), key=lambda each: len(each[2])
+        (_resolve(document, prefix + field) for prefix in prefixes), key=lambda match: len(match[2])
     )
     where = document.where(steps)
     parts = [f"at {where}" if where else "", _suggestion(document, field, reason, value, rest)]
@@ -151,7 +151,7 @@ def _did_you_mean(word: str, known: Iterable[str]) -> str:
 
 
 def _wrong_type(wanted: list[str], given: str, value: Any) -> str:
-    """Name the value only where a number or boolean belongs: elsewhere it may be a misplaced key."""
+    """Describe a type mismatch. Show the value only for number or boolean fields: elsewhere it may be a secret."""
     expected = " or ".join(_TYPE_NAMES.get(name, name) for name in wanted)
     if isinstance(value, dict | list) or {"array", "object"} & {*wanted}:
         return f"expected {expected}, but got {'a boolean' if given == 'boolean' else _TYPE_NAMES.get(given, given)}"

@@ -114,7 +114,7 @@ def effect_lines(planned: Plan) -> Iterator[str]:
         yield f"    {proxy.mesh}/{proxy.name}: {effect}: {proxy.reason}"
     if total > len(planned.without_identity):
         yield f"    and {total - len(planned.without_identity)} more"
-    yield from (f"warning: {each}" for each in ended_call_warnings(planned))
+    yield from (f"warning: {warning}" for warning in ended_call_warnings(planned))
     if planned.ended_calls_reason:
         yield f"not all calls were checked: {planned.ended_calls_reason}"
 
@@ -138,7 +138,7 @@ def proxy_lines(planned: Plan) -> Iterator[str]:
         if proxy.op != "change":
             yield f"    {name}: {proxy.op}, with {proxy.resources_total} resources"
             continue
-        named = [f"{_SIGNS[each.op]} {each.type.rpartition('.')[2]} {each.name}" for each in proxy.resources]
+        named = [f"{_SIGNS[item.op]} {item.type.rpartition('.')[2]} {item.name}" for item in proxy.resources]
         if (more := proxy.resources_total - len(named)) > 0:
             named.append(f"and {more} more")
         yield f"    {name}: {', '.join(named)}"

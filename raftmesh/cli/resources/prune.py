@@ -72,7 +72,7 @@ def pruned_labels(prune: bool, selector: Sequence[str]) -> Requirements:
 def deletions(
     client: Client, given: Input, writable: Sequence[tuple[Resource, Loaded]], labels: Requirements
 ) -> list[Delete]:
-    """Return the deletions of what has the labels and is not among the documents. Raises CommandError."""
+    """Return deletions for the resources that match the labels but are not in the documents. Raises CommandError."""
     if not labels.terms:
         return []
     for resource, document in writable:
@@ -83,7 +83,7 @@ def deletions(
             )
     kept, index = {resource.key for resource, _ in writable}, client.index()
     listed = list_labelled(client, labels.equalities, index)
-    keys = [key for key, each in listed.items() if key not in kept and labels.matches(each.get("labels"))]
+    keys = [key for key, item in listed.items() if key not in kept and labels.matches(item.get("labels"))]
     if keys:
         given.check_complete()
     return [Delete(*key, client.get(key.kind, key.name, mesh=key.mesh, at=index).version) for key in keys]
@@ -109,7 +109,12 @@ def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKe
 
 
 def _is_copy(document: Document, zone: str, *, is_federated: bool) -> bool:
-    """Return whether another cluster, or Kubernetes, wrote a resource. zone, is_federated: of this control plane."""
+    """Return whether a resource was synced from another cluster or from Kubernetes.
+
+    Args:
+        zone: This control plane's zone.
+        is_federated: Whether this control plane is connected to a Global.
+    """
     if label_of(document, SOURCE_KIND):
         return True
     origin, name = label_of(document, ORIGIN), document["name"]
@@ -122,7 +127,10 @@ def _is_copy(document: Document, zone: str, *, is_federated: bool) -> bool:
 
 
 def _readable(client: Client, kind: Kind, mesh: str | None, labels: Labels, index: int) -> list[Document]:
-    """Without the right to read a resource, there is none to delete it. The owner of a mesh may read its Secrets."""
+    """List the matching resources of a kind that the user may read. A user cannot delete the others either.
+
+    If the list for all meshes is denied, each mesh is tried, because a mesh's owner may read its Secrets.
+    """
     try:
         return client.list(kind.name, mesh=mesh, labels=labels, at=index)
     except NotFound:  # an earlier release does not have the kind
@@ -131,4 +139,6 @@ def _readable(client: Client, kind: Kind, mesh: str | None, labels: Labels, inde
         if error.status != 403:
             raise
     meshes = client.list("Mesh", at=index) if mesh is None and kind.scope == "mesh" else []
-    return [document for each in meshes for document in _readable(client, kind, each["name"], labels, index)]
+    return [
+        document for parent in meshes for document in _readable(client, kind, parent["name"], labels, index)
+    ]

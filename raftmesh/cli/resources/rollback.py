@@ -136,7 +136,7 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
     for commit in commits_by_users(client, filters):
         if commit.index in undone:
             if commit.guard and commit.actor == GUARD_ACTOR:
-                # A user has reverted the rescue by its index, so the guarded change is in effect again.
+                # A user has undone the automatic rollback by its index, so the guarded change is in effect again.
                 redone_guards.add(commit.guard.id)
             continue
         if commit.guard and commit.guard.has_reverted and commit.guard.id not in redone_guards:
@@ -144,20 +144,20 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
         elif index := undone_index(commit.reason):
             undone.add(index)
         elif commit.actor == GUARD_ACTOR and commit.guard is None:
-            # The guard's record is gone or hidden, so this may be a rescue.
+            # The guard's record is gone or hidden, so this may be an automatic rollback.
             print(f"skipping a change by a guard: {commit_heading(commit)}")
         elif commit.undoable and all(result.type in CREDENTIAL_KINDS for result in commit.results):
             print(f"skipping a change of secrets or roles: {commit_heading(commit)}")
         elif not commit.actor.startswith(OTHER_CLUSTERS) and (
             commit.total > len(commit.results)
-            or any(each.outcome != "updated" or each.changes for each in commit.results)
+            or any(item.outcome != "updated" or item.changes for item in commit.results)
         ):
             return commit
     raise CommandError("there is no change to undo in the history; see `raftmesh history`")
 
 
 def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -> None:
-    """Raise CommandError if a canary to a version is a later change than this index. The history does not list it."""
+    """Raise CommandError if a version canary started after this index. The history does not list such canaries."""
     try:
         guards = client.guards(mesh=mesh)
     except CommandError as error:

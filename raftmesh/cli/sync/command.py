@@ -135,7 +135,9 @@ def _print_drift(difference: Difference) -> None:
 def _counts(results: Sequence[Result], declared: int) -> str:
     counts = Counter(result.outcome for result in results if not result.implied)
     counts["unchanged"] = declared - counts["created"] - counts["updated"]
-    return ", ".join(f"{counts[each]} {each}" for each in ("created", "updated", "deleted", "unchanged"))
+    return ", ".join(
+        f"{counts[outcome]} {outcome}" for outcome in ("created", "updated", "deleted", "unchanged")
+    )
 
 
 # --- the folder ------------------------------------------------------------------------------
@@ -160,14 +162,14 @@ def _name_of(folder: Path, name: str) -> str:
 
 
 def _check_is_whole(folder: Path, name: str) -> None:
-    """Raise CommandError for a subfolder of the folder with this name: all that is outside of it would be deleted."""
+    """Raise CommandError if this is only a subfolder of the synced folder, whose other resources would be deleted."""
     for parent in folder.resolve().parents:
         if os.access(parent / NAME_FILE, os.R_OK) and _name_of(parent, "") == name:
             raise CommandError(f"{folder}: is only a part of the folder {name}; sync {parent} instead")
 
 
 def _new_name(folder: Path) -> str:
-    """Return a name that no other folder has, not even one that is called the same."""
+    """Return a unique sync name: the directory's name with a random suffix."""
     stem = re.sub(r"[^a-z0-9]+", "-", folder.resolve().name.lower())[:40].strip("-")
     return f"{stem or 'folder'}-{secrets.token_hex(3)}"
 
@@ -201,7 +203,7 @@ def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared
         planned = client.plan(operations)
     results = [
         msgspec.structs.replace(
-            result, changes=tuple(each for each in result.changes if each.path not in _DIGEST_PATHS)
+            result, changes=tuple(change for change in result.changes if change.path not in _DIGEST_PATHS)
         )
         for result in planned.results
         if result.outcome != "unchanged"

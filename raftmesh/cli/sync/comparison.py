@@ -1,4 +1,4 @@
-"""Compares a control plane with a folder, at one log index, and refuses what needs the user's consent."""
+"""Compare a control plane with a folder at one log index, and reject changes that lack the user's consent."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ class Difference:
     """How the control plane differs from a folder at a log index.
 
     Attributes:
-        operations: What has to be written, by resource.
-        drift: For those of them that were changed outside of the folder, what is known of that.
+        operations: The required write for each resource.
+        drift: A description of the change, for those resources that were changed outside the folder.
         retained: Meshes and zones that the folder no longer declares, and that sync does not delete.
     """
 
@@ -65,9 +65,9 @@ def compare(client: Client, name: str, given: Input, declared: Declared, flags: 
     """Return what has to be written. Raises CommandError if that needs consent which was not given."""
     index = client.index()
     owned = {
-        key: each
-        for key, each in list_labelled(client, {OWNER: name}, index).items()
-        if ownership.owner_of(each) == name
+        key: document
+        for key, document in list_labelled(client, {OWNER: name}, index).items()
+        if ownership.owner_of(document) == name
     }
     stored = {**_stored(client, declared.keys() - owned.keys(), index), **owned}
     unchanged, refused = _verify(client, declared, stored)
@@ -105,12 +105,12 @@ def _stored(client: Client, keys: Iterable[ResourceKey], index: int) -> Stored:
     stored: dict[ResourceKey, Document] = {}
     for kind, mesh in sorted({key[:2] for key in keys}):
         with contextlib.suppress(NotFound):  # the mesh does not exist yet
-            stored |= {key_of(each): each for each in client.list(kind, mesh=mesh, at=index)}
+            stored |= {key_of(document): document for document in client.list(kind, mesh=mesh, at=index)}
     return stored
 
 
 def _verify(client: Client, declared: Declared, stored: Stored) -> tuple[set[ResourceKey], set[ResourceKey]]:
-    """Plan the documents whose labels show no change. Return those that are unchanged, and those that are refused."""
+    """Dry-run the documents whose digest labels match. Return the keys of the unchanged and of the rejected ones."""
     refused: set[ResourceKey] = set()
     unchanged = {
         key for key, document in declared.items() if ownership.has_same_labels(document, stored.get(key))

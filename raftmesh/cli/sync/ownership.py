@@ -74,13 +74,16 @@ def has_same_labels(declared: Document, stored: Document | None) -> bool:
 
 
 def changes_since_sync(folder: str, events: Iterable[Event]) -> list[Event]:
-    """Return the changes by users since the folder wrote a resource; none unless it was the last to sync it.
+    """Return users' changes to a resource since this folder wrote it; none unless this folder synced it last.
 
-    events: those of the resource, newest first. An update by a sync that was undone does not count.
+    An update by a sync that was undone does not count.
+
+    Args:
+        events: The resource's history, newest first.
     """
     changes: list[Event] = []
     for event in events:
-        restored = (undone_index(each.reason) for each in changes if each.op == "put")
+        restored = (undone_index(change.reason) for change in changes if change.op == "put")
         if event.reason.startswith(_REASON) and event.index in restored:
             continue
         if event.reason.startswith(_REASON) and (event.resource is None or label_of(event.resource, OWNER)):
@@ -94,13 +97,16 @@ def changes_since_sync(folder: str, events: Iterable[Event]) -> list[Event]:
 def foreign_owner(folder: str, stored: Document | None, changes: Sequence[Event]) -> str | None:
     """Return None if the folder may write a resource; otherwise the name of its folder, or "" if it has none.
 
-    changes: from `changes_since_sync`. A resource whose label was overwritten is still the folder's, but not one
-    that somebody deleted and created again, unless by `undo`.
+    A resource whose label was overwritten still belongs to the folder. One that was deleted and recreated does not,
+    unless `undo` recreated it.
+
+    Args:
+        changes: The result of `changes_since_sync`.
     """
     if stored is None or (owner := owner_of(stored)) == folder:
         return None
-    undone = {undone_index(each.reason) for each in changes}
-    is_same = all(each.op == "put" or each.index in undone for each in changes)
+    undone = {undone_index(event.reason) for event in changes}
+    is_same = all(event.op == "put" or event.index in undone for event in changes)
     return None if not owner and changes and is_same else owner
 
 

@@ -21,7 +21,11 @@ POLL_S = 0.2
 
 
 class Command(NamedTuple):
-    """A program with its arguments, whose exit status 0 means success. `timeout_flag` sets `timeout_s`."""
+    """A user's command, for which exit status 0 means success.
+
+    Attributes:
+        timeout_flag: The name of the flag that sets the timeout, for error messages.
+    """
 
     arguments: Sequence[str]
     timeout_s: float

@@ -133,7 +133,7 @@ class Deployment(Cluster):
         ]
 
     def owners(self) -> dict[str, str]:
-        """Return the service of each namespace and address; "" for the control plane. A shared one has its owner's."""
+        """Map each network namespace and address to the service that owns it; "" for the control plane."""
         owners: dict[str, str] = {}
         for container in sorted(
             self.containers, key=lambda container: (bool(container.role), not container.addresses)
@@ -174,7 +174,7 @@ class Deployment(Cluster):
         self.containers = [current[container.id] for container in self.containers]
 
     async def forget_jobs(self, affected: Collection[str] = ()) -> list[str]:
-        """Leave out the containers that have finished successfully, because a migration must not run again.
+        """Stop tracking the containers that have exited successfully, because a migration job must not run again.
 
         Args:
             affected: The services that a fault may have ended, which are no jobs.

@@ -98,7 +98,7 @@ def rules(fault: Fault, *, ipv6: bool) -> dict[str, list[str]]:
 
 
 def _listening_ports() -> set[int]:
-    """Return this namespace's TCP server ports. Conntrack does not know who opened a connection before it looked."""
+    """Return this namespace's listening TCP ports. Conntrack does not know the direction of older connections."""
     ports = set()
     for table in Path("/proc/net").glob("tcp*"):
         for line in table.read_text().splitlines()[1:]:

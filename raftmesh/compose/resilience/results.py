@@ -20,7 +20,7 @@ SLOWER_SHARE = 1 / 3
 class _Ranked(StrEnum):
     @property
     def rank(self) -> int:
-        """Grows from the best member to the worst."""
+        """The member's position, from 0 for the best to the highest for the worst."""
         return list(type(self)).index(self)
 
 

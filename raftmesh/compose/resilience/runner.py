@@ -31,7 +31,11 @@ RELAPSE_FACTOR = 10
 
 @dataclass(frozen=True)
 class Settings:
-    """The user's commands and limits. `excluded` names the services that are not even restarted."""
+    """The user's commands and time limits for a resilience test.
+
+    Attributes:
+        excluded: The services that are neither disturbed nor restarted.
+    """
 
     check: Command
     verify: Command | None
@@ -52,7 +56,12 @@ class Unstable(ComposeError):
 
 
 class _Recovery(NamedTuple):
-    """The time after which the check succeeded for good, or else the `obstacle` that remained."""
+    """The result of waiting for the application to recover.
+
+    Attributes:
+        seconds: The time until the check succeeded consistently; None if the application did not recover.
+        obstacle: The reason why it did not recover.
+    """
 
     seconds: float | None
     obstacle: str = ""
@@ -109,7 +118,10 @@ class _Load:
 
 
 class Runner:
-    """Fills a report. Its methods raise Interrupted, and ComposeError or EngineError if the test cannot go on."""
+    """The scenario runner, which records its results in a report.
+
+    Its methods raise Interrupted, and ComposeError or EngineError if the test cannot continue.
+    """
 
     def __init__(self, deployment: Deployment, shell: Shell, settings: Settings, report: Report) -> None:
         self._deployment = deployment

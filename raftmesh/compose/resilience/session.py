@@ -33,7 +33,7 @@ from raftmesh.compose.resilience.scenarios import (
 )
 
 INTERRUPTED = "it was interrupted"
-# The first estimate of a scenario's time beyond its fault. It weighs as much as so many measured scenarios.
+# The initial estimate of a scenario's time beyond its fault, and its weight as a number of measured scenarios.
 _OVERHEAD_S = 10.0
 _ESTIMATE_WEIGHT = 5
 

@@ -53,7 +53,7 @@ class Verifier:
             await asyncio.sleep(PAUSE_S)
 
     async def tolerate_damage(self, run_checks: Callable[[], Awaitable[object]], within_s: float) -> None:
-        """Take the last failure as known, and find out whether harmless checks change it."""
+        """Accept the last verification failure as the baseline, and test whether it stays constant without faults."""
         self._known_failure = self.failure
         await run_checks()
         if await self.verify(within_s) is Data.FAILED:

@@ -1,4 +1,4 @@
-"""ExternalService and VirtualOutbound: destinations, and the outbounds, host names and policies that refer to them.
+"""Translate ExternalServices and the references to them, and report the host names lost with VirtualOutbounds.
 
 The ExternalServices with one tag become one MeshExternalService, which stands in for the tag
 (mesh/proxies/external_access.py). Its labels name the clients that Kuma lets connect.
@@ -35,7 +35,7 @@ KIND = "MeshExternalService"
 
 
 def _group(mesh: OldMesh, tags: Tags) -> list[Document]:
-    return [each for each in mesh.of("ExternalService") if has_tags(tags, each["tags"])]
+    return [old for old in mesh.of("ExternalService") if has_tags(tags, old["tags"])]
 
 
 def _address(old: Given) -> tuple[str, int]:
@@ -44,18 +44,20 @@ def _address(old: Given) -> tuple[str, int]:
 
 
 def _name(mesh: OldMesh, text: str) -> str:
-    """A name for a MeshExternalService that the source does not have."""
+    """Derive a valid MeshExternalService name that is not yet used in the mesh."""
     name = re.sub("[^a-z0-9]+", "-", text.lower())[: SERVICE_NAME_CHARS_MAX - 4].strip("-")
-    taken = {each["name"] for each in (*mesh.of(KIND), *mesh.translations) if each["type"] == KIND}
+    taken = {item["name"] for item in (*mesh.of(KIND), *mesh.translations) if item["type"] == KIND}
     return next(
-        each for each in (name, *(f"{name}-{n}" for n in range(2, len(taken) + 3))) if each not in taken
+        candidate
+        for candidate in (name, *(f"{name}-{n}" for n in range(2, len(taken) + 3)))
+        if candidate not in taken
     )
 
 
 def translate_external_services(mesh: OldMesh) -> None:
     """Translate the ExternalServices. This comes first, as other translations refer to the results."""
     hosts: dict[str, str] = {}
-    for service in dict.fromkeys(each["tags"][SERVICE_TAG] for each in mesh.of("ExternalService")):
+    for service in dict.fromkeys(external["tags"][SERVICE_TAG] for external in mesh.of("ExternalService")):
         group = _group(mesh, {SERVICE_TAG: service})
         if name := _add(mesh, group, service):
             mesh.references[service] = name
@@ -72,7 +74,7 @@ def translate_external_services(mesh: OldMesh) -> None:
 def _add(mesh: OldMesh, group: Sequence[Document], service: str) -> str:
     """Add the MeshExternalService for the ExternalServices of a tag. Returns its name; "" if there is none."""
     first, name = group[0], _name(mesh, service)
-    same = [each for each in group if _tls(each) == _tls(first)]
+    same = [member for member in group if _tls(member) == _tls(first)]
     for old in group:
         if old not in same:
             text = f"gets no requests, as its TLS settings differ from those of {first['name']}, which has the same tag"
@@ -97,7 +99,7 @@ def _add(mesh: OldMesh, group: Sequence[Document], service: str) -> str:
     access = _access(mesh, group)
     if access is None or not mesh.add(first, KIND, name, spec, {STANDS_FOR: service, **access}):
         return ""
-    mesh.sources |= {(each["type"], each["name"]) for each in same}
+    mesh.sources |= {(member["type"], member["name"]) for member in same}
     return name
 
 
@@ -116,7 +118,7 @@ def _tls(old: Given) -> Document:
         **{name: tls.get(name) for name in ("caCert", "clientCert", "clientKey", "serverName")}
     )
     host = _address(old)[0]
-    if not is_ip(host):  # which is otherwise that of the first endpoint for all
+    if not is_ip(host):  # otherwise all endpoints get the first one's SNI
         verification.setdefault("serverName", host)
     renegotiation = some(allowRenegotiation=tls.get("allowRenegotiation"))
     return {"enabled": True, "verification": {"mode": mode} | verification} | renegotiation
@@ -132,20 +134,20 @@ def _permitted(mesh: OldMesh, old: Given) -> list[Tags]:
     )
     if choices:
         mesh.sources.add(("TrafficPermission", choices[-1].old["name"]))
-    return [exact(each) for each in selectors(choices[-1].old, "sources")] if choices else []
+    return [exact(source) for source in selectors(choices[-1].old, "sources")] if choices else []
 
 
 def _access(mesh: OldMesh, group: Sequence[Document]) -> dict[str, str] | None:
-    """The labels that give the same clients access as in Kuma; None if others would get it, too."""
+    """Return labels that grant access to the same clients as in Kuma; None if others would also gain access."""
     first, has_egress = group[0], mesh.has_mtls and mesh.routing("zoneEgress")
     # Without an egress, Kuma asks for a permission only where it applies TrafficRoutes.
-    each_one = [_permitted(mesh, each) for each in group] if has_egress or not mesh.outbounds_ignore else []
-    limited = [each for each in each_one if {} not in each]
+    permitted = [_permitted(mesh, old) for old in group] if has_egress or not mesh.outbounds_ignore else []
+    limited = [allowed for allowed in permitted if {} not in allowed]
     is_open = not limited
     if has_egress and (newer := _permissions_at_egress(mesh, first)):
-        elements = [element for each in newer for element in each["spec"].get("from") or ()]
-        is_open = {each["default"].get("action") for each in elements} == {"Allow"}
-        is_open = is_open and any(each["targetRef"]["kind"] == "Mesh" for each in elements)
+        elements = [element for policy in newer for element in policy["spec"].get("from") or ()]
+        is_open = {entry["default"].get("action") for entry in elements} == {"Allow"}
+        is_open = is_open and any(entry["targetRef"]["kind"] == "Mesh" for entry in elements)
     if mesh.routing("defaultForbidMeshExternalServiceAccess"):
         text = "the Mesh sets defaultForbidMeshExternalServiceAccess, which now applies to it; unset that"
         mesh.report("breaks", first, f"{text}, or allow each client with the label {DIRECT_FROM}SERVICE")
@@ -159,7 +161,7 @@ def _access(mesh: OldMesh, group: Sequence[Document]) -> dict[str, str] | None:
     if is_open:
         return {DIRECT: "true"}
     labels = {DIRECT: "false"}
-    for client in (each for clients in limited for each in clients):
+    for client in (selector for clients in limited for selector in clients):
         if client.keys() == {SERVICE_TAG} and all(client in clients for clients in limited):
             labels[DIRECT_FROM + client[SERVICE_TAG]] = "true"
         else:
@@ -179,7 +181,9 @@ def _permissions_at_egress(mesh: OldMesh, old: Given) -> list[Document]:
         )
 
     return [
-        each for each in mesh.in_force("MeshTrafficPermission") if each["spec"].get("from") and selects(each)
+        permission
+        for permission in mesh.in_force("MeshTrafficPermission")
+        if permission["spec"].get("from") and selects(permission)
     ]
 
 
@@ -205,8 +209,13 @@ def _report_outbounds(mesh: OldMesh, service: str, group: Sequence[Document]) ->
 
 
 def _keep_host(mesh: OldMesh, old: Given, name: str, port: int, hosts: dict[str, str]) -> None:
-    """Let redirected proxies resolve the real host name of an ExternalService to the MeshExternalService `name`,
-    which has `port`. hosts: the names that are taken, with their services."""
+    """Keep an ExternalService's real host name resolvable for transparent proxies, or report that it is lost.
+
+    Args:
+        name: The MeshExternalService to which the host name should resolve.
+        port: That service's port.
+        hosts: The host names already taken, with their services. Updated in place.
+    """
     host, own_port = _address(old)
     if old["networking"].get("disableHostDNSEntry") or (hosts.get(host), own_port) == (name, port):
         return
@@ -234,19 +243,19 @@ def _keep_host(mesh: OldMesh, old: Given, name: str, port: int, hosts: dict[str,
 
 
 def backend_ref(mesh: OldMesh, route: Given, tags: Tags) -> Document:
-    """Return the reference of a route to the destination with these tags."""
+    """Return a route's backendRef for the destination with these tags."""
     service, subset = tags[SERVICE_TAG], {tag: value for tag, value in tags.items() if tag != SERVICE_TAG}
     if service not in mesh.references:
         return {"kind": "MeshServiceSubset" if subset else "MeshService", "name": service} | some(tags=subset)
     group = _group(mesh, {SERVICE_TAG: service})
     if _group(mesh, tags) != group:
-        # A sidecar of Kuma that connects to them itself does not tell them apart either.
+        # Without an egress, a Kuma sidecar does not distinguish these endpoints by their tags either.
         is_same = route["type"] == "TrafficRoute" and not mesh.routing("zoneEgress")
         text = f"leads to all endpoints of {service}, whatever their tags; write a {KIND} for each subset"
         mesh.report("differs" if is_same else "breaks", route, text)
     if route["type"] == "MeshGatewayRoute" and mesh.outbounds_ignore:  # otherwise its labels restrict it
-        gateways = [exact(each) for each in selectors(route, "selectors")]
-        for clients in (_permitted(mesh, each) for each in group):
+        gateways = [exact(selector) for selector in selectors(route, "selectors")]
+        for clients in (_permitted(mesh, old) for old in group):
             if not all(any(has_tags(client, gateway) for client in clients) for gateway in gateways):
                 text = f"now reaches {service}, although no TrafficPermission allows that for its gateways"
                 mesh.report("breaks", route, f"{text}; remove that backend, or allow them")
@@ -254,11 +263,11 @@ def backend_ref(mesh: OldMesh, route: Given, tags: Tags) -> Document:
 
 
 def with_new_references(mesh: OldMesh, policy: Document) -> Document:
-    """A policy of a newer kind, with MeshExternalServices in its `to` instead of the tags of ExternalServices."""
+    """Rewrite a targetRef policy's `to` so that it refers to MeshExternalServices instead of ExternalService tags."""
 
     def renamed(value: Any, field: str = "") -> Any:
         if isinstance(value, list):
-            return [renamed(each, field) for each in value]
+            return [renamed(item, field) for item in value]
         if not isinstance(value, dict):
             return value
         is_tag = value.get("kind") in ("MeshService", "MeshServiceSubset") and not value.get("port")
@@ -283,11 +292,13 @@ def with_new_references(mesh: OldMesh, policy: Document) -> Document:
 
 
 def report_virtual_outbounds(mesh: OldMesh) -> None:
-    """Name the host names that are lost. A HostnameGenerator can neither choose a port nor a subset of a service."""
+    """Report the VirtualOutbound host names that are lost: a HostnameGenerator cannot select a port or a subset."""
     offered = (*mesh.offered, *({SERVICE_TAG: service} for service in mesh.references))
     for old in mesh.of("VirtualOutbound"):
         selected = (
-            tags for tags in offered if any(has_tags(each, tags) for each in selectors(old, "selectors"))
+            tags
+            for tags in offered
+            if any(has_tags(selector, tags) for selector in selectors(old, "selectors"))
         )
         names = sorted(filter(None, (_virtual_name(old["conf"], tags) for tags in selected)))
         text = f"is not translated, so these host names no longer resolve: {format_names(names) or 'none at present'}"
@@ -297,7 +308,7 @@ def report_virtual_outbounds(mesh: OldMesh) -> None:
 
 
 def _virtual_name(conf: Given, tags: Tags) -> str:
-    keys = {each["name"]: each.get("tagKey") or each["name"] for each in conf.get("parameters") or ()}
+    keys = {param["name"]: param.get("tagKey") or param["name"] for param in conf.get("parameters") or ()}
     if not all(key in tags for key in keys.values()):
         return ""
     template = f"{conf.get('host')}:{conf.get('port')}"

@@ -1,6 +1,6 @@
-"""MeshGatewayRoute: a MeshHTTPRoute or MeshTCPRoute for each MeshGateway that it selects.
+"""Translate a MeshGatewayRoute into a MeshHTTPRoute or MeshTCPRoute for each MeshGateway that it selects.
 
-Both generations combine all routes of a listener, and try the most specific rule first.
+Legacy and current routes both combine all routes of a listener, and try the most specific rule first.
 """
 
 from __future__ import annotations
@@ -41,27 +41,31 @@ def translate_gateway_routes(mesh: OldMesh) -> None:
             (gateway, selector)
             for gateway in mesh.of("MeshGateway")
             for selector in selectors(old, "selectors")
-            if any(agree(selector, each) for each in selectors(gateway, "selectors"))
+            if any(agree(selector, tag_set) for tag_set in selectors(gateway, "selectors"))
         ]
         if not selected:
             mesh.report("unused", old, "selects no MeshGateway")
         for gateway, selector in selected:
             own = {"kind": "MeshGateway", "name": gateway["name"]}
-            if newer := next((each for each in mesh.in_force(kind) if has_tags(own, target_of(each))), None):
+            if newer := next(
+                (route for route in mesh.in_force(kind) if has_tags(own, target_of(route))), None
+            ):
                 mesh.report("unused", old, f"{title(newer)} replaces it at {title(gateway)}")
                 continue
-            # What the MeshGateway requires of all its proxies needs no repetition.
+            # Omit the tags that the MeshGateway's own selectors already require.
             required = selectors(gateway, "selectors")
             tags = {
                 tag: value
                 for tag, value in selector.items()
-                if not all(has_tags({tag: value}, each) for each in required)
+                if not all(has_tags({tag: value}, tag_set) for tag_set in required)
             }
             to: Document = {"targetRef": {"kind": "Mesh"}} | (
                 _http(mesh, old) if kind == "MeshHTTPRoute" else _tcp(mesh, old)
             )
             listeners = [
-                each for each in gateway["conf"]["listeners"] if agree(selector, each.get("tags") or {})
+                listener
+                for listener in gateway["conf"]["listeners"]
+                if agree(selector, listener.get("tags") or {})
             ]
             _add_redirect_ports(mesh, old, to["rules"], listeners)
             if "hostnames" in to:
@@ -73,9 +77,11 @@ def translate_gateway_routes(mesh: OldMesh) -> None:
 def _add_redirect_ports(
     mesh: OldMesh, old: Given, rules: Sequence[Given], listeners: Sequence[Given]
 ) -> None:
-    """A redirect of the legacy kind without a port leads to the port of its listener."""
-    ports = sorted({each["port"] for each in listeners if each.get("protocol") in ("HTTP", "HTTPS")})
-    for redirect in (each for rule in rules for each in rule["default"].get("filters") or ()):
+    """Set the listener's port on each redirect that has none, as MeshGatewayRoute does implicitly."""
+    ports = sorted(
+        {listener["port"] for listener in listeners if listener.get("protocol") in ("HTTP", "HTTPS")}
+    )
+    for redirect in (route_filter for rule in rules for route_filter in rule["default"].get("filters") or ()):
         if redirect["type"] != "RequestRedirect" or "port" in redirect["requestRedirect"]:
             continue
         if len(ports) == 1:
@@ -91,19 +97,22 @@ def _add_redirect_ports(
 def _closing_rule(
     mesh: OldMesh, old: Given, listeners: Sequence[Given], selector: Tags
 ) -> Iterator[Document]:
-    """The last rule of a route with host names. At a listener for all hosts, Kuma does not leave the requests that
-    such routes do not match to the routes for other host names, but MeshHTTPRoutes do."""
+    """Yield a final catch-all rule, if one is needed to stop unmatched requests from reaching wider routes.
+
+    At a wildcard listener, a request that a MeshGatewayRoute with host names does not match never falls through to the
+    routes for other host names. With MeshHTTPRoutes, it does.
+    """
     own = old["conf"]["http"]
     everything = {"path": {"type": "PathPrefix", "value": "/"}}
-    is_complete = any(_match(each) == everything for rule in own["rules"] for each in rule["matches"])
+    is_complete = any(_match(match) == everything for rule in own["rules"] for match in rule["matches"])
     wider = [
         other["name"]
         for other in mesh.of("MeshGatewayRoute")
-        if "http" in other["conf"] and any(agree(each, selector) for each in selectors(other, "selectors"))
+        if "http" in other["conf"] and any(agree(tags, selector) for tags in selectors(other, "selectors"))
         for pattern in other["conf"]["http"].get("hostnames") or ("*",)
-        if any(pattern != each and fnmatch(each, pattern) for each in own["hostnames"])
+        if any(pattern != host and fnmatch(host, pattern) for host in own["hostnames"])
     ]
-    if wider and any(each.get("hostname", "*") != "*" for each in listeners):
+    if wider and any(listener.get("hostname", "*") != "*" for listener in listeners):
         text = f"its rules now precede those of {format_names(wider)}, which get the requests that they do not match"
         mesh.report("differs", old, f"{text}; repeat the rules of those that should come first")
     elif wider and not is_complete:
@@ -125,15 +134,17 @@ def _ref(mesh: OldMesh, old: Given, destination: Tags) -> Document:
 
 
 def _refs(mesh: OldMesh, old: Given, backends: Sequence[Given]) -> list[Document]:
-    """The only backend needs no weight."""
+    """Return the weighted backendRefs of a rule. A sole backend has weight 1 by default."""
     return [
-        _ref(mesh, old, each["destination"]) | {"weight": each.get("weight") or int(len(backends) == 1)}
-        for each in backends
+        _ref(mesh, old, backend["destination"]) | {"weight": backend.get("weight") or int(len(backends) == 1)}
+        for backend in backends
     ]
 
 
 def _tcp(mesh: OldMesh, old: Given) -> Document:
-    backends = [each for rule in old["conf"]["tcp"].get("rules") or () for each in rule.get("backends") or ()]
+    backends = [
+        backend for rule in old["conf"]["tcp"].get("rules") or () for backend in rule.get("backends") or ()
+    ]
     return {"rules": [{"default": {"backendRefs": _refs(mesh, old, backends)}}]}
 
 
@@ -141,10 +152,14 @@ def _http(mesh: OldMesh, old: Given) -> Document:
     http, rules = old["conf"]["http"], []
     for position, rule in enumerate(http.get("rules") or ()):
         refs = _refs(mesh, old, rule.get("backends") or ())
-        filters = [made for each in rule.get("filters") or () for made in _filters(mesh, old, position, each)]
+        filters = [
+            made
+            for old_filter in rule.get("filters") or ()
+            for made in _filters(mesh, old, position, old_filter)
+        ]
         # One rule for each match: a replaced prefix requires that all matches of a rule are prefixes.
         default = {"filters": filters} | some(backendRefs=refs)
-        rules += [{"matches": [_match(each)], "default": default} for each in rule.get("matches") or ()]
+        rules += [{"matches": [_match(match)], "default": default} for match in rule.get("matches") or ()]
     hostnames = http.get("hostnames") or ()
     return some(hostnames=[] if "*" in hostnames else list(hostnames)) | {"rules": rules}
 
@@ -162,8 +177,10 @@ def _match(match: Given) -> Document:
     return some(
         path=path,
         method=match.get("method") if match.get("method") != "NONE" else None,
-        headers=[_condition({**each, "name": each["name"].lower()}) for each in match.get("headers") or ()],
-        queryParams=[_condition(each) for each in match.get("queryParameters") or ()],
+        headers=[
+            _condition({**header, "name": header["name"].lower()}) for header in match.get("headers") or ()
+        ],
+        queryParams=[_condition(param) for param in match.get("queryParameters") or ()],
     )
 
 
@@ -183,8 +200,8 @@ def _filters(mesh: OldMesh, old: Given, position: int, given: Given) -> Iterator
         headers = given.get(f"{side}Header") or {}
         changes = {
             field: [
-                {"name": each["name"].lower(), "value": each.get("value", "")}
-                for each in headers.get(field) or ()
+                {"name": header["name"].lower(), "value": header.get("value", "")}
+                for header in headers.get(field) or ()
             ]
             for field in ("set", "add")
         }

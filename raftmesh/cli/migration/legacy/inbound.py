@@ -1,4 +1,4 @@
-"""TrafficPermission, RateLimit and FaultInjection: what a server does with the requests of certain clients."""
+"""Translate the legacy inbound policies: TrafficPermission, RateLimit and FaultInjection."""
 
 from __future__ import annotations
 
@@ -55,10 +55,12 @@ def _sidecars(choices: Sequence[Choice], position: int) -> Document:
 
 
 def translate_permissions(mesh: OldMesh) -> None:
-    """Each translation first denies all clients, so that less specific ones allow nobody.
+    """Translate TrafficPermissions into MeshTrafficPermissions.
 
-    Kuma ignores TrafficPermissions at an inbound that a MeshTrafficPermission or a MeshIdentity selects. So where
-    one of these might, the translation names the inbounds that exist, without those.
+    Each translation first denies all clients, so that it inherits none from less specific ones.
+
+    Kuma ignores TrafficPermissions at an inbound that a MeshTrafficPermission or a MeshIdentity selects. Where one of
+    these might apply, the translation is therefore narrowed to the other existing inbounds.
     """
     newer = [*mesh.in_force(PERMISSION), *_identities(mesh)]
     if overriding := next(filter(selects_all_sidecars, newer), None):
@@ -66,13 +68,13 @@ def translate_permissions(mesh: OldMesh) -> None:
             mesh.report("unused", old, f"{title(overriding)} overrides it at all inbounds")
         return
     choices = by_proxy(mesh, "TrafficPermission", "destinations")
-    choices = [each for each in choices if not _is_external(mesh, each)]
+    choices = [candidate for candidate in choices if not _is_external(mesh, candidate)]
     if newer and choices:
         choices = _without_inbounds_of(mesh, choices, newer)
     for position, choice in enumerate(choices):
-        sources = (_clients(exact(each)) for each in selectors(choice.old, "sources"))
-        allowed = [{"targetRef": each, "default": {"action": "Allow"}} for each in sources]
-        is_open = any(each["targetRef"] == _DENY_ALL["targetRef"] for each in allowed)
+        sources = (_clients(exact(selector)) for selector in selectors(choice.old, "sources"))
+        allowed = [{"targetRef": source, "default": {"action": "Allow"}} for source in sources]
+        is_open = any(entry["targetRef"] == _DENY_ALL["targetRef"] for entry in allowed)
         spec = {
             "targetRef": _sidecars(choices, position),
             "from": allowed if is_open else [_DENY_ALL, *allowed],
@@ -88,7 +90,7 @@ def _is_external(mesh: OldMesh, choice: Choice) -> bool:
 
 
 def _identities(mesh: OldMesh) -> Iterator[Document]:
-    """The MeshIdentities in the form of policies."""
+    """Yield the MeshIdentities with their selectors as targetRefs, so that they can be matched like policies."""
     for identity in mesh.of("MeshIdentity"):
         if (selector := (identity["spec"].get("selector") or {}).get("dataplane")) is not None:
             yield identity | {
@@ -103,23 +105,24 @@ def _item(document: Given, spec: Given) -> Item:
 
 
 def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequence[Given]) -> list[Choice]:
-    """The choices for the services that exist, but not for an inbound that one of `newer` selects."""
-    view, policies = View.empty(), [_item(each, {"targetRef": target_of(each)}) for each in newer]
+    """Narrow the choices to the existing services, excluding the inbounds that a newer policy selects."""
+    view, policies = View.empty(), [_item(document, {"targetRef": target_of(document)}) for document in newer]
     taken: list[Tags] = []
     free: list[Tags] = []
     for dataplane in mesh.of("Dataplane"):
         proxy = proxy_of(view, _item(dataplane, {"networking": networking_of(dataplane)}))
-        selected = {each for policy in policies for each in consider(view, policy, proxy).endpoints}
+        selected = {inbound for policy in policies for inbound in consider(view, policy, proxy).endpoints}
         for endpoint in proxy.endpoints:
             (taken if endpoint in selected else free).append(endpoint.tags)
     kept = []
     for tags in free:
-        choice = next((each for each in reversed(choices) if has_tags(each.tags, tags)), None)
+        choice = next((candidate for candidate in reversed(choices) if has_tags(candidate.tags, tags)), None)
         if choice is None or SERVICE_TAG not in tags:
             continue
         candidates = ({**choice.tags, SERVICE_TAG: tags[SERVICE_TAG]}, tags)
         narrow = next(
-            (each for each in candidates if not any(has_tags(each, other) for other in taken)), None
+            (selector for selector in candidates if not any(has_tags(selector, other) for other in taken)),
+            None,
         )
         if narrow is None:
             text = f"no longer allows clients of some instances of {tags[SERVICE_TAG]}, as no tag separates them from"
@@ -128,15 +131,20 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
             )
         else:
             kept.append(replace(choice, tags=narrow))
-    # Future instances of these services, for which a more specific choice decides.
+    # Also cover future instances of these services that match a more specific choice.
     kept += [
-        replace(choice, tags={**choice.tags, **each.tags})
-        for each in rank_choices(kept)
+        replace(choice, tags={**choice.tags, **narrowed.tags})
+        for narrowed in rank_choices(kept)
         for choice in choices
-        if choice.rank >= each.rank and choice.old is not each.old and agree(choice.tags, each.tags)
+        if choice.rank >= narrowed.rank
+        and choice.old is not narrowed.old
+        and agree(choice.tags, narrowed.tags)
     ]
     for choice in choices:
-        services = format_names(each.tags[SERVICE_TAG] for each in kept if each.old is choice.old) or "none"
+        services = (
+            format_names(narrowed.tags[SERVICE_TAG] for narrowed in kept if narrowed.old is choice.old)
+            or "none"
+        )
         text = (
             f"is translated only for the present services that {format_names(map(title, newer))} leave to it "
             f"({services})"
@@ -151,10 +159,12 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
 
 
 def _by_server(mesh: OldMesh, kind: str) -> Iterator[tuple[Choice, Tags]]:
-    """(choice of a server, selector of clients), ranked by the clients only."""
+    """Yield (choice of servers, client tags) for each selector pair of a kind. Only the client selector is ranked."""
     for old in mesh.of(kind):
         for destination in selectors(old, "destinations"):
-            external = [each for each in mesh.of("ExternalService") if has_tags(destination, each["tags"])]
+            external = [
+                service for service in mesh.of("ExternalService") if has_tags(destination, service["tags"])
+            ]
             if external and (not mesh.outbounds_ignore or mesh.routing("zoneEgress")):
                 text = f"no longer applies to {format_names(map(title, external))}"
                 remedy = f"use a Dataplane with a ZoneEgress listener, and give it a Mesh{kind}"
@@ -166,7 +176,10 @@ def _by_server(mesh: OldMesh, kind: str) -> Iterator[tuple[Choice, Tags]]:
 
 
 def translate_rate_limits(mesh: OldMesh) -> None:
-    """A client gets the limit whose source is the most specific. MeshRateLimit knows clients by their identity."""
+    """Translate RateLimits into MeshRateLimits, which match clients by SPIFFE ID.
+
+    A client gets the limit whose source selector is the most specific.
+    """
     translated = []
     for choice, source in _by_server(mesh, "RateLimit"):
         if source.keys() - {SERVICE_TAG} or (source and (not mesh.has_mtls or mesh.of("MeshIdentity"))):
@@ -193,13 +206,18 @@ def translate_rate_limits(mesh: OldMesh) -> None:
 
 
 def translate_faults(mesh: OldMesh) -> None:
-    """All FaultInjections that match inject their faults, but only the last MeshFaultInjection does. So each
-    combination of overlapping selectors gets a policy with the faults of all."""
+    """Translate FaultInjections into MeshFaultInjections.
+
+    All matching FaultInjections apply, but only the last matching MeshFaultInjection does. Each combination of
+    overlapping selectors therefore gets a policy with all of their faults.
+    """
     pairs = [pair for pair in _by_server(mesh, "FaultInjection") if not _is_external(mesh, pair[0])]
     pairs.sort(key=lambda pair: pair[0].name)
     combined: list[tuple[Tags, Tags]] = []
     for choice, source in pairs:
-        overlapping = [each for each in combined if agree(each[0], choice.tags) and agree(each[1], source)]
+        overlapping = [
+            known for known in combined if agree(known[0], choice.tags) and agree(known[1], source)
+        ]
         if len(combined) + len(overlapping) > FAULT_COMBINATIONS_MAX:
             text = "overlaps with too many others, so only one of them injects its faults where they do; merge them"
             mesh.report("differs", choice.old, text)
@@ -209,16 +227,18 @@ def translate_faults(mesh: OldMesh) -> None:
                 combined.append(both)
     for server, client in combined:
         applying = [
-            each for each, source in pairs if has_tags(each.tags, server) and has_tags(source, client)
+            candidate
+            for candidate, source in pairs
+            if has_tags(candidate.tags, server) and has_tags(source, client)
         ]
-        olds = list({each.old["name"]: each.old for each in applying}.values())
+        olds = list({match.old["name"]: match.old for match in applying}.values())
         name = Choice(olds[0], server, repr(sorted(client.items())), rank_of(server, client)).name
         spec = {
             "targetRef": {"kind": "MeshSubset", "proxyTypes": ["Sidecar"]} | some(tags=dict(server)),
-            "from": [{"targetRef": _clients(client), "default": {"http": [_fault(each) for each in olds]}}],
+            "from": [{"targetRef": _clients(client), "default": {"http": [_fault(old) for old in olds]}}],
         }
         if mesh.add(olds[0], "MeshFaultInjection", name, spec):
-            mesh.sources |= {("FaultInjection", each["name"]) for each in olds}
+            mesh.sources |= {("FaultInjection", old["name"]) for old in olds}
 
 
 def _fault(old: Given) -> Document:

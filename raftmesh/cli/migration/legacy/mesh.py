@@ -24,10 +24,12 @@ HTTP_PROTOCOLS = ("http", "http2", "grpc")
 
 
 class Difference(NamedTuple):
-    """How a resource of the source fares differently here. text: what happens, and the remedy.
+    """A change in a resource's behaviour that the migration causes.
 
-    effect: "breaks" if requests would fail, go elsewhere or escape a limit; "differs" if they might; "unused" if the
-    resource has no effect in Kuma.
+    Attributes:
+        effect: "breaks" if requests would fail, go elsewhere or escape a limit; "differs" if they might; "unused" if
+            the resource has no effect in Kuma.
+        text: The consequence and the remedy.
     """
 
     effect: Literal["breaks", "differs", "unused"]
@@ -36,9 +38,13 @@ class Difference(NamedTuple):
 
 
 class OldMesh:
-    """document: the Mesh. translations, sources: what was written so far, and from which (kind, name).
+    """A source mesh with its resources, and the results of translating its legacy policies.
 
-    references: for each tag of an ExternalService, the name of the MeshExternalService that replaces it.
+    Attributes:
+        document: The Mesh resource.
+        translations: The documents generated so far.
+        sources: The (kind, name) of each legacy resource from which they were generated.
+        references: The name of the MeshExternalService that replaces each ExternalService's service tag.
     """
 
     def __init__(self, document: Given, resources: Iterable[Document]) -> None:
@@ -57,13 +63,15 @@ class OldMesh:
         return self._by_kind[kind]
 
     def in_force(self, kind: str) -> list[Document]:
-        """Return the policies of a newer kind, without shadow policies."""
+        """Return the policies of a targetRef kind, except shadow policies."""
         return [
-            each for each in self.of(kind) if (each.get("labels") or {}).get("kuma.io/effect") != "shadow"
+            policy
+            for policy in self.of(kind)
+            if (policy.get("labels") or {}).get("kuma.io/effect") != "shadow"
         ]
 
     def for_all_destinations(self, kind: str) -> Iterator[tuple[Document, Given]]:
-        """(policy, config) of the policies of a newer kind that apply to all outbounds of all sidecars."""
+        """Yield (policy, config) for the policies of a targetRef kind that apply to all outbounds of all sidecars."""
         for policy in filter(selects_all_sidecars, self.in_force(kind)):
             for element in policy["spec"].get("to") or ():
                 if element["targetRef"]["kind"] == "Mesh":
@@ -81,7 +89,7 @@ class OldMesh:
         """The MeshHTTPRoutes and MeshTCPRoutes for sidecars. Kuma ignores legacy policies at the outbounds of these."""
         routes = (*self.in_force("MeshHTTPRoute"), *self.in_force("MeshTCPRoute"))
         return [
-            each for each in routes if each["spec"].get("to") and target_of(each)["kind"] != "MeshGateway"
+            route for route in routes if route["spec"].get("to") and target_of(route)["kind"] != "MeshGateway"
         ]
 
     @cached_property
@@ -98,14 +106,14 @@ class OldMesh:
         offered = [tags for dataplane in self.of("Dataplane") for tags in tags_of(dataplane)]
         for ingress in self.of("ZoneIngress"):
             services = ingress.get("availableServices") or ()
-            offered += [each.get("tags") or {} for each in services if each.get("mesh") == self.name]
+            offered += [service.get("tags") or {} for service in services if service.get("mesh") == self.name]
         return list({tuple(sorted(tags.items())): tags for tags in offered}.values())
 
     @cached_property
     def protocols(self) -> Mapping[str, str]:
         """The protocol of each service that is offered now, external ones included."""
         protocols: dict[str, str] = {}
-        for tags in (*self.offered, *(each["tags"] for each in self.of("ExternalService"))):
+        for tags in (*self.offered, *(old["tags"] for old in self.of("ExternalService"))):
             protocol, service = tags.get(PROTOCOL_TAG, "tcp").lower(), tags.get(SERVICE_TAG, "")
             protocols[service] = protocol if protocols.get(service, protocol) == protocol else "tcp"
         protocols.pop("", None)
@@ -114,13 +122,15 @@ class OldMesh:
     @cached_property
     def redirected(self) -> list[str]:
         """The Dataplanes with transparent proxying, which find their destinations by host name and address."""
-        return [each["name"] for each in self.of("Dataplane") if "transparentProxying" in networking_of(each)]
+        return [
+            proxy["name"] for proxy in self.of("Dataplane") if "transparentProxying" in networking_of(proxy)
+        ]
 
     def outbounds(self) -> Iterator[tuple[Document, Given]]:
         """(Dataplane, outbound) of all outbounds that name their destination by tags."""
         for dataplane in self.of("Dataplane"):
             listed = networking_of(dataplane).get("outbound") or ()
-            yield from ((dataplane, each) for each in listed if each.get("tags"))
+            yield from ((dataplane, outbound) for outbound in listed if outbound.get("tags"))
 
     def report(self, effect: Literal["breaks", "differs", "unused"], old: Given, text: str) -> None:
         self.differences[Difference(effect, f"{old['type']} {self.name}/{old['name']}", text)] = None
@@ -151,7 +161,7 @@ def errors_of(document: Given) -> str:
 
 
 def _with_decimals(value: Any) -> Any:
-    """Fractions as strings, as the newer kinds have them."""
+    """Convert all floats in a JSON value to strings, as targetRef policies require."""
     if isinstance(value, Mapping):
         return {name: _with_decimals(inner) for name, inner in value.items()}
     if isinstance(value, list):
@@ -167,7 +177,7 @@ def tags_of(dataplane: Given) -> list[Tags]:
     """Return the tags of each inbound of a Dataplane, or of its gateway."""
     networking = networking_of(dataplane)
     parts = (*(networking.get("inbound") or ()), networking.get("gateway") or {})
-    return [each["tags"] for each in parts if each.get("tags")]
+    return [part["tags"] for part in parts if part.get("tags")]
 
 
 def target_of(policy: Given) -> Given:
@@ -198,7 +208,7 @@ def some(**fields: Any) -> Document:
 
 
 def header_changes(added: Iterable[Given]) -> Document:
-    """Headers to add, or to set in place of others."""
+    """Convert legacy header entries into the `add` and `set` lists of a header modifier."""
     changes: dict[str, list[Document]] = {"add": [], "set": []}
     for entry in added:
         header = entry.get("header") or entry

@@ -1,4 +1,4 @@
-"""From "the most specific policy applies alone" to "all policies are merged".
+"""Reproduce legacy precedence, where only the most specific policy applies, with policies that are merged.
 
 A legacy policy is split into `Choice`s, one for each combination of its selectors. Kuma ranks these by the number of
 their tags, then of those without a wildcard, then by age, the newest first. Each becomes a policy whose name sorts in
@@ -26,9 +26,13 @@ _LAST_TIME_MS = 16**11 - 1
 
 @dataclass(frozen=True, eq=False)
 class Choice:
-    """A legacy policy for the proxies with some tags, and one destination service ("": all).
+    """One combination of a legacy policy's selectors.
 
-    rank: the number of tags in its selectors, and of those without a wildcard.
+    Attributes:
+        old: The legacy policy.
+        tags: The tags of the selected proxies.
+        service: The destination service, or "" for all.
+        rank: The specificity: the number of selector tags, and the number of those without a wildcard.
     """
 
     old: Given
@@ -38,7 +42,7 @@ class Choice:
 
     @property
     def name(self) -> str:
-        """The name of its translation: after those of the operator, the most specific first, then the newest.
+        """The translation's name. It sorts after user-written policies, the most specific first, then the newest.
 
         It depends on no other policy, so a repeated migration updates the same resource.
         """
@@ -60,7 +64,7 @@ def agree(one: Tags, other: Tags) -> bool:
 
 
 def selectors(old: Given, field: str) -> list[Tags]:
-    return [each.get("match") or {} for each in old.get(field) or ()]
+    return [selector.get("match") or {} for selector in old.get(field) or ()]
 
 
 def exact(selector: Tags) -> dict[str, str]:
@@ -69,41 +73,48 @@ def exact(selector: Tags) -> dict[str, str]:
 
 
 def rank_of(*parts: Tags) -> tuple[int, int]:
-    return sum(map(len, parts)), sum(len(exact(each)) for each in parts)
+    return sum(map(len, parts)), sum(len(exact(part)) for part in parts)
 
 
 def rank_choices(choices: Iterable[Choice]) -> list[Choice]:
-    """Return the choices, the least specific first. Of those with the same selectors, only the one that applies."""
+    """Sort choices with the least specific first. Among those with equal selectors, keep only the winner."""
     last = {
-        (tuple(sorted(each.tags.items())), each.service): each
-        for each in sorted(choices, key=lambda each: each.name, reverse=True)
+        (tuple(sorted(choice.tags.items())), choice.service): choice
+        for choice in sorted(choices, key=lambda choice: choice.name, reverse=True)
     }
-    return sorted(last.values(), key=lambda each: each.name, reverse=True)
+    return sorted(last.values(), key=lambda choice: choice.name, reverse=True)
 
 
 def below(choices: Sequence[Choice], position: int) -> list[Choice]:
     """Return the less specific choices that overlap with one."""
-    return [each for each in choices[:position] if each.overlaps(choices[position])]
+    return [choice for choice in choices[:position] if choice.overlaps(choices[position])]
 
 
 def proxies(mesh: OldMesh, old: Given, selector: Tags) -> list[Tags]:
-    """Return a selector as sets of exact tags. The newer kinds have no wildcards, so the present values count."""
+    """Expand a selector's wildcards into the tag values now in use, since targetRef policies have no wildcards."""
     open_tags = [tag for tag, value in selector.items() if value == ANY and tag != SERVICE_TAG]
     if not open_tags:
         return [exact(selector)]
     combinations = {
         tuple(tags[tag] for tag in open_tags) for tags in mesh.offered if has_tags(selector, tags)
     }
-    values = format_names("/".join(each) for each in sorted(combinations)) or "none"
+    values = format_names("/".join(combination) for combination in sorted(combinations)) or "none"
     text = (
         f"selects any value of {', '.join(open_tags)}, but its translation only the present ones ({values})"
     )
     mesh.report("differs", old, f"{text}; copy the translation for each new value")
-    return [exact(selector) | dict(zip(open_tags, each, strict=True)) for each in sorted(combinations)]
+    return [
+        exact(selector) | dict(zip(open_tags, combination, strict=True))
+        for combination in sorted(combinations)
+    ]
 
 
 def by_proxy(mesh: OldMesh, kind: str, field: str) -> list[Choice]:
-    """The ranked choices of a kind of which one policy applies to a proxy or inbound. field: has the selectors."""
+    """Return the ranked choices for a legacy kind of which only one policy applies per proxy or inbound.
+
+    Args:
+        field: The policy field that holds the selectors.
+    """
     return rank_choices(
         Choice(old, tags, "", rank_of(selector))
         for old in mesh.of(kind)
@@ -113,7 +124,7 @@ def by_proxy(mesh: OldMesh, kind: str, field: str) -> list[Choice]:
 
 
 def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
-    """Return the ranked choices of policies of which one applies to the requests of a proxy to a service."""
+    """Return the ranked choices for legacy policies of which only one applies per proxy and destination service."""
     choices = []
     for old in policies:
         for destination in selectors(old, "destinations"):
@@ -130,21 +141,31 @@ def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
 
 def for_service(choices: Sequence[Choice], service: str) -> list[Choice]:
     """Return the ranked choices that apply to one destination."""
-    return rank_choices(replace(each, service=service) for each in choices if each.service in ("", service))
+    return rank_choices(
+        replace(choice, service=service) for choice in choices if choice.service in ("", service)
+    )
 
 
 def top_level(choices: Sequence[Choice], position: int) -> Document:
-    """The targetRef of a choice. A MeshSubset takes precedence over the Mesh whatever the names are, so a choice for
-    all proxies is a MeshSubset without tags if it has to take precedence over one."""
+    """Return the top-level targetRef for a choice.
+
+    A MeshSubset takes precedence over Mesh regardless of policy names. A choice for all proxies therefore becomes a
+    MeshSubset without tags if it has to override one.
+    """
     if tags := choices[position].tags:
         return {"kind": "MeshSubset", "tags": dict(tags)}
-    return {"kind": "MeshSubset" if any(each.tags for each in choices[:position]) else "Mesh"}
+    return {"kind": "MeshSubset" if any(choice.tags for choice in choices[:position]) else "Mesh"}
 
 
 def with_resets(
     config: Given, inherited: Given, defaults: Given, lost: list[str], path: str = ""
 ) -> Document:
-    """A config with the default value of each field that only `inherited` sets. lost: gets those without a default."""
+    """Return a config that resets to its default each field that it would otherwise inherit.
+
+    Args:
+        inherited: The config of a less specific policy.
+        lost: Receives the paths of the fields that have no default, and so cannot be reset.
+    """
     result = dict(config)
     for field, value in inherited.items():
         default: Any = defaults.get(field)

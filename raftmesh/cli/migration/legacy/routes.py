@@ -1,4 +1,4 @@
-"""TrafficRoute: MeshHTTPRoute, MeshTCPRoute and MeshLoadBalancingStrategy.
+"""Translate TrafficRoutes into MeshHTTPRoutes, MeshTCPRoutes and MeshLoadBalancingStrategies.
 
 A TrafficRoute uses its first rule that matches, and its prefixes end anywhere. A MeshHTTPRoute uses the most specific
 rule, and its prefixes end at a slash; among regular expressions it tries the longest first. So paths become regular
@@ -45,14 +45,17 @@ def translate_routes(mesh: OldMesh) -> None:
     choices = by_connection(mesh, mesh.of("TrafficRoute"))
     _report_reach(mesh, choices)
     _translate_balancers(mesh, choices)
-    services = {each.service for each in choices if not _is_direct(each.old)}
+    services = {route.service for route in choices if not _is_direct(route.old)}
     if "" in services:
-        services |= {*mesh.protocols, *(each["tags"].get(SERVICE_TAG, "") for _, each in mesh.outbounds())}
+        services |= {
+            *mesh.protocols,
+            *(outbound["tags"].get(SERVICE_TAG, "") for _, outbound in mesh.outbounds()),
+        }
     for service in sorted(services - {""}):
         own = for_service(choices, service)
         rules: dict[Choice, list[Document]] = {}
         for position, choice in enumerate(own):
-            inherited = [rule for each in below(own, position) for rule in rules.get(each, ())]
+            inherited = [rule for wider in below(own, position) for rule in rules.get(wider, ())]
             if inherited or not _is_direct(choice.old):
                 rules[choice] = _rules(mesh, choice, inherited)
                 _add(mesh, choice, top_level(own, position), rules[choice])
@@ -62,7 +65,7 @@ def _report_reach(mesh: OldMesh, choices: Sequence[Choice]) -> None:
     for route in mesh.newer_routes:
         text = "Kuma ignores legacy routes and outbound policies at the proxies that it selects, but their translations"
         mesh.report("differs", route, f"{text} apply there; narrow those that should not")
-    if choices and all(each.tags or each.service for each in choices):
+    if choices and all(ranked.tags or ranked.service for ranked in choices):
         text = "Kuma drops requests for which there is no TrafficRoute; now they reach their destination"
         mesh.report("differs", mesh.document, f"{text} unless a MeshTrafficPermission denies them")
     for choice in choices:
@@ -73,13 +76,13 @@ def _report_reach(mesh: OldMesh, choices: Sequence[Choice]) -> None:
 
 def _splits(conf: Given) -> list[Given]:
     splits = conf.get("split") or [{"weight": 1, "destination": conf.get("destination") or {}}]
-    return [each for each in splits if each.get("weight")]
+    return [split for split in splits if split.get("weight")]
 
 
 def _is_direct(old: Given) -> bool:
-    """Whether a route leads all requests to where the client sent them."""
+    """Return whether a TrafficRoute has no HTTP rules and leaves the destination unchanged."""
     conf = old.get("conf") or {}
-    return not conf.get("http") and not any(exact(each["destination"]) for each in _splits(conf))
+    return not conf.get("http") and not any(exact(split["destination"]) for split in _splits(conf))
 
 
 def _refs(mesh: OldMesh, choice: Choice, conf: Given) -> list[Document]:
@@ -94,7 +97,7 @@ def _refs(mesh: OldMesh, choice: Choice, conf: Given) -> list[Document]:
 
 
 def _add(mesh: OldMesh, choice: Choice, target: Given, rules: list[Document]) -> None:
-    """Add the routes for the protocol of the service; for both if no proxy offers it now."""
+    """Add a MeshHTTPRoute or MeshTCPRoute, by the service's protocol; both if the service has no instance now."""
     old, service = choice.old, choice.service
     protocol = mesh.protocols.get(service)
     external = mesh.references.get(service)
@@ -128,40 +131,50 @@ def _add(mesh: OldMesh, choice: Choice, target: Given, rules: list[Document]) ->
 
 
 def _rules(mesh: OldMesh, choice: Choice, inherited: Sequence[Document]) -> list[Document]:
-    """The rules of one route. inherited: those of less specific routes, none of which may apply."""
+    """Return the MeshHTTPRoute rules for one TrafficRoute.
+
+    Args:
+        inherited: The rules of less specific routes, all of which must be overridden.
+    """
     conf = choice.old["conf"]
     given = conf.get("http") or ()
-    by_prefix = any("rewritePrefix" in ((each.get("modify") or {}).get("path") or {}) for each in given)
+    by_prefix = any(
+        "rewritePrefix" in ((old_rule.get("modify") or {}).get("path") or {}) for old_rule in given
+    )
     rules: list[Document] = [
         {
-            "matches": list(_matches(each.get("match") or {}, by_prefix=by_prefix)),
+            "matches": list(_matches(old_rule.get("match") or {}, by_prefix=by_prefix)),
             "default": {
-                "filters": list(_filters(mesh, choice, at, each)),
-                "backendRefs": _refs(mesh, choice, each),
+                "filters": list(_filters(mesh, choice, at, old_rule)),
+                "backendRefs": _refs(mesh, choice, old_rule),
             },
         }
-        for at, each in enumerate(given)
+        for at, old_rule in enumerate(given)
     ]
     rest = {"filters": [], "backendRefs": _refs(mesh, choice, conf)}
-    rules = [each for each in rules if each["matches"] and each["default"]["backendRefs"]]
+    rules = [candidate for candidate in rules if candidate["matches"] and candidate["default"]["backendRefs"]]
     rules.append({"matches": [{"path": {"type": REGEX, "value": ".*"}}], "default": rest})
-    length = max((len(_path(each)["value"]) for each in inherited if _path(each)["type"] == REGEX), default=0)
+    length = max(
+        (len(_path(wider)["value"]) for wider in inherited if _path(wider)["type"] == REGEX), default=0
+    )
     for rule in reversed(rules):
         if (path := _path(rule))["type"] == REGEX:
             path["value"] += PADDING * max(0, (length - len(path["value"])) // len(PADDING) + 1)
             length = len(path["value"])
     if by_prefix:
         _report_prefixes(mesh, choice, rules)
-    own = [each["matches"] for each in rules]
+    own = [own_rule["matches"] for own_rule in rules]
     ahead = [
-        each["matches"] for each in inherited if _path(each)["type"] != REGEX and each["matches"] not in own
+        wider["matches"]
+        for wider in inherited
+        if _path(wider)["type"] != REGEX and wider["matches"] not in own
     ]
     if ahead and given:
-        paths = format_names(each[0]["path"]["value"] for each in ahead)
+        paths = format_names(matches[0]["path"]["value"] for matches in ahead)
         text = f"its rules no longer apply to {paths}, for which a less specific route has rules; merge both by hand"
         mesh.report("breaks", choice.old, text)
     return rules + [
-        {"matches": each, "default": rest} for at, each in enumerate(ahead) if each not in ahead[:at]
+        {"matches": matches, "default": rest} for at, matches in enumerate(ahead) if matches not in ahead[:at]
     ]
 
 
@@ -197,14 +210,14 @@ def _methods(condition: Given) -> list[str]:
     ((how, text),) = condition.items()
     pattern = text if how == "regex" else re.escape(text) + (".*" if how == "prefix" else "")
     try:
-        return [each.value for each in HTTPMethod if re.fullmatch(pattern, each.value)]
+        return [method.value for method in HTTPMethod if re.fullmatch(pattern, method.value)]
     except re.error:
         return [text]  # which is reported as an invalid method
 
 
 def _report_prefixes(mesh: OldMesh, choice: Choice, rules: Sequence[Given]) -> None:
     prefixes = (
-        ((each.get("match") or {}).get("path") or {}).get("prefix") for each in choice.old["conf"]["http"]
+        ((rule.get("match") or {}).get("path") or {}).get("prefix") for rule in choice.old["conf"]["http"]
     )
     for prefix in prefixes:
         if prefix and not prefix.endswith("/"):
@@ -247,19 +260,22 @@ def _filters(mesh: OldMesh, choice: Choice, position: int, rule: Given) -> Itera
             *(given.get("add") or ()),
             *([{"name": "host", **host}] if side == "request" and "value" in host else []),
         ]
-        removed = [each["name"].lower() for each in given.get("remove") or ()]
+        removed = [header["name"].lower() for header in given.get("remove") or ()]
         yield from header_filter(side, header_changes(added), removed)
 
 
 def header_filter(side: str, changes: Given, removed: Sequence[str]) -> Iterator[Document]:
-    """The filter that changes the headers of a "request" or "response", if there is a change. A header that is removed
-    and added is set."""
-    both = [each for each in changes.get("add") or () if each["name"] in removed]
+    """Yield a header modifier filter if there are changes. A header that is both removed and added is set.
+
+    Args:
+        side: "request" or "response".
+    """
+    both = [header for header in changes.get("add") or () if header["name"] in removed]
     replaced = [*(changes.get("set") or ()), *both]
     modifier = some(
         set=replaced,
-        add=[each for each in changes.get("add") or () if each not in both],
-        remove=[name for name in removed if all(each["name"] != name for each in replaced)],
+        add=[header for header in changes.get("add") or () if header not in both],
+        remove=[name for name in removed if all(header["name"] != name for header in replaced)],
     )
     if modifier:
         yield {"type": f"{side.capitalize()}HeaderModifier", f"{side}HeaderModifier": modifier}
@@ -278,7 +294,7 @@ def _balancer(old: Given) -> Document:
 
 def _translate_balancers(mesh: OldMesh, choices: Sequence[Choice]) -> None:
     for position, choice in enumerate(choices):
-        balancers = {_balancer(each.old)["type"] for each in (choice, *below(choices, position))}
+        balancers = {_balancer(route.old)["type"] for route in (choice, *below(choices, position))}
         if balancers == {"RoundRobin"} or choice.service in mesh.references:
             continue
         # Any such policy prefers the own zone unless it says otherwise.

@@ -1,4 +1,4 @@
-"""Timeout, Retry, CircuitBreaker, HealthCheck, TrafficLog, TrafficTrace and ProxyTemplate: settings of a proxy."""
+"""Translate Timeout, Retry, CircuitBreaker, HealthCheck, TrafficLog, TrafficTrace and ProxyTemplate policies."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ NEVER = "0s"
 
 
 def _timeout(mesh: OldMesh, choice: Choice) -> Document:
-    """What a legacy Timeout does not set has no limit, whereas MeshTimeout has defaults."""
+    """Return a Timeout's MeshTimeout config. Unset limits are disabled explicitly, as MeshTimeout has defaults."""
     conf = choice.old.get("conf") or {}
     http, grpc = conf.get("http") or {}, conf.get("grpc") or {}
     protocol = mesh.protocols.get(choice.service)
@@ -44,7 +44,7 @@ def _timeout(mesh: OldMesh, choice: Choice) -> Document:
     streams = (grpc if protocol == "grpc" else {}) | http
     return {
         "connectionTimeout": conf.get("connectTimeout", "5s"),
-        "idleTimeout": max(idle, key=lambda each: parse_ns(each) or float("inf")),
+        "idleTimeout": max(idle, key=lambda timeout: parse_ns(timeout) or float("inf")),
         "http": {
             name: streams.get(name, NEVER)
             for name in ("requestTimeout", "streamIdleTimeout", "maxStreamDuration")
@@ -71,11 +71,13 @@ _NO_RETRIES = {
 def _retries(given: Given | None) -> Document | None:
     if given is None:
         return None
-    named = [each for each in given.get("retryOn") or () if each not in _IMPLIED]
-    conditions = [_RETRY_ON.get(each, each.title().replace("_", "")) for each in named]
+    named = [name for name in given.get("retryOn") or () if name not in _IMPLIED]
+    conditions = [_RETRY_ON.get(name, name.title().replace("_", "")) for name in named]
     conditions += [str(code) for code in given.get("retriableStatusCodes") or ()]
     conditions += [
-        f"HttpMethod{each.capitalize()}" for each in given.get("retriableMethods") or () if each != "NONE"
+        f"HttpMethod{method.capitalize()}"
+        for method in given.get("retriableMethods") or ()
+        if method != "NONE"
     ]
     back_off = dict(given.get("backOff") or {})
     if "baseInterval" in back_off:  # Envoy's default, which must not be inherited
@@ -168,14 +170,14 @@ def _health_check(mesh: OldMesh, choice: Choice) -> Document:
     config = dict(choice.old.get("conf") or {})
     if tcp := config.get("tcp"):  # base64, where MeshHealthCheck has text
         try:
-            receive = [b64decode(each).decode() for each in tcp.get("receive") or ()]
+            receive = [b64decode(payload).decode() for payload in tcp.get("receive") or ()]
             config["tcp"] = some(send=b64decode(tcp.get("send", "")).decode(), receive=receive)
         except ValueError:
             text = "now only connects, as its `tcp` payload is not text; use a MeshProxyPatch to send it"
             mesh.report("breaks", choice.old, text)
             config["tcp"] = {}
     if http := config.get("http"):
-        added = ({"append": True} | each for each in http.get("requestHeadersToAdd") or ())
+        added = ({"append": True} | header for header in http.get("requestHeadersToAdd") or ())
         config["http"] = some(**http | {"requestHeadersToAdd": header_changes(added)})
     elif "tcp" not in config:
         config["tcp"] = {}
@@ -186,7 +188,7 @@ def _backend(mesh: OldMesh, old: Given, section: str) -> Given | None:
     """The backend that the Mesh defines for a TrafficLog or TrafficTrace."""
     defined = mesh.document.get(section) or {}
     name = (old.get("conf") or {}).get("backend") or defined.get("defaultBackend")
-    backend = next((each for each in defined.get("backends") or () if each["name"] == name), None)
+    backend = next((entry for entry in defined.get("backends") or () if entry["name"] == name), None)
     if backend is None:
         mesh.report("unused", old, f"the Mesh has no backend {name or ''!r} in `{section}`")
     return backend
@@ -202,7 +204,12 @@ def _log(mesh: OldMesh, choice: Choice) -> Document:
 
 
 class _Outbound(NamedTuple):
-    """defaults: see `with_resets`. is_for_routes: a gateway applies it to its routes, whatever their destinations."""
+    """How to translate one kind of legacy outbound policy.
+
+    Attributes:
+        defaults: The values that reset inherited fields; see `with_resets`.
+        is_for_routes: Whether a gateway applies the policy to its routes, regardless of their destinations.
+    """
 
     config: Callable[[OldMesh, Choice], Document]
     defaults: Given
@@ -234,10 +241,10 @@ def translate_outbound(mesh: OldMesh) -> None:
         if (
             kind == "Timeout"
             and not mesh.outbounds_ignore
-            and all(each.tags or each.service for each in choices)
+            and all(choice.tags or choice.service for choice in choices)
         ):
             choices.insert(0, Choice(_NO_TIMEOUTS, {}, "", (0, 0)))
-        configs = [_not_overridden(mesh, each, how.config(mesh, each)) for each in choices]
+        configs = [_not_overridden(mesh, choice, how.config(mesh, choice)) for choice in choices]
         for position, config in replacement_configs(mesh, choices, configs, how.defaults):
             if config:
                 _add_outbound(mesh, choices, position, config)
@@ -246,7 +253,7 @@ def translate_outbound(mesh: OldMesh) -> None:
 
 
 def _not_overridden(mesh: OldMesh, choice: Choice, config: Document) -> Document:
-    """A config without what the newer policies for the whole mesh replace in Kuma, such as those of a new mesh."""
+    """Drop the config fields that mesh-wide targetRef policies, such as a new mesh's defaults, override in Kuma."""
     kind = choice.old["type"]
     for policy, newer in mesh.for_all_destinations(REMOVED[kind].instead):
         replaced = config.keys() & newer.keys() if kind in ("Retry", "CircuitBreaker") else set()
@@ -265,14 +272,14 @@ def _add_outbound(mesh: OldMesh, choices: Sequence[Choice], position: int, confi
         target["proxyTypes"] = ["Gateway" if mesh.outbounds_ignore else "Sidecar"]
     to = [{"targetRef": ref, "default": config} for ref in _destinations(mesh, choices, position)]
     if to and mesh.add(choice.old, kind, choice.name, {"targetRef": target, "to": to}):
-        with_to = [each for each in mesh.in_force(kind) if each["spec"].get("to")]
-        report_newer(mesh, choice.old, [each for each in with_to if not _is_accounted_for(mesh, each)])
+        with_to = [policy for policy in mesh.in_force(kind) if policy["spec"].get("to")]
+        report_newer(mesh, choice.old, [policy for policy in with_to if not _is_accounted_for(mesh, policy)])
 
 
 def _is_accounted_for(mesh: OldMesh, policy: Document) -> bool:
     """Whether `_not_overridden` has considered a newer policy."""
     is_replacing = policy["type"] in ("MeshTimeout", "MeshRetry", "MeshCircuitBreaker")
-    return is_replacing and any(each is policy for each, _ in mesh.for_all_destinations(policy["type"]))
+    return is_replacing and any(other is policy for other, _ in mesh.for_all_destinations(policy["type"]))
 
 
 def report_newer(mesh: OldMesh, old: Given, newer: Sequence[Given]) -> None:
@@ -288,8 +295,8 @@ def report_newer(mesh: OldMesh, old: Given, newer: Sequence[Given]) -> None:
 
 def _destinations(mesh: OldMesh, choices: Sequence[Choice], position: int) -> Iterator[Document]:
     service = choices[position].service
-    # An element for a resource takes precedence over one for the Mesh, unless this names the resource, too.
-    named = [service] if service else [each.service for each in below(choices, position)]
+    # A `to` entry for a specific resource overrides one for the Mesh, so a mesh-wide policy must also name it.
+    named = [service] if service else [wider.service for wider in below(choices, position)]
     if service not in mesh.references:
         yield {"kind": "MeshService", "name": service} if service else {"kind": "Mesh"}
     for destination in dict.fromkeys(named):
@@ -301,7 +308,7 @@ def _report_gateways(mesh: OldMesh, choice: Choice) -> None:
     routes = [
         route["name"]
         for route in mesh.of("MeshGatewayRoute")
-        if choice.service and any(agree(each["match"], choice.tags) for each in route["selectors"])
+        if choice.service and any(agree(selector["match"], choice.tags) for selector in route["selectors"])
         if f"'{choice.service}'" in repr(route["conf"])
     ]
     if routes:
@@ -354,8 +361,8 @@ def translate_templates(mesh: OldMesh) -> None:
         for raw in conf.get("resources") or ():
             text = f"its resource {raw.get('name')} is not translated; add it with a MeshProxyPatch"
             mesh.report("breaks", choice.old, text)
-        others = (each.old for each in below(choices, position) if each.old is not choice.old)
-        if inherited := [each["name"] for each in others if (each.get("conf") or {}).get("modifications")]:
+        others = (wider.old for wider in below(choices, position) if wider.old is not choice.old)
+        if inherited := [old["name"] for old in others if (old.get("conf") or {}).get("modifications")]:
             text = f"its proxies now also get the modifications of {format_names(inherited)}, as all patches apply"
             mesh.report("breaks", choice.old, f"{text}; narrow the translation of the less specific one")
         changes = [
@@ -364,7 +371,8 @@ def translate_templates(mesh: OldMesh) -> None:
             for part, given in change.items()
         ]
         is_repeated = any(
-            each.old is choice.old and each.tags.items() <= choice.tags.items() for each in choices[:position]
+            wider.old is choice.old and wider.tags.items() <= choice.tags.items()
+            for wider in choices[:position]
         )
         if changes and not is_repeated:
             spec = {"targetRef": top_level(choices, position), "default": {"appendModifications": changes}}

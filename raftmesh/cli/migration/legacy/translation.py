@@ -25,7 +25,12 @@ _STEPS = (
 
 
 class Translation(NamedTuple):
-    """documents: what raftmesh needs, all of it valid. counts: the legacy resources of each kind that are in it."""
+    """The result of translating a source's legacy policies.
+
+    Attributes:
+        documents: The valid resources that raftmesh needs, including the translations.
+        counts: The number of translated legacy resources, by kind.
+    """
 
     documents: list[Document]
     counts: Counter[str]
@@ -33,24 +38,24 @@ class Translation(NamedTuple):
 
 
 def translate(documents: Sequence[Document], legacy: Sequence[Document]) -> Translation:
-    """Return the documents of a source with what replaces its legacy resources, as Kuma's API lists both."""
+    """Return a source's documents plus translations of its legacy resources. Both inputs are in Kuma's API format."""
     by_mesh: dict[str, list[Document]] = defaultdict(list)
     for document in (*documents, *legacy):
         by_mesh[document.get("mesh", "")].append(document)
-    meshes = {each["name"]: each for each in documents if each["type"] == "Mesh"}
+    meshes = {resource["name"]: resource for resource in documents if resource["type"] == "Mesh"}
     result = Translation([], Counter(), [])
-    for name in sorted({each["mesh"] for each in legacy}):
+    for name in sorted({old["mesh"] for old in legacy}):
         mesh = OldMesh(meshes.get(name, {"type": "Mesh", "name": name}), (*by_mesh[name], *by_mesh[""]))
         for step in _STEPS:
             step(mesh)
-        newer = [each for each in by_mesh.pop(name) if each["type"] not in REMOVED]
-        result.documents.extend([external.with_new_references(mesh, each) for each in newer])
+        newer = [resource for resource in by_mesh.pop(name) if resource["type"] not in REMOVED]
+        result.documents.extend([external.with_new_references(mesh, resource) for resource in newer])
         result.documents.extend(mesh.translations)
         result.counts.update(
-            each["type"]
-            for each in legacy
-            if each["mesh"] == name and (each["type"], each["name"]) in mesh.sources
+            old["type"]
+            for old in legacy
+            if old["mesh"] == name and (old["type"], old["name"]) in mesh.sources
         )
         result.differences.extend(mesh.differences)
-    result.documents[:0] = [each for others in by_mesh.values() for each in others]
+    result.documents[:0] = [resource for others in by_mesh.values() for resource in others]
     return result

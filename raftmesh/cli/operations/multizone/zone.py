@@ -74,7 +74,7 @@ for _command in (
 
 
 def _global(connection: Connection) -> Client:
-    """The API of Global. Raises CommandError for that of a zone, where the command would have no effect."""
+    """Return a client for Global. Raises CommandError if it is a zone, where the command would have no effect."""
     client = connection.client()
     if (mode := client.call("GET", "/config").body.get("mode")) != "global":
         raise CommandError(
@@ -112,7 +112,7 @@ def status(zone: str, output: str, connection: Connection) -> int:
 
 
 def row(link: ZoneLink, now: datetime) -> tuple[str, ...]:
-    """Return a line of the table. Kuma has no positions, and numbers its resources instead."""
+    """Return a link's table row. A Kuma peer has no log positions, so its row shows resource counts instead."""
     behind = f"{link.lag_events} ({link.lag_seconds:.1f} s)" if link.lag_events else "-"
     with_positions = link.language == "events"
     sent, received = (
@@ -168,7 +168,7 @@ def details(link: ZoneLink, now: datetime) -> Iterator[str]:
 
 
 def warnings(link: ZoneLink) -> Iterator[str]:
-    """Yield what the operator should do, if anything."""
+    """Yield a warning for each condition of a zone link that needs the operator's attention."""
     if link.awaits_takeover:
         yield link.awaits_takeover
     elif not link.connected and link.last_error:
@@ -177,7 +177,7 @@ def warnings(link: ZoneLink) -> Iterator[str]:
         yield link.notice
     if link.refused:
         yield f"{link.refused} resources were refused; `raftmesh zone status {link.zone}` has the reasons"
-    if kinds := sorted({each.kind for _, held in _held_sides(link) for each in held}):
+    if kinds := sorted({hold.kind for _, held in _held_sides(link) for hold in held}):
         yield (
             f"differences of {', '.join(kinds)} are held; if they are intended, run "
             f"`raftmesh confirm zone/{link.zone}`"
@@ -292,9 +292,9 @@ def _unknown(zone: str, client: Client) -> CommandError:
 
 
 def _held_sides(link: ZoneLink) -> Iterator[tuple[str, Sequence[HeldDifferences]]]:
-    """Where differences are held, and which; without deletions that are confirmed and about to be done."""
+    """Yield each side of a link with its held changes, omitting deletions that are already confirmed."""
     allowed = link.allowed_deletions
-    own = [each for each in link.held if each.changed or each.deleted > allowed.get(each.kind, 0)]
+    own = [hold for hold in link.held if hold.changed or hold.deleted > allowed.get(hold.kind, 0)]
     for side, held in (("here", own), ("by the peer", link.held_by_peer)):
         if held:
             yield side, held
@@ -302,7 +302,7 @@ def _held_sides(link: ZoneLink) -> Iterator[tuple[str, Sequence[HeldDifferences]
 
 def _held_count(link: ZoneLink) -> int:
     """Return the number of differences that both sides hold."""
-    return sum(each.deleted + each.changed for _, held in _held_sides(link) for each in held)
+    return sum(hold.deleted + hold.changed for _, held in _held_sides(link) for hold in held)
 
 
 def _held_lines(link: ZoneLink) -> Iterator[str]:

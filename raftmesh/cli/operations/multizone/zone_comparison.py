@@ -1,4 +1,4 @@
-"""What a zone that was started alone must bring to Global before it joins. Pure.
+"""Determine which resources a standalone zone must copy to Global before it joins. Pure.
 
 A zone under a global control plane gets its meshes, and the Secrets with their CAs and signing keys, from
 there. If Global lacks one that the zone uses, or has another one of that name, then the zone's proxies would lose their
@@ -35,7 +35,11 @@ _OLDEST = (2, 14)
 
 
 class Difference(NamedTuple):
-    """A resource that differs between the zone and Global. effect: of joining without a decision."""
+    """A resource that differs between the zone and Global.
+
+    Attributes:
+        effect: The consequence of joining without resolving the difference.
+    """
 
     kind: str
     mesh: str
@@ -45,8 +49,13 @@ class Difference(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """missing: documents to create on Global, meshes first. differing: see the module; `replacing` has the zone's
-    documents for these, in case that the zone's count."""
+    """The result of comparing a standalone zone with Global.
+
+    Attributes:
+        missing: The documents to create on Global, meshes first.
+        differing: The resources that both sides have, with different contents.
+        replacing: The zone's documents for those, which are written if the operator prefers the zone.
+    """
 
     missing: tuple[Document, ...] = ()
     differing: tuple[Difference, ...] = ()
@@ -56,16 +65,17 @@ class Comparison:
 def compare(zone: Iterable[Document], global_: Iterable[Document], version: str = "") -> Comparison:
     """Compare the resources of KINDS_TO_COPY on both sides. Secrets that no mesh needs stay in the zone.
 
-    version: of Kuma on Global. A Mesh of 3.0 has no settings, and the zone keeps its own.
+    Args:
+        version: Global's Kuma version. A 3.0 Mesh has no settings, and the zone keeps its own.
     """
     has_settings = _numbers(version) < (3,)
     there = {_key(document): document for document in global_}
-    own = sorted(map(_named_as_written, zone), key=lambda each: (each["type"] != "Mesh", _key(each)))
+    own = sorted(map(_named_as_written, zone), key=lambda item: (item["type"] != "Mesh", _key(item)))
     referred = {
-        (each["name"], name)
-        for each in own
-        if each["type"] == "Mesh"
-        for _, name in secret_references(decode(each))
+        (item["name"], name)
+        for item in own
+        if item["type"] == "Mesh"
+        for _, name in secret_references(decode(item))
     }
     missing, differing, replacing = [], [], []
     for document in own:
@@ -77,7 +87,7 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
         if (
             kind == "Secret"
             and (mesh, name) not in referred
-            and not name.startswith((*_KEYS, *(mesh + each for each in _CAS)))
+            and not name.startswith((*_KEYS, *(mesh + infix for infix in _CAS)))
         ):
             continue
         other = there.get(_key(document))
@@ -90,10 +100,12 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
 
 
 def join_errors(index: Document, config: Document, zone: str, insight: Document | None) -> list[str]:
-    """Return why a zone cannot join: sentences for the operator.
+    """Return the reasons why a zone cannot join, as messages for the operator.
 
-    index, config: what Global responds at `/` and `/config`. insight: at `/zones+insights/{zone}`, None if Global does
-    not know the zone.
+    Args:
+        index: Global's response at `/`.
+        config: Its response at `/config`.
+        insight: Its response at `/zones+insights/{zone}`; None if it does not know the zone.
     """
     errors = []
     if config.get("mode") != "global":
@@ -104,7 +116,7 @@ def join_errors(index: Document, config: Document, zone: str, insight: Document 
     if _numbers(version) < _OLDEST:
         errors.append(f"Global has version {version}; upgrade it to {_OLDEST[0]}.{_OLDEST[1]} or newer first")
     subscriptions = ((insight or {}).get("zoneInsight") or {}).get("subscriptions") or ()
-    if any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions):
+    if any(stream.get("connectTime") and not stream.get("disconnectTime") for stream in subscriptions):
         errors.append(
             f"Global already has a connected zone named {zone}: two zones with the same name delete each other's "
             "resources; give this cluster another name with `raftmesh zone name`"
@@ -113,7 +125,7 @@ def join_errors(index: Document, config: Document, zone: str, insight: Document 
 
 
 def _named_as_written(document: Document) -> Document:
-    """A resource that the zone kept when it left another Global still has the name of a copy."""
+    """Restore the original name of a synced copy that the zone kept when it left another Global."""
     if document["type"] not in KINDS_TO_RENAME:
         return document
     return {**document, "name": document.get("labels", {}).get(DISPLAY_NAME, document["name"])}
@@ -133,7 +145,7 @@ def _content(document: Document) -> dict[str, Any]:
 
 
 def _copied(document: Document) -> dict[str, Any]:
-    """The document as it is created on Global, whose policies are already in the zone."""
+    """Return the document to create on Global. A Mesh skips default policies, since the zone has its policies."""
     copied = {name: value for name, value in document.items() if name not in _IRRELEVANT}
     return copied | ({"skipCreatingInitialPolicies": ["*"]} if document["type"] == "Mesh" else {})
 
@@ -143,7 +155,7 @@ def _effect(kind: str, name: str) -> str:
         return "the zone's proxies get the settings that the mesh has on Global"
     if name.startswith(TOKEN_KEY):
         return "dataplane tokens are valid only where they were issued: on Global, or in this zone"
-    if any(each in name for each in _CAS):
+    if any(infix in name for infix in _CAS):
         return "proxies of this zone and of others do not trust each other's certificates"
     return "the zone keeps its own"
 

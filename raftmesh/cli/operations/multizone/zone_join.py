@@ -84,8 +84,16 @@ Document = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Sides:
-    """The two control planes, and how they name themselves. cluster: the id of Global. kds: Global's settings for
-    the connections of zones. version: of Kuma, on Global. ca_file: that verifies the API of Global; "" for none."""
+    """The joining zone and the global control plane.
+
+    Attributes:
+        name: The zone's name.
+        cluster: Global's cluster ID.
+        is_kuma: Whether Global runs Kuma.
+        kds: Global's KDS settings.
+        version: Global's Kuma version.
+        ca_file: The CA file that verifies Global's API; "" for none.
+    """
 
     zone: Client
     global_: Client
@@ -193,7 +201,7 @@ def _join_with_token(token: str, flags: JoinFlags, output: str, connection: Conn
     with narration(output):
         # A name cannot be changed again, so Global must grant it first.
         enroll("reserve")
-        for line in (*naming, *_returning(client, name, checked.cluster)):
+        for line in (*naming, *_kept_resource_lines(client, name, checked.cluster)):
             print(line)
         name_zone(client, name, flags.wait_s)
         joined = enroll("join")
@@ -254,7 +262,7 @@ def _join_as_administrator(
 
 
 def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
-    """Both control planes. Raises CommandError if the second one cannot be Global of the first."""
+    """Query the zone and Global. Raises CommandError if the zone cannot join that control plane."""
     of_global = _control_plane(global_api, flags, connection.config_file)
     zone, global_ = connection.client(), connection.client(control_plane=of_global)
     name = zone.request(GET_GLOBAL_LINK).zone
@@ -286,7 +294,7 @@ def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
 
 
 def _control_plane(global_api: str, flags: JoinFlags, config_file: str) -> ControlPlane:
-    """Global's API. With a URL, the token is in RAFTMESH_GLOBAL_TOKEN."""
+    """Resolve a URL or context name to Global's API. With a URL, the token comes from RAFTMESH_GLOBAL_TOKEN."""
     if "://" in global_api:
         token = os.environ.get("RAFTMESH_GLOBAL_TOKEN", "")
         ca_file = str(flags.ca_cert_file or "")
@@ -302,12 +310,12 @@ def _control_plane(global_api: str, flags: JoinFlags, config_file: str) -> Contr
 
 def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
     """Print what joining changes. Raises CommandError if the operator has to decide something first."""
-    served = {each["name"] for each in served_kinds(sides.global_.call("GET", "/_resources").body) or ()}
+    served = {kind["name"] for kind in served_kinds(sides.global_.call("GET", "/_resources").body) or ()}
     kinds = [KINDS[name] for name in KINDS_TO_COPY if name in served]
     comparison = compare(read(sides.zone, kinds), read(sides.global_, kinds), sides.version)
     for line in _lines(comparison):
         print(line)
-    for line in _returning(sides.zone, sides.name, sides.cluster):
+    for line in _kept_resource_lines(sides.zone, sides.name, sides.cluster):
         print(line)
     if comparison.differing and not flags.prefer:
         raise CommandError(
@@ -317,11 +325,11 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
     return comparison
 
 
-def _returning(zone: Client, name: str, cluster: str) -> Iterator[str]:
-    """Name what the zone kept when it left this Global."""
-    served = {each["name"] for each in served_kinds(zone.call("GET", "/_resources").body) or ()}
+def _kept_resource_lines(zone: Client, name: str, cluster: str) -> Iterator[str]:
+    """Yield a line for each resource that the zone kept when it left this Global, which will now replace it."""
+    served = {entry["name"] for entry in served_kinds(zone.call("GET", "/_resources").body) or ()}
     labels, kinds = kept_from(cluster), sorted(served.intersection(KINDS_TO_RETURN))
-    kept = [each for kind in kinds for each in zone.list(kind, mesh=None, labels=labels)]
+    kept = [item for kind in kinds for item in zone.list(kind, mesh=None, labels=labels)]
     for document in kept:
         yield f"replaced by the version of Global: {_named(*key_of(document))}"
     if kept:
@@ -333,7 +341,7 @@ def _lines(comparison: Comparison) -> Iterator[str]:
         yield f"copied to Global: {_named(document['type'], document.get('mesh', ''), document['name'])}"
     for differing in comparison.differing:
         yield f"differs on Global: {_named(*differing[:3])}: {differing.effect}"
-    if any(each["name"].startswith(TOKEN_KEY) for each in comparison.missing):
+    if any(item["name"].startswith(TOKEN_KEY) for item in comparison.missing):
         yield "tokens of this zone become valid in all zones; rotate their signing keys on Global afterwards"
     if not comparison.missing and not comparison.differing:
         yield "Global has everything that the proxies of this zone need"
@@ -347,7 +355,7 @@ def _named(kind: str, mesh: str, name: str) -> str:
 
 
 def _connect(flags: JoinFlags, sides: Sides, comparison: Comparison) -> int:
-    """Returns the number of resources that were copied to Global."""
+    """Check the link, copy the zone's resources to Global, and join. Returns the number of copied resources."""
     body = JoinRequest(
         addresses=tuple(flags.addresses or _addresses(sides)),
         ca=_content(flags.ca_cert_file, "--ca-cert-file") if flags.ca_cert_file else "",
@@ -367,7 +375,10 @@ def _connect(flags: JoinFlags, sides: Sides, comparison: Comparison) -> int:
 
 
 def _checked(sides: Sides, body: JoinRequest) -> JoinRequest:
-    """The link with which the zone reaches Global. Its port for zones may have another CA than its API."""
+    """Return a join request with which the zone can reach Global. Raises CommandError.
+
+    The API's CA is tried first if none was given, but the KDS port may use a different one.
+    """
     links = [body]
     if sides.ca_file and not body.ca and not body.skip_verify and body.addresses[0].startswith("grpcs"):
         links.insert(
@@ -385,7 +396,7 @@ def _checked(sides: Sides, body: JoinRequest) -> JoinRequest:
 
 
 def _copy(sides: Sides, documents: Sequence[Any]) -> None:
-    """Write documents to Global, in one transaction if it has them: a Mesh then never exists without its keys."""
+    """Write documents to Global. A raftmesh Global gets one transaction, so a Mesh never exists without its keys."""
     if documents and not sides.is_kuma:
         operations = [copy_operation(document) for document in documents]
         sides.global_.call("POST", "/transactions", body={"operations": operations})
@@ -404,7 +415,7 @@ def _token(flags: JoinFlags, sides: Sides) -> str:
 
 
 def _addresses(sides: Sides) -> Iterator[str]:
-    """Where zones connect, by the settings of Global and the addresses of its API."""
+    """Yield Global's KDS URLs, derived from its API hosts and KDS settings."""
     scheme = "grpcs" if sides.kds.get("tlsEnabled", True) else "grpc"
     for address in sides.global_.addresses:
         host = urlsplit(address).hostname or ""

@@ -113,7 +113,7 @@ def lines(permissions: ZonePermissions) -> Iterator[str]:
 
 
 def describe_exposure(zone: str, permissions: ZonePermissions) -> str:
-    """Return what a client gets that connects in the name of a zone without a token."""
+    """Describe the secrets that any client can obtain by impersonating a zone that needs no token."""
     meshes = f"the meshes {', '.join(permissions.meshes)}" if permissions.meshes else "all meshes"
     return (
         f"every client in {', '.join(permissions.networks)} can connect as {zone}, and gets all Secrets of {meshes}, "

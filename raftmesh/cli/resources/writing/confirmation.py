@@ -1,4 +1,4 @@
-"""The check before a write: its warnings, and the user's consent if it would end calls (ADR 98, 214)."""
+"""Check a write in advance: print its warnings, and get the user's consent if it would break calls (ADR 98, 214)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def check_write(
     yes: bool,
     linearizable: bool = False,
 ) -> Plan:
-    """Plan a write, print its warnings to standard error, and confirm it if it ends calls. Raises CommandError."""
+    """Plan a write, print its warnings to standard error, and prompt if it breaks calls. Raises CommandError."""
     with locate_errors(operations):
         check_s = CHECK_S if yes else DECIDING_CHECK_S
         planned = client.plan(operations, proxies=False, linearizable=linearizable, check_s=check_s)
@@ -44,9 +44,9 @@ def check_write(
 
 
 def confirm_ended_calls(planned: Plan, yes: bool) -> None:
-    """Return if a plan ends no calls, or the user accepts that.
+    """Require the user's consent if a plan would make calls fail.
 
-    An incomplete prediction refuses nothing: it is most likely during an outage, when the repair must get through.
+    An incomplete prediction does not block the write: it is most likely during an outage, when a fix must get through.
 
     Raises:
         HarmfulWrite: There is no terminal, and no --yes.
@@ -70,7 +70,7 @@ def confirm_plan(planned: Plan, yes: bool) -> bool:
 
 
 def _require_terminal() -> None:
-    """Raise HarmfulWrite unless somebody sees a question and can reply. If documents are piped in, nobody can."""
+    """Raise HarmfulWrite unless an interactive prompt is possible, which it is not if documents are piped in."""
     if sys.stdin is None or not is_terminal(sys.stdin) or not is_terminal(sys.stderr):
         raise HarmfulWrite(
             "this change would make the calls above fail, so it was not written. If that is intended, add --yes"
