@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-INDEX_HEADER = "X-Raftmesh-Index"  # of the write, or of the view that was read
-MIN_INDEX_HEADER = "X-Raftmesh-Min-Index"  # the read must see this write
-REQUEST_ID_HEADER = "X-Raftmesh-Request-Id"  # a write that is repeated with it is applied once
+INDEX_HEADER = "X-Raftmesh-Index"  # the log index of the write, or of the view that was read
+MIN_INDEX_HEADER = "X-Raftmesh-Min-Index"  # the replica must have applied this index before it reads
+REQUEST_ID_HEADER = "X-Raftmesh-Request-Id"  # an idempotency key: a repeated write is applied once
 REPLICAS_HEADER = "X-Raftmesh-Replicas"  # changes when `GET /cluster/addresses` has a new address
 STALE_HEADER = "X-Raftmesh-Stale"  # no quorum confirms the view of this replica
 LEADER_HEADER = "X-Raftmesh-Leader"

@@ -10,7 +10,7 @@ from msgspec import Meta
 from raftmesh_api.endpoint import NO_BODY, Empty, Endpoint, Model
 
 LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logging in
-READMITTED_TOKENS_MAX = 5000  # the record of a mesh must fit a value of the log
+READMITTED_TOKENS_MAX = 5000  # a mesh's record must fit into one Raft log value
 TokenType = Literal["", "user", "dataplane", "zone"]
 _Name = Annotated[str, Meta(max_length=253)]
 

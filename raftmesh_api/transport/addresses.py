@@ -1,6 +1,6 @@
 """Connects to the first address of a name that completes a TLS handshake.
 
-The usual clients stay with the first one that accepts TCP, which a frozen replica or a stranger's host does, too.
+Ordinary clients stop at the first address that accepts TCP, which a frozen replica or an unrelated host does, too.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ def proof(token: str, nonce: str, client: SocketAddress, server: SocketAddress) 
 
 def _ip(address: SocketAddress) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     parsed = ipaddress.ip_address(address[0].partition("%")[0])
-    return getattr(parsed, "ipv4_mapped", None) or parsed  # from a socket for both versions
+    return getattr(parsed, "ipv4_mapped", None) or parsed  # a dual-stack socket reports IPv4-mapped addresses
 
 
 def find_token(
