@@ -67,7 +67,7 @@ class Status(msgspec.Struct, frozen=True):
         return ""
 
     def delay(self) -> str:
-        """Return what an unanswered request waits for."""
+        """Return why the request is still pending."""
         by_type = {condition.type: condition for condition in self.conditions}
         if "Approved" not in by_type:
             return "the request is not approved; check that cert-manager and its approver run"
@@ -88,7 +88,7 @@ class CertManagerCa:
         self._swept_at = -math.inf
 
     async def chain(self, mesh: str) -> bytes:
-        """cert-manager shows an issuer's chain only with a certificate, so request one and discard its key."""
+        """Return the issuer's CA. cert-manager only shows it with a certificate, so request one and discard its key."""
         request = signing_request(new_key("ecdsa"), [domain_prefix(mesh) + "raftmesh-root-probe"])
         status = await self._issue(mesh, request, PROBE_LIFETIME_S)
         if not status.ca:
@@ -157,7 +157,7 @@ class CertManagerCa:
         return status
 
     def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run it apart from the caller, which may have been cancelled."""
+        """Run a cleanup in its own task, because the caller may have been cancelled."""
         task = asyncio.create_task(work)
         self._cleanups.add(task)
         task.add_done_callback(self._cleanups.discard)

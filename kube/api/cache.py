@@ -20,19 +20,20 @@ Cause = Literal["unreachable", "forbidden", "absent"]
 
 
 class Failure(NamedTuple):
-    """Why a scope is not followed at the moment. message: what the API server, or the connection, reported."""
+    """The reason why a watch is currently failing, with the API server's or the connection's error message."""
 
     cause: Cause
     message: str
 
 
 class Objects(Generic[T]):
-    """See the module.
+    """The indexed cache of one watch's objects, like an informer's store.
 
     Attributes:
-        problems: By scope, while it is not followed.
+        problems: The failure of each scope whose watch is interrupted.
         unreadable: Objects that exist but cannot be decoded, with the reason. Their last readable state is kept.
-        is_listing: Listeners are being told the result of a list: an absent object was not seen being deleted.
+        is_listing: Whether listeners are being notified of a list's result, in which case no deletion event was seen
+            for an absent object.
     """
 
     def __init__(self, watch: Watch[T], scopes: Iterable[str] = (ALL_NAMESPACES,)) -> None:
@@ -53,7 +54,7 @@ class Objects(Generic[T]):
         return len(self._uids)
 
     def get(self, namespace: str, name: str) -> T | None:
-        """Return an object. namespace: "" for kinds of the cluster."""
+        """Return a cached object, or None. Cluster-scoped objects have the namespace ""."""
         objects = self._objects.get(namespace)
         return None if objects is None else objects.get(name)
 
@@ -70,15 +71,17 @@ class Objects(Generic[T]):
         namespaces = sorted(self._objects) if namespace is None else (namespace,)
         return [
             objects[name]
-            for each in namespaces
-            if (objects := self._objects.get(each))
+            for selected in namespaces
+            if (objects := self._objects.get(selected))
             for name in sorted(objects)
         ]
 
     def lookup(self, namespace: str | None, index: str, value: Hashable) -> list[T]:
         """Return the objects of a namespace, or of all, that an index has under a value, sorted like `values`."""
         if namespace is None:
-            return [found for each in sorted(self._objects) for found in self.lookup(each, index, value)]
+            return [
+                found for selected in sorted(self._objects) for found in self.lookup(selected, index, value)
+            ]
         names = self._index.get((namespace, index, value), ())
         return [self._objects[namespace][name] for name in sorted(names)]
 
@@ -98,7 +101,7 @@ class Objects(Generic[T]):
         )
 
     def is_listed(self, namespace: str | None = None) -> bool:
-        """Return whether an object that is not here was absent when the API server was last heard.
+        """Return whether the initial list has completed, so that a cache miss means that the object was absent.
 
         Without a namespace, this must hold for all. A namespace that is not watched, and a kind without a CRD, count as
         empty.
@@ -117,14 +120,14 @@ class Objects(Generic[T]):
         return lambda: self._listeners.remove(listener)
 
     def subscribe_to_state(self, listener: Callable[[], object]) -> Callable[[], None]:
-        """Call `listener` after each list, and when `problems` or `unreadable` change. Returns the same."""
+        """Call `listener` after each list, and when `problems` or `unreadable` change. Returns an unsubscriber."""
         self._state_listeners.append(listener)
         return lambda: self._state_listeners.remove(listener)
 
     # --- what the API server reports ---------------------------------------------------------
 
     def put(self, ref: Ref, uid: str, new: T | None) -> None:
-        """Note the state of an object; None if it is gone."""
+        """Store an object, or remove it if the state is None, and notify the listeners of a change."""
         if self.unreadable and self.unreadable.pop(ref, None) is not None:
             self._notify_state()
         old = self.get(*ref)
@@ -156,7 +159,11 @@ class Objects(Generic[T]):
         listed: Mapping[Ref, tuple[str, T]],
         unreadable: Mapping[Ref, str] = {},
     ) -> None:
-        """Note the complete list of a scope. listed: the uid and the state of each object."""
+        """Replace the cached objects of a scope with the result of a list.
+
+        Args:
+            listed: The UID and the state of each object.
+        """
         known = (ref for ref in (*self._uids, *self.unreadable) if scope in (ALL_NAMESPACES, ref.namespace))
         gone = [ref for ref in known if ref not in listed and ref not in unreadable]
         self.is_listing = True
@@ -172,7 +179,7 @@ class Objects(Generic[T]):
         self._notify_state()
 
     def set_problem(self, scope: str, failure: Failure | None) -> None:
-        """Note why a scope is not followed; None if it is again."""
+        """Record the failure of a scope's watch, or clear it with None."""
         if self.problems.get(scope) == failure:
             return
         if failure is None:

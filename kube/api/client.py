@@ -46,7 +46,11 @@ _HEADERS = {
 
 
 class ApiFailure(RetryLater):
-    """A request that failed. code: the HTTP status; 0 if there was no response, or there are no credentials."""
+    """A failed request to the API server.
+
+    Attributes:
+        code: The HTTP status; 0 if there was no response, or there are no credentials.
+    """
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message[:MESSAGE_CHARS_MAX])
@@ -71,7 +75,11 @@ class Page(msgspec.Struct):
 
 
 def failure_in(status: bytes | msgspec.Raw, code: int = 0) -> ApiFailure:
-    """Return the failure that a Status object describes. code: of the response that carried it."""
+    """Return the failure that a Status object describes.
+
+    Args:
+        code: The HTTP status of the response that carried it.
+    """
     try:
         decoded = msgspec.json.decode(status, type=_Status)
     except msgspec.DecodeError:
@@ -95,9 +103,10 @@ def selectors(labels: str, fields: str) -> dict[str, str]:
 
 
 class Api:
-    """The API server. Every method raises ApiFailure, at the latest after REQUEST_TIMEOUT_S or PAGE_TIMEOUT_S.
+    """An API server client. Every method raises ApiFailure, at the latest after REQUEST_TIMEOUT_S or PAGE_TIMEOUT_S.
 
-    server: its URL.
+    Attributes:
+        server: The API server's URL.
     """
 
     def __init__(self, config: SingleConfig) -> None:
@@ -181,7 +190,11 @@ class Api:
     async def request(
         self, method: str, path: str, body: object = None, form: str = "json", query: Mapping[str, str] = {}
     ) -> Json:
-        """Return the JSON response to any request. form: the media type of the body, after "application/"."""
+        """Send a request, and return its JSON response.
+
+        Args:
+            form: The body's media type, after "application/".
+        """
         content = None if body is None else msgspec.json.encode(body)
         headers = {} if body is None else {"Content-Type": f"application/{form}"}
         async with _failures(REQUEST_TIMEOUT_S), self._requesting:
@@ -212,7 +225,7 @@ class Api:
             following = {"continue": page.metadata.next}
 
     async def lines(self, path: str, query: Mapping[str, Any]) -> AsyncGenerator[list[bytes]]:
-        """Yield the events of a watch as they arrive, and first none when it has begun. The caller limits its time."""
+        """Yield batches of watch events, starting with an empty one once it is open. The caller sets the timeout."""
         request = self._watches.build_request("GET", path, params={**query, "watch": "true"})
         async with _failures(PAGE_TIMEOUT_S):
             response = await self._watches.send(request, stream=True)

@@ -31,9 +31,13 @@ class _Shared:
 
 
 class Cluster:
-    """See the module. `run` must be running. namespaces: those to watch; none means all.
+    """One worker's Kubernetes client, shared watches and Event queue. `run` must be running.
 
-    failure: why the API server did not respond to the last probe, if so.
+    Args:
+        namespaces: The namespaces to watch; empty for all.
+
+    Attributes:
+        failure: The failure of the last API server probe, if any.
     """
 
     def __init__(self, api: Api, system_namespace: str, namespaces: Iterable[str] = ()) -> None:
@@ -70,7 +74,7 @@ class Cluster:
         return (shared.objects for shared in self._shared.values())
 
     def reflectors(self) -> list[Reflector[Any]]:
-        """Return those of all watches that have users."""
+        """Return the reflectors of all active watches."""
         return [reflector for shared in self._shared.values() for reflector in shared.reflectors]
 
     async def run(self) -> None:
@@ -107,7 +111,7 @@ class Cluster:
             listener()
 
     async def _probe_regularly(self) -> None:
-        """A watch is as silent if nothing happens as if the API server hangs, has lost etcd, or was restored.
+        """Probe the API server periodically: a watch merely looks idle if it hangs, has lost etcd, or was restored.
 
         A failure is only reported: watches may still work, and lists would burden a server that is slow.
         """
@@ -115,7 +119,7 @@ class Cluster:
             await asyncio.sleep(PROBE_INTERVAL_S)
             watching = [reflector for reflector in self.reflectors() if reflector.version]
             # Without selectors, the API server reads a single object.
-            probed = min(watching, key=lambda each: bool(each.query), default=None)
+            probed = min(watching, key=lambda candidate: bool(candidate.query), default=None)
             failure = await self._probe(probed) if probed else None
             if failure != self.failure:
                 self.failure = failure

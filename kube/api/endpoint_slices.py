@@ -47,7 +47,7 @@ class SliceEndpoint(Fields, frozen=True):
 
     @property
     def state(self) -> EndpointState:
-        """The API says to treat an unknown `ready` or `serving` as true."""
+        """The state that the conditions imply. The API says to treat an unknown `ready` or `serving` as true."""
         if self.conditions.ready is not False:
             return EndpointState.READY
         if self.conditions.terminating and self.conditions.serving is not False:

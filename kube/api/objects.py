@@ -25,7 +25,12 @@ Json = dict[str, Any]
 
 
 class ApiKind(NamedTuple):
-    """A kind of the API server. group: "" for the core group. plural: its name in paths and in RBAC rules."""
+    """A Kubernetes resource type.
+
+    Attributes:
+        group: The API group; "" for the core group.
+        plural: The resource name in paths and RBAC rules.
+    """
 
     group: str
     version: str
@@ -58,7 +63,7 @@ WEBHOOK_KINDS = tuple(
 
 
 class Ref(NamedTuple):
-    """The identity of an object within its kind. namespace: "" for kinds of the cluster."""
+    """An object's namespace and name. The namespace is "" for cluster-scoped kinds."""
 
     namespace: str
     name: str
@@ -68,7 +73,7 @@ class Ref(NamedTuple):
 
 
 class Fields(msgspec.Struct, frozen=True, rename="camel", gc=False):
-    """Base of the declared parts of objects: camelCase on the outside; other fields are skipped."""
+    """Base class for partially decoded Kubernetes structs. JSON names are camelCase; undeclared fields are skipped."""
 
 
 class OwnerReference(Fields, frozen=True):
@@ -96,7 +101,7 @@ class Meta(Fields, frozen=True):
 
 
 class ApiObject(Fields, frozen=True):
-    """Base of declared objects."""
+    """Base class for partially decoded Kubernetes objects, with their metadata."""
 
     metadata: Meta = Meta()
 
@@ -128,7 +133,7 @@ NAMESPACES: Watch[ApiObject] = Watch(NAMESPACE, ApiObject)
 
 
 class Event(NamedTuple):
-    """What `kubectl describe` shows below an object.
+    """A Kubernetes Event, which `kubectl describe` shows below an object.
 
     Attributes:
         reason: One word in UpperCamelCase.

@@ -15,7 +15,7 @@ _PARTS = ("labels", "annotations")
 
 
 class Owner(NamedTuple):
-    """An object with which Kubernetes deletes the objects that it owns.
+    """The target of an owner reference. When it is deleted, Kubernetes garbage-collects the objects that it owns.
 
     Attributes:
         kind: The owner's kind.

@@ -32,11 +32,12 @@ class ReferenceGrant(ApiObject, frozen=True):
     ) -> bool:
         """Return whether objects of a kind in a namespace may refer to a Service or Secret beside this grant."""
         is_from = any(
-            (each.group, each.kind, each.namespace) == (group, kind, namespace) for each in self.spec.from_
+            (source.group, source.kind, source.namespace) == (group, kind, namespace)
+            for source in self.spec.from_
         )
         return is_from and any(
-            each.group in CORE_GROUPS and each.kind == to_kind and each.name in ("", name)
-            for each in self.spec.to
+            target.group in CORE_GROUPS and target.kind == to_kind and target.name in ("", name)
+            for target in self.spec.to
         )
 
 

@@ -60,15 +60,15 @@ class Unreadable(Exception):
 
 
 def revision_of(resource_version: str) -> int:
-    """Return a `resourceVersion` as a number that grows with each write; 0 if this API server's is none."""
+    """Return a `resourceVersion` as a number that grows with each write; 0 if it is not numeric."""
     return int(resource_version) if resource_version.isdecimal() else 0
 
 
 class Reflector(Generic[T]):
-    """Keeps one scope of `objects` current while `run` runs.
+    """Lists and watches one namespace, or all, to keep a cache current while `run` runs.
 
     Attributes:
-        path, query: Of its list.
+        path, query: The URL path and the selectors of its list request.
         version: The `resourceVersion` that it has reached; "" while it has no watch.
     """
 
@@ -87,7 +87,7 @@ class Reflector(Generic[T]):
             self._interruption.set_result(failure)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """List and watch until cancelled, with a back-off after each failure."""
         loop, backoff = asyncio.get_running_loop(), Backoff(PAUSE_S_MIN, PAUSE_S_MAX)
         while True:
             began, self._interruption = loop.time(), loop.create_future()
@@ -162,7 +162,7 @@ class Reflector(Generic[T]):
             self.objects.put_unreadable(ref, str(error))
 
     def _read(self, raw: msgspec.Raw) -> T | None:
-        """Return what is kept of an object. Raises Unreadable."""
+        """Decode an object, and reduce it with the watch's `keep` function. Raises Unreadable."""
         watch = self.objects.watch
         try:
             decoded: Any = self._decode(raw)

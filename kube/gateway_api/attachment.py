@@ -139,7 +139,7 @@ def _admits_namespace(inputs: Inputs, gateway: Gateway, listener: Listener, name
 
 
 def _selects(selector: LabelSelector | None, labels: Mapping[str, str]) -> bool:
-    """As in Kubernetes, an absent selector matches nothing, and an empty one everything."""
+    """Return whether a selector matches. As in Kubernetes, an absent one matches nothing, an empty one everything."""
     if selector is None or not selector.match_labels.items() <= labels.items():
         return False
     return all(_meets(requirement, labels) for requirement in selector.match_expressions)

@@ -56,7 +56,7 @@ class TlsSecret:
 
 
 def _parse(chain_pem: bytes, key_pem: bytes) -> Bundle:
-    """Raises ValueError for anything that Envoy would reject, as that would block the gateway's other updates."""
+    """Parse a TLS chain and key. Raises ValueError if Envoy would reject them, which would block other updates."""
     if len(chain_pem) > CHAIN_BYTES_MAX:
         raise ValueError(f"tls.crt is longer than {CHAIN_BYTES_MAX} bytes")
     try:

@@ -189,7 +189,7 @@ def objects_of(
 
 
 class GatewayDeployments:
-    """The state of the controller. Its keys are the Gateways."""
+    """Reconciles the Deployment, Service and ServiceAccount of each Gateway."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

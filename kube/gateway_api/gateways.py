@@ -121,7 +121,7 @@ def translate(gateway: Gateway, inputs: Inputs) -> Translation:
     problems = [conflict, accepted.message, *map(_listener_problem, listeners)]
     return Translation(
         resources=resources,
-        kept=[ResourceKey("Secret", mesh, each.name) for each in certificates if each.bundle.problem],
+        kept=[ResourceKey("Secret", mesh, cert.name) for cert in certificates if cert.bundle.problem],
         refusal=next(filter(None, problems), ""),
         detail=Checked(accepted, listeners, conflict),
     )

@@ -171,7 +171,7 @@ def _entries(
 ) -> Iterator[Json]:
     entry: Json = {"port": listener.port, "protocol": listener.protocol}
     if certificates:
-        entry["tls"] = {"mode": "TERMINATE", "certificates": [{"secret": each.name} for each in certificates]}
+        entry["tls"] = {"mode": "TERMINATE", "certificates": [{"secret": cert.name} for cert in certificates]}
     elif listener.protocol == "TLS":
         entry["tls"] = {"mode": "PASSTHROUGH"}
     tags = {LISTENER_TAG: listener.name}

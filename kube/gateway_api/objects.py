@@ -12,7 +12,7 @@ from kube.api.objects import ApiKind, ApiObject, Fields, Json, Meta, Ref, Watch
 from kube.api.reference_grants import GROUP
 from kube.resources.conversion import author_of
 
-# Kuma's, so that the conditions which it has left are replaced.
+# This is Kuma's controller name, so that the conditions which Kuma has left behind are replaced.
 CONTROLLER_NAME = "gateways.kuma.io/controller"
 HTTP_ROUTE = ApiKind(GROUP, "v1", "HTTPRoute", "httproutes")
 GRPC_ROUTE = ApiKind(GROUP, "v1", "GRPCRoute", "grpcroutes")
@@ -24,7 +24,7 @@ LABEL_CHARS_MAX = 63
 
 
 def digest(*parts: str) -> str:
-    """Return eight hexadecimal digits that stand for some names."""
+    """Return an eight-digit hexadecimal hash of the given names."""
     return hashlib.sha256("/".join(parts).encode()).hexdigest()[:8]
 
 
@@ -53,7 +53,7 @@ class Timeouts(Fields, frozen=True):
 
 
 class Rule(Fields, frozen=True):
-    """retry, session_persistence: of the experimental channel; only read to report them."""
+    """A route rule. The experimental `retry` and `sessionPersistence` are only read to report them as unsupported."""
 
     matches: tuple[dict[str, Any], ...] = ()
     filters: tuple[dict[str, Any], ...] = ()
@@ -64,7 +64,7 @@ class Rule(Fields, frozen=True):
 
 
 class Spec(Fields, frozen=True):
-    """parent_refs: as they were written, since the status repeats them."""
+    """A route's spec. `parentRefs` are kept verbatim, because the status repeats them."""
 
     parent_refs: tuple[dict[str, Any], ...] = ()
     hostnames: tuple[str, ...] = ()
@@ -76,14 +76,18 @@ class Status(Fields, frozen=True):
 
 
 class RouteMeta(Meta, frozen=True):
-    """With the version, because other controllers write the same list in the status."""
+    """A route's metadata, with its `resourceVersion`, because other controllers also write `status.parents`."""
 
     resource_version: str = ""
     managed_fields: tuple[dict[str, Any], ...] = ()
 
 
 class Route(Fields, frozen=True):
-    """A route of any kind. author: the field manager that last changed it."""
+    """An HTTPRoute, GRPCRoute, TLSRoute or TCPRoute.
+
+    Attributes:
+        author: The field manager that last changed it.
+    """
 
     metadata: RouteMeta = RouteMeta()
     spec: Spec = Spec()
@@ -181,7 +185,7 @@ class Infrastructure(Fields, frozen=True):
 
 
 class GatewaySpec(Fields, frozen=True):
-    """addresses, tls, allowed_listeners: only read to report them."""
+    """A Gateway's spec. `addresses`, `tls` and `allowedListeners` are only read to report unsupported values."""
 
     gateway_class_name: str = ""
     listeners: tuple[Listener, ...] = ()

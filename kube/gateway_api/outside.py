@@ -51,7 +51,7 @@ def _in_state(
     slices: Sequence[EndpointSlice], family: str, port: ServicePort, state: EndpointState
 ) -> Iterator[tuple[str, int]]:
     for found in slices:
-        target = next((each.port for each in found.ports or () if (each.name or "") == port.name), None)
+        target = next((listed.port for listed in found.ports or () if (listed.name or "") == port.name), None)
         if found.address_type != family or not target:
             continue
         for endpoint in found.endpoints or ():

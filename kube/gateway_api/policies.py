@@ -88,7 +88,11 @@ class Backends:
     def __init__(
         self, kind: str, route: Route, inputs: Inputs, mesh: str, parents: Sequence[Target] = ()
     ) -> None:
-        """Without `parents`, which are Services, the backends are those of a Gateway."""
+        """Start with no references resolved.
+
+        Args:
+            parents: The route's parent Services; empty if its parent is a Gateway.
+        """
         self.kind = kind
         self.route = route
         self.inputs = inputs
@@ -116,7 +120,7 @@ class Backends:
         return None
 
     def check_all(self) -> None:
-        """Resolve the backends of all rules, so that `resolved` is true to them even if no policy is made."""
+        """Resolve the backends of all rules, so that `ResolvedRefs` is correct even if no policy is generated."""
         for rule in self.route.spec.rules:
             for ref in rule.backend_refs:
                 self.resolve(ref)
@@ -151,10 +155,14 @@ class Backends:
 
 
 class Policies(ABC):
-    """The policies of a route for the parents that share them."""
+    """Generates the mesh policies that implement a route for one group of its parents."""
 
     def __init__(self, backends: Backends, role: str, scope: str) -> None:
-        """`scope` tells the names of these policies from those for the route's other parents."""
+        """Prepare the policies for the route whose backends are given.
+
+        Args:
+            scope: A name segment that distinguishes these policies from those for the route's other parents.
+        """
         self.backends = backends
         self._route = backends.route
         self._inputs = backends.inputs
@@ -183,7 +191,7 @@ class Policies(ABC):
         return [policy.key for policy in stored]
 
     def _runs(self, *, by_tags: bool = False, listener_port: int = 0) -> list[tuple[str, list[Json]]]:
-        """Return each run of rules with one timeout, since a timeout applies to a whole MeshHTTPRoute."""
+        """Convert the rules, and group consecutive ones by timeout, as a timeout applies to a whole MeshHTTPRoute."""
         resolve = partial(self.backends.resolve, by_tags=by_tags)
         converted: list[tuple[str, Json]] = []
         seen: list[Json] = []
@@ -193,14 +201,19 @@ class Policies(ABC):
             except rules.Unsupported as unsupported:
                 raise rules.Unsupported(f"spec.rules[{number}].{unsupported}") from None
             # Of equal matches, the first counts; merging would prefer the last.
-            if matches := [each for each in rules.matches_of(rule, self.backends.kind) if each not in seen]:
+            if matches := [
+                match for match in rules.matches_of(rule, self.backends.kind) if match not in seen
+            ]:
                 seen += matches
                 converted.append((rules.timeout_of(rule), {"matches": matches, "default": default}))
         runs = groupby(converted, key=lambda pair: pair[0])
         return [(timeout, [rule for _, rule in run]) for timeout, run in runs]
 
     def _name(self, number: int) -> str:
-        """Of policies with equal matches, the first by name wins: so the oldest route does, as specified."""
+        """Return a policy's name, which sorts by the route's creation time.
+
+        Among policies with equal matches the first by name wins, so the oldest route does, as the Gateway API requires.
+        """
         created = "".join(filter(str.isdigit, self._route.metadata.creation_timestamp or "0"))
         name = shortened(self._route.metadata.name, _NAME_AND_SCOPE_CHARS_MAX - len(self._scope))
         return f"{self.backends.kind.lower()}.{created}.{name}.{self._scope}{number:02}"

@@ -128,7 +128,7 @@ def _outcome(policies: Policies, inputs: Inputs) -> _Outcome:
 
 
 def _for_services(kind: str, route: Route, inputs: Inputs, parents: list[Parent]) -> Iterator[_Group]:
-    """Add the Services of the mesh to `parents`, and yield those that share policies."""
+    """Append the route's parent Services in the mesh to `parents`, and yield them grouped by mesh and policy role."""
     namespace = route.metadata.namespace
     by_mesh_and_role: dict[tuple[str, str], list[tuple[Parent, Target]]] = {}
     for ref in filter(is_of_service, route.spec.parent_refs):

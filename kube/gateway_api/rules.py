@@ -29,26 +29,28 @@ class Unsupported(Exception):
 
 def matches_of(rule: Rule, kind: str) -> list[Json]:
     """Return the matches of a rule of an HTTPRoute or GRPCRoute."""
-    return [_match(each, is_grpc=kind == "GRPCRoute") for each in rule.matches or ({},)]
+    return [_match(match, is_grpc=kind == "GRPCRoute") for match in rule.matches or ({},)]
 
 
 def config_of(rule: Rule, resolve: Resolve, listener_port: int = 0) -> Json:
-    """Return the `default` of a rule. It has both lists, so it inherits neither from a route with the same matches.
+    """Return a rule's `default`. It always has filters and backends, to inherit none from a route with equal matches.
 
-    Requests for an invalid backend, or without any, get the status 500. A redirect keeps `listener_port`, the port of a
-    Gateway's listener, unless it names a scheme or a port. Raises Unsupported.
+    Requests for an invalid backend, or without any, get the status 500. Raises Unsupported.
+
+    Args:
+        listener_port: The port of the Gateway's listener. A redirect keeps it unless it names a scheme or a port.
     """
     for field, value in (("retry", rule.retry), ("sessionPersistence", rule.session_persistence)):
         if value is not None:
             raise Unsupported(f"{field}: is not supported; use a MeshRetry or a MeshLoadBalancingStrategy")
-    used = [each for each in rule.backend_refs if each.weight]
-    if any(each.filters != used[0].filters for each in used):
+    used = [ref for ref in rule.backend_refs if ref.weight]
+    if any(ref.filters != used[0].filters for ref in used):
         raise Unsupported("backendRefs: different filters for the backends of one rule are not supported")
     filters = [
-        _filter(each, resolve, listener_port) for each in chain(rule.filters, used[0].filters if used else ())
+        _filter(spec, resolve, listener_port) for spec in chain(rule.filters, used[0].filters if used else ())
     ]
-    backends = [(resolve(each) or FAILING_BACKEND) | {"weight": each.weight} for each in rule.backend_refs]
-    redirects = any(each["type"] == "RequestRedirect" for each in rule.filters)
+    backends = [(resolve(ref) or FAILING_BACKEND) | {"weight": ref.weight} for ref in rule.backend_refs]
+    redirects = any(spec["type"] == "RequestRedirect" for spec in rule.filters)
     return {
         "filters": list(filter(None, filters)),
         "backendRefs": backends if used or redirects else [FAILING_BACKEND],
@@ -62,9 +64,9 @@ def connection_backends(rules: Sequence[Rule], resolve: Resolve) -> list[Json]:
 
 
 def timeout_of(rule: Rule) -> str:
-    """Return the timeout of a request: the shorter of the two. "0s" for no limit; "" if the rule does not say."""
-    given = [each for each in (rule.timeouts.request, rule.timeouts.backend_request) if each]
-    return min(given, key=lambda each: parse_ns(each) or float("inf"), default="")
+    """Return the shorter of a rule's `request` and `backendRequest` timeouts; "0s" for no limit, "" if unset."""
+    given = [timeout for timeout in (rule.timeouts.request, rule.timeouts.backend_request) if timeout]
+    return min(given, key=lambda timeout: parse_ns(timeout) or float("inf"), default="")
 
 
 def _match(match: Json, *, is_grpc: bool) -> Json:
@@ -74,13 +76,13 @@ def _match(match: Json, *, is_grpc: bool) -> Json:
     if not is_grpc and match.get("method"):
         result["method"] = match["method"]
     for field, fold in (("headers", str.lower), ("queryParams", str)):
-        if conditions := list(_first_of_each(match.get(field) or (), fold)):
-            result[field] = [{"type": "Exact"} | each for each in conditions]
+        if conditions := list(_unique_by_name(match.get(field) or (), fold)):
+            result[field] = [{"type": "Exact"} | condition for condition in conditions]
     return result
 
 
-def _first_of_each(items: Iterable[Json], fold: Callable[[str], str]) -> Iterator[Json]:
-    """The items with their names in one spelling. Of those with the same name, the first counts."""
+def _unique_by_name(items: Iterable[Json], fold: Callable[[str], str]) -> Iterator[Json]:
+    """Yield headers or query parameters with normalized names, keeping only the first with each name."""
     seen = set()
     for item in items:
         if (name := fold(item["name"])) not in seen:
@@ -94,10 +96,12 @@ def _path(path: Json) -> Json:
 
 
 def _method_path(match: Json) -> Json:
-    """A call of gRPC has the path /SERVICE/METHOD."""
+    """Convert a gRPC method match to a match on the path /SERVICE/METHOD."""
     service, method = match.get("service") or "", match.get("method") or ""
     if match.get("type") == "RegularExpression":
-        parts = [f"(?:{_ANCHORS.sub('', each)})" if each else _ANY_SEGMENT for each in (service, method)]
+        parts = [
+            f"(?:{_ANCHORS.sub('', pattern)})" if pattern else _ANY_SEGMENT for pattern in (service, method)
+        ]
         return {"type": "RegularExpression", "value": "/" + "/".join(parts)}
     service = service.removeprefix(".")
     if method and not service:
@@ -110,7 +114,7 @@ def _method_path(match: Json) -> Json:
 
 
 def _filter(given: Json, resolve: Resolve, listener_port: int) -> Json | None:
-    """A filter of MeshHTTPRoute; None if it does nothing."""
+    """Convert a Gateway API filter to a MeshHTTPRoute filter; None if it has no effect. Raises Unsupported."""
     kind = given["type"]
     field = "urlRewrite" if kind == "URLRewrite" else kind[0].lower() + kind[1:]
     config = given.get(field) or {}
@@ -135,11 +139,11 @@ def _implied_port(redirect: Json, listener_port: int) -> Json:
 
 
 def _header_modifier(config: Json) -> Json:
-    """Values are literal; in those of MeshHTTPRoute, a percent sign begins a variable of Envoy."""
+    """Convert a header modifier. Its literal values are escaped, as `%` starts an Envoy variable in MeshHTTPRoute."""
     modifier: Json = {
         field: [
-            each | {"value": _literal(each["value"])}
-            for each in _first_of_each(config.get(field) or (), str.lower)
+            header | {"value": _literal(header["value"])}
+            for header in _unique_by_name(config.get(field) or (), str.lower)
         ]
         for field in ("set", "add")
     }

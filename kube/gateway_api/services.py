@@ -21,7 +21,11 @@ from mesh.resource import MESH, Resource, section_of
 
 
 class Target(NamedTuple):
-    """The ports of a Service to which a route refers. mode: of its mesh; None if that does not exist."""
+    """The Service ports to which a route refers.
+
+    Attributes:
+        mode: The `meshServices.mode` of the Service's mesh; None if that mesh does not exist.
+    """
 
     namespace: str
     name: str
@@ -47,7 +51,7 @@ class Target(NamedTuple):
 
 
 class Missing(NamedTuple):
-    """Why a reference has no target. reason: of the condition ResolvedRefs."""
+    """The reason and the message of the `ResolvedRefs` condition for an unresolved reference."""
 
     reason: Literal["BackendNotFound", "UnsupportedProtocol"]
     message: str
@@ -79,7 +83,11 @@ def is_foreign(inputs: Inputs, namespace: str, name: str) -> bool:
 def find_service(
     inputs: Inputs, namespace: str, name: str, port: int, port_name: str = ""
 ) -> Target | Missing:
-    """Return the HTTP ports of a Service. port, port_name: only this one; 0 and "" for all."""
+    """Return the HTTP ports of a Service, or why a route cannot use it.
+
+    Args:
+        port, port_name: Select a single port; 0 and "" select all.
+    """
     context, service = context_of(inputs, namespace), inputs.get(SERVICES, namespace, name)
     named = f"the Service {namespace}/{name}"
     if service is None:
@@ -142,10 +150,12 @@ def _ports(
     service: Service, port: int, port_name: str, protocols: Collection[str]
 ) -> tuple[ServicePort, ...] | Missing:
     named = f"the Service {service.namespace}/{service.name}"
-    ports = [each for each in service.ports if port in (0, each.port) and port_name in ("", each.name)]
+    ports = [
+        listed for listed in service.ports if port in (0, listed.port) and port_name in ("", listed.name)
+    ]
     if not ports:
         return Missing("BackendNotFound", f"{named} has no TCP port {port_name or port}")
-    ports = [each for each in ports if not protocols or protocol_of(service, each) in protocols]
+    ports = [listed for listed in ports if not protocols or protocol_of(service, listed) in protocols]
     if not ports:
         which = f"port {port_name or port}" if port_name or port else "each port"
         remedy = f"set appProtocol to {' or '.join(sorted(protocols))}"
@@ -154,6 +164,6 @@ def _ports(
 
 
 def _is_in_mesh(context: Context, service: Service, mode: MeshServicesMode | None) -> bool:
-    """Tags come from any pod with a sidecar; a MeshService needs a label."""
+    """Return whether a Service is in a mesh. Any pod with a sidecar yields tags, but a MeshService needs a label."""
     by_namespace = context.may_inject if mode == "Disabled" else context.injects
     return not is_ignored(service) and (by_namespace or MESH in service.labels)

@@ -75,7 +75,7 @@ class _Spec(_ClientConfig, frozen=True):
 
 
 class _Registration(ApiObject, frozen=True):
-    """The fields in which any of the four kinds names a Service."""
+    """The Service references of a webhook configuration, an APIService or a CRD."""
 
     webhooks: tuple[_Webhook, ...] | None = None
     spec: _Spec = _Spec()
@@ -209,7 +209,7 @@ def _as_any_pod(pod: Pod) -> AnyPod:
 
 
 class Reporter:
-    """The state of the controller that writes the Events."""
+    """Emits Events for the Services at which strict mTLS rejects calls from the API server."""
 
     def __init__(self, context: ControllerContext) -> None:
         self._context = context

@@ -36,7 +36,7 @@ def field_errors(pointer: str, value: object = _MISSING) -> list[str]:
 
 
 def _member(parent: Any, path: Sequence[str]) -> Any:
-    """The type of the last part of a path. Raises ValueError."""
+    """Return the type of the field or list item that the last segment of a JSON pointer names. Raises ValueError."""
     name = path[-1]
     if parent is dict:  # only `limits` and `requests` are maps
         return _Quantity
@@ -55,7 +55,7 @@ def _member(parent: Any, path: Sequence[str]) -> Any:
 @cache
 def _fields(type_: Any) -> dict[str, Any]:
     hints = get_type_hints(type_) if hasattr(type_, "__struct_fields__") else {}
-    return {name: get_args(each)[0] if type(None) in get_args(each) else each for name, each in hints.items()}
+    return {name: get_args(hint)[0] if type(None) in get_args(hint) else hint for name, hint in hints.items()}
 
 
 def _value_errors(type_: Any, path: Sequence[str], value: object) -> Iterator[str]:
@@ -68,14 +68,14 @@ def _value_errors(type_: Any, path: Sequence[str], value: object) -> Iterator[st
     elif not (is_list or type_ is dict or _fields(type_)):
         allowed = get_args(type_) if get_origin(type_) is Union else (type_,)
         if type(value) not in allowed:
-            yield f"{_pointer(path)}: must be {' or '.join(_NAMES[each] for each in allowed)}"
+            yield f"{_pointer(path)}: must be {' or '.join(_NAMES[option] for option in allowed)}"
     elif isinstance(value, list) and is_list:
-        for index, each in enumerate(value):
-            yield from _value_errors(get_args(type_)[0], [*path, str(index)], each)
+        for index, item in enumerate(value):
+            yield from _value_errors(get_args(type_)[0], [*path, str(index)], item)
     elif isinstance(value, dict) and not is_list:
-        for name, each in value.items():
+        for name, field_value in value.items():
             try:
-                yield from _value_errors(_member(type_, [*path, name]), [*path, name], each)
+                yield from _value_errors(_member(type_, [*path, name]), [*path, name], field_value)
             except ValueError as error:
                 yield str(error)
     else:

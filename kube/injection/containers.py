@@ -57,7 +57,7 @@ VOLUMES: Final = (
 
 
 class Ports(NamedTuple):
-    """What the sidecar listens on; 0 for what it does not have."""
+    """The sidecar's listening ports; 0 for a disabled feature."""
 
     inbound: int
     outbound: int
@@ -70,7 +70,12 @@ class Ports(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """All that the containers depend on. values: of the pod's annotations. ca: PEM."""
+    """The inputs from which the injected containers are built.
+
+    Attributes:
+        values: The pod's parsed annotations.
+        ca: The control plane's CA certificates, in PEM.
+    """
 
     settings: Injector
     values: Mapping[str, Any]
@@ -173,12 +178,12 @@ def sidecar(plan: Plan) -> Json:
 
 
 def configure_grpc(container: Json) -> None:
-    """Give a container of the application the files of a proxyless sidecar, once. Its own variables stay."""
+    """Add the proxyless gRPC volume and variables to an application container, unless it already has them."""
     mounts, variables = container.get("volumeMounts") or [], container.get("env") or []
-    if all(each.get("name") != _GRPC_VOLUME for each in mounts):
+    if all(mount.get("name") != _GRPC_VOLUME for mount in mounts):
         container["volumeMounts"] = [*mounts, _mount(_GRPC_VOLUME, _GRPC_MOUNT, read_only=True)]
     wanted = {"GRPC_XDS_BOOTSTRAP": f"{_GRPC_DIR}/{BOOTSTRAP}", **GRPC_VARIABLES}
-    own = {each.get("name") for each in variables}
+    own = {variable.get("name") for variable in variables}
     container["env"] = [
         *variables,
         *({"name": name, "value": text} for name, text in wanted.items() if name not in own),
@@ -213,7 +218,7 @@ def init_container(plan: Plan, uid: int) -> Json:
 
 
 def waiting_container(plan: Plan, uid: int) -> Json:
-    """Return the init container that leaves the same to the node agent. It meets the standard `restricted`."""
+    """Return the init container that waits for the node agent to redirect traffic. It meets the level `restricted`."""
     settings: Json = {"uid": uid, **_redirection(plan)}
     inbound, probed = settings["redirect"]["inbound"], filter(None, (plan.ports.readiness, plan.ports.probes))
     inbound["excludePorts"] = list(dict.fromkeys([*inbound["excludePorts"], *probed]))
@@ -229,7 +234,7 @@ def waiting_container(plan: Plan, uid: int) -> Json:
 
 
 def _redirection(plan: Plan) -> Json:
-    """The settings of dp/transparent_proxy/settings.py. An annotation replaces the list of the control plane."""
+    """Return the transparent proxy settings (dp/transparent_proxy/settings.py). Annotations replace default lists."""
     values, ports, defaults = plan.values, plan.ports, plan.settings.sidecar_traffic
     inbound = {
         "enabled": not values.get(keys.GATEWAY),
@@ -253,7 +258,7 @@ def _redirection(plan: Plan) -> Json:
 
 
 def _environment(plan: Plan) -> list[Json]:
-    """The runner takes the ports of redirection from what the init container has recorded."""
+    """Return the sidecar's environment. It omits the redirect ports, which the init container records in a file."""
     settings, values, ports, spire = plan.settings, plan.values, plan.ports, plan.settings.spire
     texts = {
         IN_POD: "true",
@@ -301,7 +306,7 @@ def _environment(plan: Plan) -> list[Json]:
 
 
 def _workers(settings: Injector) -> int:
-    """Not one for each CPU of the node: each costs memory and connections."""
+    """Return Envoy's concurrency from the CPU limit. A thread per node CPU would waste memory and connections."""
     match = re.fullmatch(r"([0-9.]+)(m?)", settings.sidecar_container.resources.limits.cpu)
     return max(WORKERS_MIN, int(float(match[1]) / (1000 if match[2] else 1)) if match else 0)
 
@@ -309,14 +314,16 @@ def _workers(settings: Injector) -> int:
 def _resources(resources: Resources) -> Json:
     return {
         name: {
-            unit: text for unit, text in (("cpu", each.cpu), ("memory", each.memory)) if text not in ("", "0")
+            unit: text
+            for unit, text in (("cpu", amounts.cpu), ("memory", amounts.memory))
+            if text not in ("", "0")
         }
-        for name, each in (("requests", resources.requests), ("limits", resources.limits))
+        for name, amounts in (("requests", resources.requests), ("limits", resources.limits))
     }
 
 
 def _startup_probe(port: int, timing: ProbeTiming) -> Json:
-    """A command that waits. A request would fail until the sidecar listens, and each failure is a Warning Event."""
+    """Return an exec probe that waits for readiness. An HTTP probe would emit Warnings until the sidecar listens."""
     # It gives up before the kubelet does, so that the Event has the reason.
     timeout = format_s(round(0.9 * timing.timeout_seconds, 1))
     command = ["raftmesh", "dp", "wait", f"--url=http://127.0.0.1:{port}/ready", f"--timeout={timeout}"]

@@ -124,12 +124,12 @@ def _balancer(service: Json) -> Json | None:
 
 
 class Gateways:
-    """The state of the controller. Its keys are the instances."""
+    """Reconciles the Deployment, Service and status of each MeshGatewayInstance."""
 
     def __init__(self, context: Context) -> None:
         cluster = context.services.get(Cluster)
         self._config, self._api = context.config, cluster.api
-        watched = [cluster.watch(each) for each in (INSTANCES, *_OWNED)]
+        watched = [cluster.watch(watch) for watch in (INSTANCES, *_OWNED)]
         self._instances = watched[0][0]
         for objects, release in watched:
             context.on_stop(release)
@@ -142,7 +142,7 @@ class Gateways:
         return self._instances.refs()
 
     async def reconcile(self, ref: Ref, view: View, now: float) -> None:
-        """Raises ApiFailure and OSError, after which the key is retried."""
+        """Update an instance's Deployment, Service and status. Raises ApiFailure and OSError, which cause a retry."""
         instance = self._instances.get(*ref)
         if instance is None or instance["metadata"].get("deletionTimestamp"):
             return
@@ -157,7 +157,10 @@ class Gateways:
             await self._api.patch(GATEWAY_INSTANCE, *ref, {"status": status}, "status")
 
     async def _provide(self, instance: Json, view: View) -> tuple[Condition, Json | None]:
-        """Write both objects. Without a MeshGateway they stay as they are: it may only be being renamed."""
+        """Write the Deployment and Service, and return the `Ready` condition and the load balancer's status.
+
+        Without a MeshGateway both are left unchanged, because it may only be being renamed.
+        """
         config, spec = self._config, spec_of(instance)
         namespace = await self._api.get(NAMESPACE, "", instance["metadata"]["namespace"]) or {}
         mesh, zone = mesh_name(instance, namespace.get("metadata", {})), {ZONE: config.multizone.zone.name}
@@ -167,7 +170,7 @@ class Gateways:
                 f"no MeshGateway of the mesh {mesh!r} selects {SERVICE_TAG}: {tags[SERVICE_TAG]}; create one"
             )
             return Condition("Ready", False, "NoGatewayMatched", message), None
-        ports = (each["port"] for each in (gateway.spec.get("conf") or {}).get("listeners") or ())
+        ports = (listener["port"] for listener in (gateway.spec.get("conf") or {}).get("listeners") or ())
         pods = deployment_of(instance, spec, mesh, config, control_plane_ca(config))
         metadata = instance["metadata"]
         owner = Owner(

@@ -42,9 +42,14 @@ _CHANGED: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What a replica knows. namespace: the `metadata` of the pod's. has_mesh: whether that of `mesh_name` exists.
-    patches: the ContainerPatches that exist, of those that `patch_names` returns. ca: the certificates (PEM) with
-    which sidecars verify the control plane."""
+    """The cluster state that the injector needs besides the pod.
+
+    Attributes:
+        namespace: The `metadata` of the pod's namespace.
+        has_mesh: Whether the pod's mesh (`mesh_name`) exists.
+        patches: The existing ContainerPatches among `patch_names`.
+        ca: The certificates (PEM) with which sidecars verify the control plane.
+    """
 
     config: Config
     namespace: Mapping[str, Any]
@@ -54,7 +59,7 @@ class Surroundings:
 
 
 class Injection(NamedTuple):
-    """patch: JSON Patch operations; none if the pod stays as it is."""
+    """The injector's result: JSON Patch operations (none if the pod is unchanged), and admission warnings."""
 
     patch: tuple[Json, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -68,13 +73,17 @@ def patch_names(pod: Json, settings: Injector) -> list[str]:
 
 
 def mesh_name(pod: Json, namespace: Mapping[str, Any]) -> str:
-    """Return the mesh of a pod. namespace: the `metadata` of its namespace."""
+    """Return the name of a pod's mesh.
+
+    Args:
+        namespace: The `metadata` of the pod's namespace.
+    """
     owners = (_without_copied_sidecar(pod).get("metadata", {}), namespace)
-    return mesh_of(*(each.get(part) or {} for each in owners for part in ("labels", "annotations")))
+    return mesh_of(*(metadata.get(part) or {} for metadata in owners for part in ("labels", "annotations")))
 
 
 def inject(pod: Json, around: Surroundings) -> Injection:
-    """Return what a new pod gets. The argument is not modified. Raises Refused."""
+    """Return the patch that injects a new pod's sidecar, and warnings. The pod is not modified. Raises Refused."""
     edited = _without_copied_sidecar(pod)
     metadata, spec = edited.setdefault("metadata", {}), edited.setdefault("spec", {})
     labels, annotations = metadata.get("labels") or {}, metadata.get("annotations") or {}
@@ -86,7 +95,9 @@ def inject(pod: Json, around: Surroundings) -> Injection:
             "runtime.kubernetes.workloadLabels; remove it",
             403,
         )
-    if present := next((each for each in _all_containers(spec) if each.get("name") == SIDECAR), None):
+    if present := next(
+        (container for container in _all_containers(spec) if container.get("name") == SIDECAR), None
+    ):
         is_ours = _variable(present, containers.IN_POD) and present in (spec.get("initContainers") or ())
         warnings = _adapt_application(edited, present) if is_ours else []
     else:
@@ -110,19 +121,23 @@ def inject(pod: Json, around: Surroundings) -> Injection:
 
 
 def _without_copied_sidecar(pod: Json) -> Json:
-    """Return a copy of a pod. If that has our sidecar without our annotations, it asks for a new sidecar instead.
+    """Return a copy of a pod. An injected sidecar without its annotations is removed, so that it is injected again.
 
     `kubectl debug --copy-to` creates such pods. They would get no Dataplane, and so never start.
     """
     pod = copy.deepcopy(pod)
     metadata, spec = pod.setdefault("metadata", {}), pod.setdefault("spec", {})
-    ours = [each for each in spec.get("initContainers") or () if each.get("name") in (INIT, SIDECAR)]
-    sidecar = next((each for each in ours if _variable(each, containers.IN_POD)), None)
+    ours = [
+        container
+        for container in spec.get("initContainers") or ()
+        if container.get("name") in (INIT, SIDECAR)
+    ]
+    sidecar = next((container for container in ours if _variable(container, containers.IN_POD)), None)
     if sidecar is None or keys.INJECTED in (metadata.get("annotations") or {}):
         return pod
-    spec["initContainers"] = [each for each in spec["initContainers"] if each not in ours]
+    spec["initContainers"] = [container for container in spec["initContainers"] if container not in ours]
     spec["volumes"] = [
-        each for each in spec.get("volumes") or () if each.get("name") not in containers.VOLUMES
+        volume for volume in spec.get("volumes") or () if volume.get("name") not in containers.VOLUMES
     ]
     labels = {keys.INJECTION: "enabled", keys.MESH: _variable(sidecar, "KUMA_DATAPLANE_MESH")}
     metadata["labels"] = labels | (metadata.get("labels") or {})
@@ -136,7 +151,7 @@ def _without_copied_sidecar(pod: Json) -> Json:
 
 
 def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[str]:
-    """Modify the pod. Returns the warnings."""
+    """Add the sidecar, init container, volumes and annotations to a pod in place, and return the warnings."""
     metadata, spec, config = pod["metadata"], pod["spec"], around.config
     kubernetes, values = config.runtime.kubernetes, keys.read_annotations(candidate.annotations)
     if errors := annotation_errors(candidate.annotations):
@@ -169,7 +184,9 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     metadata["annotations"] |= containers.safe_to_evict(candidate.annotations, volumes)
     warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values), *of_qos]
     for patch in patches:  # Kuma's webhook, or none, may have admitted it
-        warnings += (f"ContainerPatch {patch['metadata']['name']}: {each}" for each in mistakes_of(patch))
+        warnings += (
+            f"ContainerPatch {patch['metadata']['name']}: {mistake}" for mistake in mistakes_of(patch)
+        )
     if init and not plan.uses_node_agent:
         warnings += filter(None, [pod_security_conflict(around.namespace.get("labels") or {})])
     if spec.get("dnsPolicy") == "Default":
@@ -225,23 +242,25 @@ def _patch(name: str, around: Surroundings) -> Json:
 
 
 def _check_names(what: str, own: list[Json], added: list[Json]) -> None:
-    for name in sorted({each.get("name") for each in own} & {each["name"] for each in added}, key=str):
+    for name in sorted(
+        {existing.get("name") for existing in own} & {injected["name"] for injected in added}, key=str
+    ):
         raise Refused(f"{what} {name}: the sidecar needs this name; rename the {what}")
 
 
 def _choose_ports(pod: Json, values: Mapping[str, Any], config: Config) -> Ports:
-    """A default port that the application declares is left to it. Raises Refused if an annotation names such a port."""
+    """Choose sidecar ports that the application does not use. Raises Refused if an annotation names a used port."""
     settings = config.runtime.kubernetes.injector
     taken = set[int]()
     for container in _all_containers(pod["spec"]):
         taken |= {
             *probes.probed_ports(container, values.get(keys.PROBE_PORT, 0)),
-            *(each.get("containerPort") for each in container.get("ports") or ()),
+            *(declared.get("containerPort") for declared in container.get("ports") or ()),
         }
     annotated = {values.get(key) for key in keys.PORTS} | {scrapes.annotated_port(pod)}
 
     def choose(key: str, default: int) -> int:
-        free = (each for each in range(default, 65536) if each not in taken and each not in annotated)
+        free = (number for number in range(default, 65536) if number not in taken and number not in annotated)
         port = values.get(key) or next(free, default)
         if port in taken:
             where = f"metadata.annotations[{key}]" if key else "spec.containers"
@@ -293,7 +312,7 @@ def _check_proxyless(values: Mapping[str, Any]) -> None:
 
 
 def _recorded(plan: Plan, uid: int) -> dict[str, str]:
-    """The annotations from which the Dataplane is made, by this control plane or by Kuma's."""
+    """Return the annotations that record the injection, from which raftmesh or Kuma derives the Dataplane."""
     ports = plan.ports
     if plan.is_proxyless:
         return {keys.INJECTED: "true", keys.SIDECAR_UID: str(uid)}
@@ -326,7 +345,7 @@ def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
             containers.configure_grpc(container)
         return []
     lasting = [
-        *(each for each in after if each.get("restartPolicy") == "Always"),
+        *(init for init in after if init.get("restartPolicy") == "Always"),
         *(spec.get("containers") or ()),
     ]
     warnings = list(_check_users(spec, after, _user(sidecar, spec)))
@@ -340,7 +359,9 @@ def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
         paths += scrapes.declared_paths(pod, values)
         if paths:
             others = [
-                each for each in sidecar.get("env") or () if each.get("name") != containers.DECLARED_PROBES
+                variable
+                for variable in sidecar.get("env") or ()
+                if variable.get("name") != containers.DECLARED_PROBES
             ]
             declared = {"name": containers.DECLARED_PROBES, "value": " ".join(dict.fromkeys(paths))}
             if declared not in (sidecar.get("env") or ()):
@@ -353,7 +374,10 @@ def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
 
 
 def _check_users(spec: Json, init_containers: list[Json], uid: object) -> Iterator[str]:
-    """Yield a warning for each init container whose traffic is not redirected. Raises Refused for another one."""
+    """Check for containers that run as the sidecar's user, and so bypass the mesh.
+
+    Yield a warning for each such init container. Raises Refused for a regular container.
+    """
     problem = f"runs as user {uid}, like the sidecar, so its traffic would bypass the mesh"
     for container in spec.get("containers") or ():
         if _user(container, spec) == uid:
@@ -416,12 +440,19 @@ def _all_containers(spec: Json) -> list[Json]:
 
 
 def _user(container: Json, spec: Json) -> object:
-    contexts = (each.get("securityContext") for each in (container, spec))
+    contexts = (owner.get("securityContext") for owner in (container, spec))
     return next(
-        (each["runAsUser"] for each in contexts if isinstance(each, dict) and "runAsUser" in each), None
+        (
+            context["runAsUser"]
+            for context in contexts
+            if isinstance(context, dict) and "runAsUser" in context
+        ),
+        None,
     )
 
 
 def _variable(container: Json, name: str) -> str:
-    values = [each.get("value", "") for each in container.get("env") or () if each.get("name") == name]
+    values = [
+        variable.get("value", "") for variable in container.get("env") or () if variable.get("name") == name
+    ]
     return str(values[-1]) if values else ""

@@ -30,7 +30,11 @@ _OF_KUMA: Final = re.compile(r"([^/]*\.)?kuma\.io/")
 
 
 class Refused(Exception):
-    """The pod is not admitted. The message names the field, the problem and the remedy. code: an HTTP status."""
+    """The injector rejects a pod. The message names the field, the problem and the remedy.
+
+    Attributes:
+        code: The HTTP status of the admission response.
+    """
 
     def __init__(self, message: str, code: int = 422) -> None:
         super().__init__(message)
@@ -69,11 +73,11 @@ def _list(
     item: Callable[[str], Any], separator: str = ",", most: int = ENTRIES_MAX
 ) -> Callable[[str], list[Any]]:
     def parse(text: str) -> list[Any]:
-        items = [each.strip() for each in text.split(separator) if each.strip()]
+        items = [entry.strip() for entry in text.split(separator) if entry.strip()]
         if len(items) > most:
             raise ValueError(f"must have at most {most} entries")
         try:
-            return [item(each) for each in items]
+            return [item(entry) for entry in items]
         except ValueError as error:
             raise ValueError(f"each of its entries, separated by {separator!r}, {error}") from None
 
@@ -142,10 +146,14 @@ Place = Literal["Namespace label", "Pod label", "Pod annotation", "Service label
 
 
 class Key(NamedTuple):
-    """A label or annotation. name: may end with `*`. meaning: for the documentation.
+    """The declaration of a known label or annotation.
 
-    parse: of a pod's annotation. ignored: why it has no effect, "" if it has one; it gets a warning then, unless its
-    value is one of `harmless`, which say what happens anyway.
+    Attributes:
+        name: The key, or a prefix that ends with `*`.
+        meaning: Its description in the documentation.
+        parse: Parses the value of a pod annotation.
+        ignored: Why it has no effect, which causes a warning; "" if it has one.
+        harmless: Values of an ignored key that describe the actual behaviour, and so cause no warning.
     """
 
     name: str
@@ -372,7 +380,11 @@ def read_annotations(annotations: Mapping[str, str]) -> dict[str, Any]:
 def without_effect(
     labels: Mapping[str, str], annotations: Mapping[str, str], values: Mapping[str, Any]
 ) -> Iterator[str]:
-    """Yield a warning for each of Kuma's keys on a pod that does nothing. values: of `read_annotations`."""
+    """Yield a warning for each Kuma label or annotation on a pod that has no effect.
+
+    Args:
+        values: The result of `read_annotations`.
+    """
     names = (name for name in annotations if len(name) <= KEY_CHARS_MAX and _OF_KUMA.match(name))
     for name in sorted(names)[: 2 * len(KEYS)]:
         key = _annotation(name)

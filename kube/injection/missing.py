@@ -41,7 +41,11 @@ _NOT_INJECTED: Final = Skipped(
 
 
 def explain(pod: AnyPod, namespace: Meta, config: Config, now: float) -> PodSidecar:
-    """Return whether a pod has a sidecar, and if not, why. Pure. now: Unix time."""
+    """Return whether a pod has a sidecar, and if not, why. Pure.
+
+    Args:
+        now: The time in Unix seconds.
+    """
     meta = pod.metadata
     mesh = mesh_of(meta.labels, meta.annotations, namespace.labels, namespace.annotations)
     known = partial(PodSidecar, meta.namespace, meta.name, mesh)
@@ -67,7 +71,7 @@ def explain_namespace(namespace: Meta, config: Config) -> RefusingNamespace | No
 
 
 class MissingSidecars:
-    """The pods without a sidecar, until `close`."""
+    """Watches the pods without a sidecar, and their namespaces, until `close` is called."""
 
     def __init__(self, cluster: Cluster, config: Config) -> None:
         self._config = config
@@ -88,7 +92,7 @@ class MissingSidecars:
 
 
 class ClusterPods(Pods):
-    """Answers the API, in any worker."""
+    """Looks up the sidecar status of pods for the HTTP API. It works in any worker."""
 
     def __init__(self, cluster: Cluster, config: Config) -> None:
         self._cluster, self._config = cluster, config
@@ -118,7 +122,9 @@ class ClusterPods(Pods):
         finally:
             asyncio.get_running_loop().call_later(LINGER_S, sidecars.close)
         pods = list(filter(None, map(sidecars.missing, sorted(sidecars.pods.refs()))))
-        refusing = (explain_namespace(each.metadata, self._config) for each in sidecars.namespaces.values())
+        refusing = (
+            explain_namespace(namespace.metadata, self._config) for namespace in sidecars.namespaces.values()
+        )
         by_quotas = await self._refusing_by_quotas(sidecars.namespaces)
         return PodSidecars(len(pods), pods, [*filter(None, refusing), *by_quotas])
 
@@ -148,7 +154,7 @@ class ClusterPods(Pods):
 
 
 def offer_pods(worker: Worker) -> None:
-    """Let the worker's API answer questions about pods."""
+    """Register the pod lookups that the worker's HTTP API uses."""
     worker.services.get_or_create(PodSource).pods = ClusterPods(worker.services.get(Cluster), worker.config)
 
 
@@ -157,7 +163,7 @@ def _unavailable(reason: str) -> Problem:
 
 
 class Reporter:
-    """The state of the controller that writes the Events."""
+    """Emits Events for pods whose expected sidecar is missing or cannot start."""
 
     def __init__(self, context: Context) -> None:
         self._context, self._cluster = context, context.services.get(Cluster)

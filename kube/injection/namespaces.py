@@ -44,11 +44,11 @@ _PERMISSIVE = (
 def review(
     context: Context, services: Sequence[Service], pods: Sequence[AnyPod], calls: Sequence[Call] = ()
 ) -> NamespaceReview:
-    """Return what keeps a namespace from joining or leaving the mesh without failed requests. Pure.
+    """Return the problems that would fail requests if a namespace joined or left the mesh. Pure.
 
     Args:
-        pods: All that run in it, with or without a sidecar.
-        calls: Those of the API server to its Services.
+        pods: All running pods of the namespace, with or without a sidecar.
+        calls: The Service ports that the API server calls.
     """
     namespace = context.namespace
     name = mesh_of(namespace.labels, namespace.annotations)
@@ -133,7 +133,7 @@ def _strict(context: Context, service: Service, pods: Sequence[AnyPod]) -> str:
 
 
 def _gets_no_sidecar(context: Context, pod: AnyPod, namespace_labels: Mapping[str, str]) -> bool:
-    """Whether a pod would have none if it were recreated in a namespace with these labels."""
+    """Return whether a pod would get no sidecar if it were recreated in a namespace with these labels."""
     return why_skipped(Candidate.of(pod), namespace_labels, context.config) is not None
 
 
@@ -142,7 +142,7 @@ def _lacks_permission(context: Context, service: Service, pods: Sequence[AnyPod]
     groups = grouped(context, service, [pod for pod in pods if not _gets_no_sidecar(context, pod, _JOINED)])
     proxies = (proxy_for(mesh, group.labels, port) for group in groups for port in group.ports)
     return has_mtls(view, mesh) and any(
-        not match_proxy(view, each, PERMISSION).by_endpoint for each in proxies
+        not match_proxy(view, proxy, PERMISSION).by_endpoint for proxy in proxies
     )
 
 
@@ -165,7 +165,7 @@ async def _review(cluster: Cluster, config: Config, view: Reader, name: str) -> 
 
 
 async def _of_quotas(api: Api, config: Config, name: str) -> list[NamespaceFinding]:
-    """Raises ApiFailure."""
+    """Return a finding if a namespace's ResourceQuota would reject injected pods. Raises ApiFailure."""
     quotas, ranges = await asyncio.gather(api.list(QUOTAS.kind, name), api.list(LIMIT_RANGES.kind, name))
     conflict = quota_conflict(
         msgspec.convert(quotas, list[ResourceQuota]),
@@ -176,6 +176,6 @@ async def _of_quotas(api: Api, config: Config, name: str) -> list[NamespaceFindi
 
 
 def offer_reviews(worker: Worker) -> None:
-    """Let the worker's API answer questions about namespaces."""
+    """Register the namespace check behind `raftmesh doctor namespace` with the worker's HTTP API."""
     cluster = worker.services.get(Cluster)
     worker.services.get_or_create(PodSource).review = partial(_review, cluster, worker.config)

@@ -91,13 +91,16 @@ def patched(container: Json, patches: Sequence[Mapping[str, Any]], section: Sect
                     f"{CONTAINER_BYTES_MAX} bytes"
                 )
     variables = container.get("env") or []
-    if not isinstance(variables, list) or not all(isinstance(each, dict) for each in variables):
+    if not isinstance(variables, list) or not all(isinstance(variable, dict) for variable in variables):
         raise Refused(f"container {name}: a ContainerPatch must leave its env a list of objects")
     return container
 
 
 def _applied(container: Json, operation: Mapping[str, Any]) -> Json:
-    """A patch that was written for Kuma's containers may replace a field that ours do not have. Raises PatchError."""
+    """Return a container with one JSON Patch operation applied. Raises PatchError.
+
+    Replacing a field also adds it, as a patch written for Kuma's containers may name a field that ours do not have.
+    """
     step = dict(operation)
     if step["op"] in ("add", "replace"):
         step["value"] = _value(operation)

@@ -22,9 +22,10 @@ _HEADER: Final = "X-Kuma-Probes-"
 
 
 def probed_ports(container: Json, proxy_port: int = 0) -> Iterator[int]:
-    """Yield the ports of the pod that a container's probes and hooks name. Raises Refused.
+    """Yield the pod ports that a container's probes and hooks use. Raises Refused.
 
-    proxy_port: leave out the probes that already lead to the probe proxy at this port.
+    Args:
+        proxy_port: The probe proxy's port. Probes that were already rewritten to it are omitted.
     """
     for name, _, kind, handler in _probes(container):
         port = _port(container, name, handler)
@@ -39,8 +40,8 @@ def through_probe_proxy(container: Json, port: int) -> None:
         if _is_rewritten(container, name, kind, handler, port):
             continue
         headers = [
-            _header("Host", each.get("value", "")) if each.get("name", "").lower() == "host" else each
-            for each in handler.get("httpHeaders") or ()
+            _header("Host", header.get("value", "")) if header.get("name", "").lower() == "host" else header
+            for header in handler.get("httpHeaders") or ()
         ]
         if handler.get("scheme", "HTTP") != "HTTP":
             headers.append(_header("Scheme", handler["scheme"]))
@@ -65,11 +66,12 @@ def through_virtual_probes(container: Json, port: int) -> None:
 
 
 def declared_paths(container: Json, port: int) -> Iterator[str]:
-    """Yield what a container's probes and hooks request from the probe proxy, without spaces and `$`."""
+    """Yield the probe proxy's allowlist entry for each of a container's probes and hooks, without spaces and `$`."""
     for _, _, kind, handler in _probes(container):
         if kind == "httpGet" and handler.get("port") == port:
             headers = [
-                (each.get("name", ""), each.get("value", "")) for each in handler.get("httpHeaders") or ()
+                (header.get("name", ""), header.get("value", ""))
+                for header in handler.get("httpHeaders") or ()
             ]
             yield declaration(quote(handler.get("path", ""), safe="/?=&%#"), headers)
 
@@ -96,7 +98,7 @@ def _probes(container: Json) -> Iterator[tuple[str, Json, str, Json]]:
 
 
 def _is_rewritten(container: Json, name: str, kind: str, handler: Json, port: int) -> bool:
-    """Whether an earlier call of the webhook has changed it. Raises Refused if it has the proxy's port otherwise."""
+    """Return whether a probe was already rewritten. Raises Refused if an original probe uses the sidecar's port."""
     if _port(container, name, handler) != port:
         return False
     if _has_proxied_path(kind, handler):
@@ -114,7 +116,7 @@ def _has_proxied_path(kind: str, handler: Json) -> bool:
 
 def _port(container: Json, name: str, handler: Json) -> int:
     given = handler.get("port")
-    named = {each.get("name"): each.get("containerPort") for each in container.get("ports") or ()}
+    named = {declared.get("name"): declared.get("containerPort") for declared in container.get("ports") or ()}
     port = named.get(given, int(given) if given.isdecimal() else None) if isinstance(given, str) else given
     if not isinstance(port, int) or not 1 <= port <= 65535:
         raise Refused(

@@ -64,7 +64,7 @@ def quota_conflict(quotas: Iterable[ResourceQuota], ranges: Iterable[LimitRange]
 
 
 def qos_warnings(spec: Json, added: Sequence[Json]) -> list[str]:
-    """Return a warning if these containers take the QoS class Guaranteed from a pod that does not have them yet."""
+    """Return a warning if adding these containers would demote a pod from the QoS class Guaranteed."""
     if spec.get("resources"):  # the resources of the whole pod decide
         return []
     own = [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]

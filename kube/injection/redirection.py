@@ -39,7 +39,11 @@ def failure_of(pod: AnyPod) -> Event | None:
 
 
 def why_blocked(pod: AnyPod, now: float) -> Event | None:
-    """Return why a pod does not get past its redirection; None if it does, or may yet. now: Unix time."""
+    """Return an Event if a pod cannot start because its traffic redirection has failed or is overdue; else None.
+
+    Args:
+        now: The time in Unix seconds.
+    """
     since = waiting_since(pod)
     if since is not None and now - since >= PATIENCE_S:
         return Event("NodeAgentAbsent", f"the pod cannot start on node {pod.spec.node_name}: {ABSENT}")

@@ -26,10 +26,10 @@ def annotated_port(pod: Json) -> int:
 
 
 def through_probe_proxy(pod: Json, values: Mapping[str, Any], proxy_port: int) -> list[str]:
-    """Change the annotations of a pod that asks to be scraped, once. Returns the warnings.
+    """Point a pod's Prometheus annotations at the probe proxy, unless already done, and return the warnings.
 
     Args:
-        values: Those of the mesh's own annotations.
+        values: The pod's parsed mesh annotations.
     """
     annotations = pod["metadata"]["annotations"]
     if not _is_wanted(annotations, values) or _is_forwarded(pod, values):
@@ -71,7 +71,7 @@ def _is_forwarded(pod: Json, values: Mapping[str, Any]) -> bool:
 
 
 def _only_port(pod: Json) -> int:
-    """Without the annotation, Prometheus scrapes each declared port. Returns 0 unless there is exactly one."""
+    """Return a pod's only declared port, else 0. Without a port annotation, Prometheus scrapes each declared port."""
     ports = [
         port for container in pod["spec"].get("containers") or () for port in container.get("ports") or ()
     ]

@@ -15,7 +15,11 @@ _FOR_ALL: Final = ("enabled", "true")
 
 
 class Candidate(NamedTuple):
-    """What decides about a pod. system: its operating system, "" if it names none."""
+    """The pod fields that decide whether a sidecar is injected.
+
+    Attributes:
+        system: The pod's operating system; "" if it names none.
+    """
 
     namespace: str
     labels: Mapping[str, str]
@@ -31,7 +35,12 @@ class Candidate(NamedTuple):
 
 
 class Skipped(NamedTuple):
-    """Why a pod gets no sidecar. reason: as in an Event. is_surprising: whether it or its namespace asks for one."""
+    """The reason why a pod gets no sidecar.
+
+    Attributes:
+        reason: The reason for an Event.
+        is_surprising: Whether the pod or its namespace requests a sidecar.
+    """
 
     reason: str
     message: str

@@ -36,7 +36,7 @@ def control_plane_ca(config: Config) -> str:
 
 
 class Publisher:
-    """The state of the controller. Its keys are namespaces, and None for the files of the CA."""
+    """Publishes the control plane's CA to namespaces. Its keys are namespace names, and None to reload the CA files."""
 
     def __init__(self, context: Context) -> None:
         self._context, self._cluster, self._ca = context, context.services.get(Cluster), ""
@@ -55,7 +55,7 @@ class Publisher:
         return [None, *(ref.name for ref in self._namespaces.refs())]
 
     async def reconcile(self, key: str | None, view: View, now: float) -> Result:
-        """Raises ApiFailure and OSError, after which the key is retried."""
+        """Write a namespace's CA ConfigMap, or reload the CA. Raises ApiFailure and OSError, which cause a retry."""
         if key is None:
             ca = control_plane_ca(self._context.config)
             if ca != self._ca and "-----END CERTIFICATE-----" in ca:

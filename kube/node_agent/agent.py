@@ -49,7 +49,11 @@ _NOT_FOUND: Final = (
 
 
 class Waiting(NamedTuple):
-    """One run of a pod's init container. settings: as the pod has them, not yet validated."""
+    """One run of an init container that waits for the node agent.
+
+    Attributes:
+        settings: The pod's redirection settings, not yet validated.
+    """
 
     pod_uid: str
     container_id: str
@@ -59,7 +63,7 @@ class Waiting(NamedTuple):
 
 
 def waiting_on(node: str, pod: AnyPod) -> Waiting | None:
-    """Return what the agent of this node is to do for a pod; None if it must leave the pod alone. Pure."""
+    """Return a pod's pending redirection request to this node's agent; None if it must leave the pod alone. Pure."""
     status, init, settings = pod.status, pod.init_status, pod.agent_settings
     if pod.spec.node_name != node or settings is None or init.state.running is None:
         return None
@@ -95,7 +99,7 @@ class Agent:
         return ServerResponse(503, "NOT_READY\n") if self._problem else ServerResponse(200, "READY\n")
 
     def _note_problem(self) -> None:
-        problem = next((each.message for each in self.pods.problems.values()), "")
+        problem = next((failure.message for failure in self.pods.problems.values()), "")
         if problem == self._problem or not (problem or self.pods.is_listed()):
             return
         self._problem = problem

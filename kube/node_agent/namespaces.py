@@ -94,7 +94,7 @@ def _is_local(address: str) -> bool:
 
 
 def _connect(pod_uid: str) -> socket.socket:
-    """Raises OSError unless the pod listens. It never blocks, so a pod that does not accept delays no other."""
+    """Connect to a pod's init container without blocking other pods. Raises OSError unless it listens."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
         connection.connect(socket_address(pod_uid))

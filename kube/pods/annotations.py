@@ -43,12 +43,16 @@ def is_on(text: str | None) -> bool:
 
 
 def mesh_of(*sources: Mapping[str, str]) -> str:
-    """Return the mesh of an object. sources: its labels and annotations, then those of its namespace."""
-    return next(filter(None, (each.get(MESH) for each in sources)), DEFAULT_MESH)
+    """Return the name of an object's mesh.
+
+    Args:
+        sources: Its labels and annotations, then those of its namespace. The first that names a mesh wins.
+    """
+    return next(filter(None, (source.get(MESH) for source in sources)), DEFAULT_MESH)
 
 
 def role_of(annotations: Mapping[str, str]) -> Role:
-    """Return what the proxy of a pod is; "" if it has none."""
+    """Return the role of a pod's proxy, such as sidecar, gateway or zone ingress; "" if it has no proxy."""
     gateway = annotations.get(GATEWAY)
     if is_on(annotations.get("kuma.io/ingress")):
         return "ingress"
@@ -69,7 +73,11 @@ def annotation_errors(annotations: Mapping[str, str]) -> list[str]:
 
 
 class Annotations:
-    """Reads the annotations of one pod. errors: of those that were read so far."""
+    """Parses one pod's annotations into Dataplane fields.
+
+    Attributes:
+        errors: The errors in the annotations that have been read so far.
+    """
 
     def __init__(self, annotations: Mapping[str, str]) -> None:
         self.errors: list[str] = []
@@ -86,7 +94,7 @@ class Annotations:
             return None
 
     def transparent_proxying(self) -> TransparentProxying | None:
-        """Return the redirection and the destinations. A runner that reports its own ports overrides these."""
+        """Return the redirect ports and reachable destinations. Ports that the runner reports override these."""
         proxying = TransparentProxying(
             direct_access_services=self._get("kuma.io/direct-access-services", _items) or (),
             reachable_services=self._get(f"{_PROXYING}-reachable-services", _items) or (),
@@ -115,11 +123,11 @@ class Annotations:
 
     def metrics(self) -> MetricsBackend | None:
         """Return what overrides `Mesh.metrics` for this pod."""
-        names = sorted({match[1] for each in self._annotations if (match := _AGGREGATE.fullmatch(each))})
+        names = sorted({match[1] for key in self._annotations if (match := _AGGREGATE.fullmatch(key))})
         settings = {
             "port": self._get(f"{_METRICS}port", _port),
             "path": self._annotations.get(f"{_METRICS}path"),
-            "aggregate": [each for each in map(self._application, names) if each],
+            "aggregate": [application for application in map(self._application, names) if application],
         }
         conf = {name: value for name, value in settings.items() if value}
         return MetricsBackend(type="prometheus", conf=conf) if conf else None
@@ -141,12 +149,16 @@ class Annotations:
         return {field: value for field, value in application.items() if value is not None}
 
     def virtual_probes(self, probes: tuple[tuple[int, str], ...]) -> Probes | None:
-        """Return the probes that Envoy serves for a pod that Kuma 2.14 injected. probes: (port, path) in the pod."""
+        """Return the probes that Envoy serves for a pod that Kuma 2.14 injected.
+
+        Args:
+            probes: The port and path of each HTTP probe in the pod.
+        """
         port = self._get("kuma.io/virtual-probes-port", _port)
         if not port or not is_on(self._annotations.get("kuma.io/virtual-probes")):
             return None
         matches = (_VIRTUAL_PATH.fullmatch(path) for at, path in probes if at == port)
-        endpoints = (ProbeEndpoint(int(each[1]), each[2] or "/", each[0]) for each in matches if each)
+        endpoints = (ProbeEndpoint(int(match[1]), match[2] or "/", match[0]) for match in matches if match)
         return Probes(port, tuple(endpoints))
 
     def gateway_tags(self) -> dict[str, str]:
@@ -193,7 +205,7 @@ def _port(text: str) -> int:
 
 
 def _items(text: str) -> tuple[str, ...]:
-    return tuple(filter(None, (each.strip() for each in text.split(","))))
+    return tuple(filter(None, (item.strip() for item in text.split(","))))
 
 
 def _tags(text: str) -> dict[str, str]:

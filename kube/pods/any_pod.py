@@ -109,7 +109,7 @@ class AnyPod(ApiObject, frozen=True):
 
     @property
     def has_proxy(self) -> bool:
-        """Gateways and zone proxies have one without a sidecar."""
+        """Whether the pod has a sidecar, or is a gateway or zone proxy."""
         return self.has_sidecar or bool(role_of(self.metadata.annotations))
 
     @property
@@ -118,7 +118,7 @@ class AnyPod(ApiObject, frozen=True):
 
     @property
     def state(self) -> EndpointState:
-        """Its state by its own condition. EndpointSlices take precedence."""
+        """The endpoint state according to the pod's own `Ready` condition. EndpointSlices take precedence."""
         is_deleted = bool(self.metadata.deletion_timestamp)
         return EndpointState.of_pod(is_ready=READY in self.status.conditions, is_deleted=is_deleted)
 
@@ -131,12 +131,14 @@ class AnyPod(ApiObject, frozen=True):
     @property
     def agent_settings(self) -> str | None:
         """The settings for the node agent, not yet validated; None unless it is injected, and relies on the agent."""
-        containers = {each.name: each for each in self.spec.init_containers}
+        containers = {container.name: container for container in self.spec.init_containers}
         if INIT not in containers or SIDECAR not in containers:
             return None
-        return {each.name: each.value for each in containers[INIT].env}.get(VARIABLE)
+        return {variable.name: variable.value for variable in containers[INIT].env}.get(VARIABLE)
 
     @property
     def init_status(self) -> ContainerStatus:
         """The status of the injected init container; an empty one if there is none."""
-        return next((each for each in self.status.init_containers if each.name == INIT), ContainerStatus())
+        return next(
+            (status for status in self.status.init_containers if status.name == INIT), ContainerStatus()
+        )

@@ -16,7 +16,7 @@ from raftmesh_api.problems import Diagnostic
 
 
 class Reporter:
-    """The state of the controller."""
+    """Emits Events for Services whose pods reject plain-text calls to their pod IPs."""
 
     def __init__(self, context: Context) -> None:
         self._cluster = context.services.get(Cluster)

@@ -1,4 +1,4 @@
-"""What the derivations of pods and Services share: their surroundings, their results, and the labels that they give."""
+"""The inputs, results and label rules shared by the translation of Pods and Services."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from mesh.resource import (
 )
 from mesh.resource import MESH as MESH_LABEL
 
-# Labels by which policies, certificates and other zones know who somebody is. No object may choose them.
+# Labels that identify a workload to policies, certificates and other zones. Objects may not set them.
 _COMPUTED = frozenset(
     {
         *(DISPLAY_NAME, ENV, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, LEAVING, SERVICE_TAG, EXTERNAL_SERVICE_TAG),
@@ -43,7 +43,11 @@ _COMPUTED = frozenset(
 
 @dataclass(slots=True)
 class Derived:
-    """What one Pod or Service stands for in the log, and what is wrong with it. kept: see Translation."""
+    """The mesh resources and Events derived from one Pod or Service.
+
+    Attributes:
+        kept: The keys of stored resources to leave unchanged (see Translation).
+    """
 
     resources: list[Resource] = field(default_factory=list)
     problems: list[Event] = field(default_factory=list)
@@ -52,7 +56,7 @@ class Derived:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """The surroundings of an object.
+    """The settings and cluster state needed to translate a Pod or Service.
 
     Attributes:
         meshes: A view of the stored resources.
@@ -109,7 +113,11 @@ class Context:
         return next(filter(None, names), service_account)
 
     def labels(self, of: Pod | Service, name: str, *, in_mesh: bool = True) -> dict[str, str]:
-        """Return the labels that say where a resource of this object is from. name: its display name."""
+        """Return the labels that record the namespace, zone and mesh of a resource derived from an object.
+
+        Args:
+            name: The resource's display name.
+        """
         labels = {
             DISPLAY_NAME: name,
             K8S_NAMESPACE: of.namespace,
@@ -121,7 +129,7 @@ class Context:
 
 
 def chosen(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the labels of an object that its owner may choose."""
+    """Return an object's labels without those that are reserved for the control plane."""
     return {
         name: value
         for name, value in labels.items()

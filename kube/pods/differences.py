@@ -51,7 +51,7 @@ def is_strict(context: Context, service: Service) -> bool:
 
 def typical_pod(service: Service) -> AnyPod:
     """Return a pod with the labels that a Service selects, and the ports that it names."""
-    named = tuple(Port(each.port, each.target) for each in service.ports if isinstance(each.target, str))
+    named = tuple(Port(port.port, port.target) for port in service.ports if isinstance(port.target, str))
     return AnyPod(
         Meta(namespace=service.namespace, labels=service.selector), PodSpec((Container(ports=named),))
     )
@@ -73,7 +73,7 @@ def undeclared_ports(
 def unlisted_ports(context: Context, pod: Pod, dataplane: Resource) -> Iterator[Event]:
     """Yield an Event if strict mTLS closes declared ports of a pod, because they have no inbound."""
     networking = dataplane.spec.networking
-    served = {each.port for each in (*networking.inbound, *networking.listeners)}
+    served = {listener.port for listener in (*networking.inbound, *networking.listeners)}
     # Probes pass the sidecar anyway, and their ports seldom have other callers.
     unserved = {port.number for port in pod.ports if port.container != SIDECAR} - served - {*pod.probed_ports}
     closed = [port for port in sorted(unserved) if refuses_plain_text(context, pod, dataplane, port)]
@@ -102,5 +102,5 @@ def refuses_plain_text(context: Context, pod: Pod, dataplane: Resource, port: in
     proxy = proxy_in(context.meshes, dataplane)
     # A port without an inbound is governed by the policies that name no section.
     unlisted = replace(proxy.endpoints[0], port=port, name="")
-    inbound = next((each for each in proxy.endpoints if each.port == port), unlisted)
+    inbound = next((endpoint for endpoint in proxy.endpoints if endpoint.port == port), unlisted)
     return not is_open_to_plain_text(context.meshes, replace(proxy, endpoints=(inbound,)))

@@ -27,7 +27,7 @@ _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-mode", "service.kuberne
 
 
 class ContainerPort(NamedTuple):
-    """A TCP port that a container declares. name: "" if it has none."""
+    """A TCP port that a container declares. An unnamed port has the name ""."""
 
     number: int
     name: str
@@ -35,13 +35,16 @@ class ContainerPort(NamedTuple):
 
 
 class Pod(msgspec.Struct, frozen=True, kw_only=True):
-    """A pod that has an address, and has not completed.
+    """The fields that the mesh needs of a pod that has an IP and has not completed.
 
-    annotations: only those of the mesh. owner: the name of its Deployment or CronJob, else of its controller, else its
-    own. state: by its own condition; EndpointSlices take precedence. is_lost: it is only
-    unready because its node has stopped reporting. probes: (port, path) of its HTTP probes,
-    only if Envoy serves them. other_addresses: that of the second IP family, in a dual-stack cluster. probed_ports:
-    those that the kubelet probes through the sidecar.
+    Attributes:
+        other_addresses: The address of the second IP family, in a dual-stack cluster.
+        annotations: Only the mesh's annotations.
+        owner: The name of its Deployment or CronJob, else of its controller, else its own.
+        state: The state according to its own condition. EndpointSlices take precedence.
+        is_lost: Whether it is unready only because its node has stopped reporting.
+        probes: The port and path of each HTTP probe, if Envoy serves them.
+        probed_ports: The ports that the kubelet probes through the sidecar.
     """
 
     namespace: str
@@ -62,12 +65,12 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
 
     def port(self, target: int | str) -> ContainerPort | None:
         """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
-        declared = next((each for each in self.ports if target in (each.number, each.name)), None)
+        declared = next((port for port in self.ports if target in (port.number, port.name)), None)
         return declared or (ContainerPort(target, "", "") if isinstance(target, int) else None)
 
 
 class ServicePort(NamedTuple):
-    """A TCP port of a Service. name, app_protocol: "" if absent. node_port: 0 if absent."""
+    """A Service's TCP port. Unset fields are "" or 0."""
 
     port: int
     target: int | str
@@ -77,14 +80,18 @@ class ServicePort(NamedTuple):
 
 
 class Service(msgspec.Struct, frozen=True, kw_only=True):
-    """A Service that selects pods.
+    """The fields that the mesh needs of a Service that selects pods.
 
-    annotations: only those of Kuma and of ingress controllers. cluster_ip: "" if it is headless. balancer_ip,
-    balancer_host: of the first entry in the status of its load balancer. other_ips: the second cluster IP, if any.
-    has_affinity: `sessionAffinity` is `ClientIP`. is_node_local: `internalTrafficPolicy` is `Local`.
-    topology_field: the path of the field by which it prefers close pods; "" if it does not.
-    is_portless: it lists no port of any protocol, which only a headless one may. is_scraped: its annotations ask
-    Prometheus to scrape its pods.
+    Attributes:
+        annotations: Only those of Kuma and of ingress controllers.
+        cluster_ip: "" if it is headless.
+        other_ips: The second cluster IP, if any.
+        balancer_ip, balancer_host: The first entry in its load balancer's status.
+        has_affinity: Whether `sessionAffinity` is `ClientIP`.
+        is_node_local: Whether `internalTrafficPolicy` is `Local`.
+        topology_field: The path of the field that enables topology-aware routing; "" if none does.
+        is_portless: Whether it lists no port of any protocol, which only a headless Service may.
+        is_scraped: Whether its annotations tell Prometheus to scrape its pods.
     """
 
     namespace: str
@@ -122,7 +129,11 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Node(NamedTuple):
-    """address: its external one, else its internal one; "" without either."""
+    """The fields that the mesh needs of a Node.
+
+    Attributes:
+        address: Its external IP, else its internal IP; "" without either.
+    """
 
     labels: dict[str, str]
     address: str = ""
@@ -130,11 +141,11 @@ class Node(NamedTuple):
 
 
 def pod_of(document: Json) -> Pod | None:
-    """Return the value of a Pod; None while it has no address, and when it has completed."""
+    """Parse a Pod's JSON; None while it has no IP, and when it has completed."""
     metadata, spec, status = (document.get(part) or {} for part in ("metadata", "spec", "status"))
     if not status.get("podIP") or status.get("phase") in ("Succeeded", "Failed"):
         return None
-    sidecars = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
+    sidecars = (init for init in spec.get("initContainers") or () if init.get("restartPolicy") == "Always")
     containers = [*(spec.get("containers") or ()), *sidecars]
     is_ready = _condition(status, "Ready") == "True"
     annotations = _annotations(metadata, "kuma.io/") | _annotations(metadata, "raftmesh.io/outbound-loading")
@@ -144,7 +155,7 @@ def pod_of(document: Json) -> Pod | None:
         name=metadata["name"],
         uid=metadata.get("uid", ""),
         address=status["podIP"],
-        other_addresses=tuple(each["ip"] for each in (status.get("podIPs") or ())[1:]),
+        other_addresses=tuple(pod_ip["ip"] for pod_ip in (status.get("podIPs") or ())[1:]),
         labels=dict(metadata.get("labels") or {}),
         annotations=annotations,
         service_account=spec.get("serviceAccountName") or "default",
@@ -170,7 +181,7 @@ def _was_reported_ready(spec: Json, status: Json) -> bool:
 
 
 def service_of(document: Json) -> Service | None:
-    """Return the value of a Service; None if it selects no pods, so that its traffic is not that of the mesh."""
+    """Parse a Service's JSON; None if it selects no pods, so that the mesh does not handle its traffic."""
     metadata, spec = document["metadata"], document.get("spec") or {}
     if not spec.get("selector") or not spec.get("clusterIP") or spec.get("type") == "ExternalName":
         return None
@@ -184,14 +195,14 @@ def service_of(document: Json) -> Service | None:
         selector=dict(spec["selector"]),
         ports=tuple(
             ServicePort(
-                each["port"],
-                each.get("targetPort") or each["port"],
-                each.get("name", ""),
-                each.get("appProtocol", ""),
-                each.get("nodePort", 0),
+                port["port"],
+                port.get("targetPort") or port["port"],
+                port.get("name", ""),
+                port.get("appProtocol", ""),
+                port.get("nodePort", 0),
             )
-            for each in spec.get("ports") or ()
-            if each.get("protocol", "TCP") == "TCP"
+            for port in spec.get("ports") or ()
+            if port.get("protocol", "TCP") == "TCP"
         ),
         type=spec.get("type", "ClusterIP"),
         cluster_ip="" if spec["clusterIP"] == "None" else spec["clusterIP"],
@@ -216,9 +227,9 @@ def _topology_field(metadata: Json, spec: Json) -> str:
 
 
 def node_of(document: Json) -> Node:
-    """Return the value of a Node."""
+    """Parse a Node's labels, address and readiness from its JSON."""
     labels, status = document["metadata"].get("labels") or {}, document.get("status") or {}
-    addresses = {each["type"]: each["address"] for each in reversed(status.get("addresses") or ())}
+    addresses = {address["type"]: address["address"] for address in reversed(status.get("addresses") or ())}
     return Node(
         dict(labels),
         addresses.get("ExternalIP") or addresses.get("InternalIP", ""),
@@ -227,7 +238,10 @@ def node_of(document: Json) -> Node:
 
 
 def _condition(status: Json, name: str) -> str | None:
-    return next((each["status"] for each in status.get("conditions") or () if each["type"] == name), None)
+    return next(
+        (condition["status"] for condition in status.get("conditions") or () if condition["type"] == name),
+        None,
+    )
 
 
 def _annotations(metadata: Json, part: str) -> dict[str, str]:
@@ -235,9 +249,12 @@ def _annotations(metadata: Json, part: str) -> dict[str, str]:
 
 
 def _owner(metadata: Json) -> str:
-    """Deployments and CronJobs are known from the names that they give, so ReplicaSets and Jobs need no watch."""
+    """Return the name of a pod's top-level controller, or the pod's own name.
+
+    Deployments and CronJobs are inferred from generated names, so ReplicaSets and Jobs need no watch.
+    """
     owners = metadata.get("ownerReferences") or ()
-    owner = next((each for each in owners if each.get("controller")), owners[0] if owners else metadata)
+    owner = next((ref for ref in owners if ref.get("controller")), owners[0] if owners else metadata)
     name = str(owner["name"])
     if owner.get("kind") == "ReplicaSet":
         return name.removesuffix("-" + (metadata.get("labels") or {}).get("pod-template-hash", "/"))

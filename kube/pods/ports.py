@@ -17,7 +17,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.pods import INSTANCE_TAG, POD_UID, RESERVED_PORT, SERVICE_NAME, SERVICE_PORT
 
-# Of one pod, however many Services come and go while it runs.
+# The most unused inbounds that one pod keeps, however many Services come and go while it runs.
 RETAINED_MAX: Final = 32
 
 
@@ -48,7 +48,7 @@ def ports_of(pod: Pod, services: Iterable[Service]) -> Iterator[ServedPort]:
 
 
 def with_implied_ports(context: Context, pod: Pod, services: Sequence[Service]) -> list[Service]:
-    """Return the Services of a pod, of which those without ports have all ports that the pod is known to have."""
+    """Return a pod's Services, giving those without ports all known ports of the pod."""
     if not any(service.is_portless for service in services):
         return list(services)
     protocols = {port.number: "" for port in pod.ports if port.container != SIDECAR}
@@ -82,7 +82,10 @@ def has_own_service_tag(context: Context, pod: Pod) -> bool:
 
 
 def _while_switching(context: Context, pod: Pod, service: Service) -> Iterable[ServedPort]:
-    """The ports of one Service. During a switch, those of both sides: the new ones open before they are used."""
+    """Return a pod's ports for a Service. While its selector or target ports change, both old and new are included.
+
+    The new ports thus open before clients use them.
+    """
     ports = ports_of(pod, [service])
     switch = context.switch(service.name)
     if switch is None:
@@ -103,7 +106,7 @@ def _stored_inbounds(context: Context, pod: Pod) -> list[Inbound]:
 
 
 def _stored_port(context: Context, pod: Pod, inbound: Inbound) -> ServedPort:
-    """The inactive port from which a stored inbound is derived again. Without tags, its Service has no name."""
+    """Reconstruct an inactive service port from a stored inbound. Without tags, its Service has no name."""
     tags = inbound.tags or {}
     name = tags.get(SERVICE_NAME, "")
     deleted = Service(

@@ -12,5 +12,5 @@ OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kuber
 def protocol_of(service: Service, port: ServicePort) -> str:
     """Return the protocol of a port, for inbounds and MeshServices alike; "" if it has none that proxies know."""
     given = (port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", ""))
-    names = (OF_KUBERNETES.get(each, each.lower()) for each in given)
-    return next((each for each in names if each and not checks.protocol_error(each)), "")
+    names = (OF_KUBERNETES.get(protocol, protocol.lower()) for protocol in given)
+    return next((name for name in names if name and not checks.protocol_error(name)), "")

@@ -74,17 +74,17 @@ class _Refused(Exception):
 def derive_pod(
     context: Context, pod: Pod, services: Sequence[Service], of_node: Mapping[str, str]
 ) -> Derived:
-    """Return what a pod with a proxy stands for.
+    """Translate a pod with a proxy to its Dataplane or zone proxy, its headless MeshServices, and Events.
 
     Args:
-        services: Those that select it, or did before a switch that is in progress, sorted by name.
+        services: The Services that select it, or did before a selector change in progress, sorted by name.
         of_node: The labels of its node.
     """
-    services = [while_leaving(context, each, pod) for each in services]
+    services = [while_leaving(context, service, pod) for service in services]
     if role_of(pod.annotations) == "sidecar":
         services = with_implied_ports(context, pod, services)
     derivation = _Derivation(context, pod, services, of_node)
-    services = [each for each in services if each.selects(pod) and not is_ignored(each)]
+    services = [service for service in services if service.selects(pod) and not is_ignored(service)]
     derived = derivation.derived
     try:
         proxy = derivation.proxy()
@@ -99,7 +99,7 @@ def derive_pod(
         derived.problems += outside_the_mesh(context, pod, services)
         derived.problems += unlisted_ports(context, pod, proxy)
         derived.problems += undeclared_ports(context, pod, proxy, services)
-    derived.problems += (Event("InvalidAnnotation", each) for each in derivation.annotations.errors)
+    derived.problems += (Event("InvalidAnnotation", message) for message in derivation.annotations.errors)
     return derived
 
 
@@ -121,7 +121,7 @@ class _Derivation:
             ]
 
     def proxy(self) -> Resource:
-        """Raises _Refused."""
+        """Return the pod's Dataplane, ZoneIngress or ZoneEgress. Raises _Refused."""
         context, pod = self._context, self._pod
         own = {SERVICE_ACCOUNT: pod.service_account, POD_UID: pod.uid}
         spec: Dataplane | ZoneIngress | ZoneEgress
@@ -176,7 +176,9 @@ class _Derivation:
         """The ports of its Services that bypass the sidecar. With mTLS, each gets an Event."""
         excluded = self._context.excluded_inbound_ports(self.annotations)
         served = [
-            each for each in self._inbound_ports if self.role == "sidecar" and each.target.number in excluded
+            inbound
+            for inbound in self._inbound_ports
+            if self.role == "sidecar" and inbound.target.number in excluded
         ]
         active = [port for port in served if port.is_active]
         for service, _, target, _ in active if mesh.enabled_ca is not None else ():
@@ -185,7 +187,7 @@ class _Derivation:
                 f"not through the Service {service.name}; list it in a Service with kuma.io/ignore=true instead"
             )
             self.derived.problems.append(Event("PortNotRedirected", message))
-        return [each.target.number for each in served]
+        return [inbound.target.number for inbound in served]
 
     def _identity_tags(self, service: str) -> dict[str, str]:
         """Return the tags that permissions rely on, for an inbound or a gateway."""
@@ -196,7 +198,7 @@ class _Derivation:
     def _without_own_ports(
         self, served: list[ServedPort], admin: EnvoyAdmin | None, proxying: TransparentProxying | None
     ) -> list[ServedPort]:
-        """A Service that targets a port of the sidecar must not take the pod away from its other Services."""
+        """Drop and report service ports that collide with the sidecar's, so that the pod's other Services work."""
         own = {admin.port} if admin else set()
         own |= {proxying.redirect_port_inbound, proxying.redirect_port_outbound} if proxying else set()
         for served_port in served:
@@ -207,11 +209,13 @@ class _Derivation:
                     "declare it as a containerPort, so that the sidecar takes another one"
                 )
                 self.derived.problems.append(Event("PortOfSidecar", message))
-        return [each for each in served if each.target.number not in own]
+        return [port for port in served if port.target.number not in own]
 
     def _inbounds(self, served: list[ServedPort], *, has_tags: bool) -> Iterator[Inbound]:
-        """One for each port of each Service, whose name is in its tags. Those of one port share a listener, so they
-        have the same name and protocol."""
+        """Yield an inbound for each port of each Service, tagged with the Service's name.
+
+        Inbounds on the same port share a listener, so they have the same name and protocol.
+        """
         pod, by_port = self._pod, dict[int, list[ServedPort]]()
         for served_port in served:
             by_port.setdefault(served_port.target.number, []).append(served_port)
@@ -254,7 +258,7 @@ class _Derivation:
         return Inbound(port=port, tags=tags, health=health, state=state, name=name, protocol=protocol)
 
     def _state(self, ports: list[ServedPort]) -> InboundState:
-        """Ready if the pod is an endpoint of all Services that lead to these ports, and there is one."""
+        """Return Ready if any of these ports is active, and the pod is an endpoint of each active port's Service."""
         mesh = self._context.mesh_name(self._pod)
         verdicts = {
             self._context.is_endpoint(mesh, port.service, self._pod) for port in ports if port.is_active
@@ -264,10 +268,10 @@ class _Derivation:
     def _protocol(self, sharing: list[ServedPort]) -> str:
         """The protocol of a port. HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse."""
         sharing = [port for port in sharing if port.is_active] or sharing
-        given = {protocol_of(each.service, each.port) or "tcp": each.service.name for each in sharing}
-        protocol = next((each for each in _HTTP if each in given), next(iter(given)))
+        given = {protocol_of(served.service, served.port) or "tcp": served.service.name for served in sharing}
+        protocol = next((name for name in _HTTP if name in given), next(iter(given)))
         if len(given) > 1:
-            listed = " and ".join(f"{each} by {service}" for each, service in given.items())
+            listed = " and ".join(f"{name} by {service}" for name, service in given.items())
             message = (
                 f"port {sharing[0].target.number} is declared as {listed}, and is served as {protocol}; "
                 "give these Services the same appProtocol"
@@ -278,7 +282,10 @@ class _Derivation:
     # --- gateways and zone proxies -----------------------------------------------------------------
 
     def _builtin_tags(self) -> dict[str, str]:
-        """A gateway gets the keys of the MeshGateway that selects its service, so that must be one of its namespace."""
+        """Return a builtin gateway's tags. Raises _Refused if a tenant's pod names another namespace's service.
+
+        The gateway receives the TLS keys of the MeshGateway that selects its service.
+        """
         pod, asked = self._pod, self.annotations.gateway_tags()
         service = asked.get(SERVICE_TAG) or service_tag(pod.owner, pod.namespace)
         parts = parse_service_tag(service)
@@ -295,7 +302,7 @@ class _Derivation:
         ):
             return ()  # the Service reports it
         listeners: dict[int, Listener] = {}
-        names = {each.target.name for each in inbounds}
+        names = {inbound.target.name for inbound in inbounds}
         for served in self._served:
             service, port, target, _ = served
             kind = service.labels.get(ZONE_PROXY_TYPE)
@@ -315,7 +322,7 @@ class _Derivation:
         return tuple(listeners.values())
 
     def _zone_proxy(self) -> ZoneIngress | ZoneEgress:
-        """These serve all meshes, so only the system namespace may have them."""
+        """Return the pod's ZoneIngress or ZoneEgress. They serve all meshes, so they need the system namespace."""
         context, pod = self._context, self._pod
         if pod.namespace != context.config.system_namespace:
             raise _Refused(f"kuma.io/{self.role} is allowed only in {context.config.system_namespace}")

@@ -36,7 +36,7 @@ from mesh.records.kubernetes import ServiceDetails
 from mesh.resource import K8S_NAMESPACE, MANAGED_BY, MESH, Resource, section_of
 
 ZONE_PROXY_TYPE = "k8s.kuma.io/zone-proxy-type"
-UPSTREAM_ANNOTATIONS = tuple(f"{each}ingress.kubernetes.io/service-upstream" for each in ("", "nginx."))
+UPSTREAM_ANNOTATIONS = tuple(f"{prefix}ingress.kubernetes.io/service-upstream" for prefix in ("", "nginx."))
 """They make ingress controllers call the cluster IP, which their sidecars know, and not the addresses of pods."""
 
 _OF_STATEFUL_SETS = ("statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index")
@@ -53,7 +53,7 @@ def is_ignored(service: Service) -> bool:
 def derive_service(
     context: Context, service: Service, pods: Sequence[Pod], unmeshed: Callable[[], Sequence[AnyPod]]
 ) -> Derived:
-    """Return what a Service stands for. The MeshServices of a headless one belong to its pods: see `services_of_pod`.
+    """Translate a Service to mesh resources and Events. For a headless one's MeshServices, see `services_of_pod`.
 
     Args:
         pods: At least the gateways and zone proxies that it selects; unless its namespace injects sidecars, all pods
@@ -63,7 +63,7 @@ def derive_service(
     for pod in pods:
         service = while_leaving(context, service, pod)
     derived = _derive_addresses(context, service, pods)
-    has_cluster_ip = any(CLUSTER_IP.matches(each.key) for each in derived.resources)
+    has_cluster_ip = any(CLUSTER_IP.matches(resource.key) for resource in derived.resources)
     if has_cluster_ip and (_has_mesh_service(context, service) or _is_known_by_tags(context, service, pods)):
         _add_details(context, service, unmeshed(), derived)
     elif _is_still_called(context, service):
@@ -101,7 +101,7 @@ def _is_known_by_tags(context: Context, service: Service, pods: Sequence[Pod]) -
 
 
 def _add_details(context: Context, service: Service, unmeshed: Sequence[AnyPod], derived: Derived) -> None:
-    """Add what callers need to know of a Service beyond its addresses and proxies, and what they will not follow."""
+    """Add the record of a Service's unmeshed pods, affinity and selector change, and Events for unsupported fields."""
     if len(unmeshed) > PODS_MAX:
         message = (
             f"only {PODS_MAX} of its pods without a sidecar get requests from the mesh; give the others one"
@@ -115,7 +115,9 @@ def _add_details(context: Context, service: Service, unmeshed: Sequence[AnyPod],
         if SERVICE_DETAILS.get(context.meshes, name) is None and not MESH_SERVICE.get(
             context.meshes, mesh, name
         ):
-            derived.resources = [each for each in derived.resources if not MESH_SERVICE.owns(each)]
+            derived.resources = [
+                resource for resource in derived.resources if not MESH_SERVICE.owns(resource)
+            ]
         details = ServiceDetails(mesh, service.has_affinity, groups, switching)
         derived.resources.append(SERVICE_DETAILS.resource(details, name))
     derived.problems += left_out(context, service, groups)
@@ -123,7 +125,7 @@ def _add_details(context: Context, service: Service, unmeshed: Sequence[AnyPod],
 
 
 def _switching_selectors(context: Context, service: Service) -> tuple[tuple[tuple[str, str], ...], ...]:
-    """The labels of the Dataplanes on both sides of a switch that is in progress."""
+    """Return the old and the new Dataplane selector of a Service whose selector or target ports are changing."""
     switch = context.switch(service.name)
     if switch is None:
         return ()
@@ -143,7 +145,7 @@ def _is_still_called(context: Context, service: Service) -> bool:
 
 
 def while_leaving(context: Context, service: Service, pod: Pod) -> Service:
-    """Return a Service as if it had the label of its mesh, if the sidecar of this pod of it has outlived injection.
+    """Return a Service with its mesh label added if it was in the mesh and this pod's sidecar has outlived injection.
 
     So when a namespace leaves the mesh, callers go on using mTLS until the last such pod is gone.
     """
@@ -183,7 +185,7 @@ def of_other_meshes(context: Context, pod: Pod, services: Iterable[Service]) -> 
 
 
 def outside_the_mesh(context: Context, pod: Pod, services: Iterable[Service]) -> Iterator[Event]:
-    """Yield a warning for each Service of a pod that the labels of its namespace leave unknown to callers."""
+    """Yield a warning for each of a pod's Services that is outside the mesh because of its namespace's labels."""
     mesh = context.mesh(pod)
     is_exclusive = mesh is not None and mesh.mesh_services_mode == "Exclusive"
     for service in () if (context.injects if is_exclusive else context.may_inject) else services:
@@ -203,9 +205,10 @@ def missing_annotations(context: Context, service: Service) -> dict[str, str]:
 
 
 def public_address(context: Context, service: Service, *, prefers_name: bool) -> tuple[str, int] | None:
-    """Return the address and port at which clients outside the cluster reach the first port of a Service.
+    """Return the address and port at which clients outside the cluster reach a Service's first port.
 
-    prefers_name: use the host name of a load balancer that also has an IP address.
+    Args:
+        prefers_name: Whether to use the host name of a load balancer that also has an IP address.
     """
     if not service.ports:
         return None
@@ -227,7 +230,7 @@ def _has_mesh_service(context: Context, service: Service) -> bool:
 
 
 def _selector(context: Context, service: Service) -> Selector:
-    """By labels also if the Service selects by one that is no tag."""
+    """Return a MeshService's selector: by tags if inbounds have all selected labels as tags, otherwise by labels."""
     wanted, mesh = service.selector | {K8S_NAMESPACE: service.namespace}, context.mesh(service)
     if mesh is not None and context.has_tags(mesh) and as_tags(service.selector) == service.selector:
         return Selector(dataplane_tags=wanted)
@@ -249,12 +252,12 @@ def _mesh_service(
     }
     ports = (
         Port(
-            name=section_of(each.name, each.port),
-            port=each.port,
-            target_port=each.target,
-            app_protocol=protocol_of(service, each) or each.app_protocol or "tcp",
+            name=section_of(port.name, port.port),
+            port=port.port,
+            target_port=port.target,
+            app_protocol=protocol_of(service, port) or port.app_protocol or "tcp",
         )
-        for each in service.ports
+        for port in service.ports
     )
     return Resource(
         "MeshService",
@@ -262,7 +265,7 @@ def _mesh_service(
         f"{name}.{service.namespace}",
         chosen(service.labels) | (of_pod or {}) | own | context.labels(service, name),
         MeshService(selector=selector, ports=tuple(ports)),
-        MeshServiceStatus(vips=tuple(Vip(ip=each) for each in addresses)),
+        MeshServiceStatus(vips=tuple(Vip(ip=address) for address in addresses)),
     )
 
 
@@ -294,7 +297,10 @@ def _annotation_problems(service: Service) -> Iterator[Event]:
 
 
 def _of_zone_proxy(context: Context, service: Service, pods: Iterable[Pod]) -> Derived:
-    """The public address of an ingress, while it has a ready pod: other zones do not see its Dataplanes."""
+    """Validate a zone proxy's Service, and return a MeshZoneAddress for an ingress.
+
+    The address is only published while a pod is ready, because other zones do not see its Dataplanes.
+    """
     kind, mesh = service.labels[ZONE_PROXY_TYPE], context.mesh(service)
     address = public_address(context, service, prefers_name=True)
     is_endpoint = partial(context.is_endpoint, context.mesh_name(service), service)

@@ -33,7 +33,7 @@ KEYS_MAX = 64
 
 
 def offer_reviews(worker: Worker) -> None:
-    """Let the port for proxies admit pods."""
+    """Register the TokenReview authenticator with which the data-plane port admits pods."""
     api = worker.services.get(Cluster).api
     worker.services.add(PodTokens(worker.live, partial(review, api)))
 
@@ -54,12 +54,12 @@ async def read_keys(api: Api) -> ServiceAccountKeys:
     with contextlib.suppress(OSError):
         if (own := pod_token(OWN_TOKEN.read_text().strip())) is not None:
             audiences.update(own.audiences)
-    by_id = {str(each.get("kid")): json.dumps(each, sort_keys=True) for each in keys[:KEYS_MAX]}
+    by_id = {str(key.get("kid")): json.dumps(key, sort_keys=True) for key in keys[:KEYS_MAX]}
     return ServiceAccountKeys(by_id, tuple(sorted(audiences - {""})))
 
 
 class KeyReader:
-    """The state of the controller: the keys that were read last, and when to read them again."""
+    """Periodically copies the public keys for service account tokens from the API server into the log."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -68,7 +68,7 @@ class KeyReader:
         self._has_warned = False
 
     async def reconcile(self, key: None, view: View, now: float) -> Result:
-        """Keep the record of the keys up to date."""
+        """Fetch the service account keys when due, and return the write that stores them if they have changed."""
         if now >= self._due:
             try:
                 self._keys = await read_keys(self._context.services.get(Cluster).api)

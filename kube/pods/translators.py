@@ -103,7 +103,7 @@ def translate_service(service: Service, inputs: Inputs) -> Translation:
 
 
 def _is_worth_waiting(former: Service, new: Service, inputs: Inputs) -> bool:
-    """Whether a sidecar has yet to open a port for a switch, and the former side can serve in the meantime."""
+    """Return whether to stage a Service's change: sidecars must open new ports, and old pods can serve meanwhile."""
     pods = list(inputs.values(PODS, new.namespace))
     new_pods = [pod for pod in pods if new.selects(pod)]
     if new_pods and former.ports == new.ports and all(map(former.selects, new_pods)):
@@ -129,7 +129,7 @@ def annotate_service(service: Service, refusals: Mapping[ResourceKey, str], inpu
 
 
 def merged(new: Resource, stored: Resource | None) -> Resource:
-    """Return a derived resource with what the generators (cp/services) have written into the stored one."""
+    """Merge the fields that the generators (cp/services) wrote in the stored resource into a newly derived one."""
     if stored is None:
         return new
     if UNREACHABLE_LABEL in stored.labels:
@@ -141,7 +141,7 @@ def merged(new: Resource, stored: Resource | None) -> Resource:
 
 
 def context_of(inputs: Inputs, namespace: str) -> Context:
-    """Return the surroundings of the objects in a namespace."""
+    """Return the context for translating the Pods and Services of a namespace."""
     found = inputs.get(NAMESPACES, "", namespace) or ApiObject()
     return Context(
         inputs.config,
@@ -163,13 +163,13 @@ def _node_labels(inputs: Inputs, name: str) -> Mapping[str, str] | None:
 def _node_address(inputs: Inputs) -> str:
     """The address of the first node that is ready; without one, of the first."""
     nodes = sorted(
-        (each for each in inputs.values(NODES) if each.address), key=lambda each: not each.is_ready
+        (node for node in inputs.values(NODES) if node.address), key=lambda node: not node.is_ready
     )
     return nodes[0].address if nodes else ""
 
 
 def _translation(derived: Derived) -> Translation:
-    refusal = next((each.message for each in derived.problems if each.reason == NO_PROXY), "")
+    refusal = next((event.message for event in derived.problems if event.reason == NO_PROXY), "")
     return Translation(
         resources=derived.resources, kept=derived.kept, events=derived.problems, refusal=refusal
     )

@@ -19,7 +19,7 @@ from mesh.reader import Reader
 from mesh.records.kubernetes import UnmeshedGroup, UnmeshedPort
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG
 
-# Of one Service. Its record is written whole whenever one of them changes.
+# The most unmeshed pods recorded for one Service. Its record is rewritten whenever one of them changes.
 PODS_MAX: Final = 1_000
 
 
@@ -62,7 +62,7 @@ UNMESHED_PODS: Watch[AnyPod] = Watch(
 
 
 def grouped(context: Context, service: Service, pods: Iterable[AnyPod]) -> tuple[UnmeshedGroup, ...]:
-    """Return the pods of a Service, grouped by all that policies can tell of them.
+    """Group a Service's pods by the labels and ports that policies can select.
 
     Pods that are not ready make a group, too: callers must be prepared for one before they get its address.
     """

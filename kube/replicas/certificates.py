@@ -28,7 +28,7 @@ BUNDLE_CERTIFICATES_MAX = 6
 
 
 class ClusterCa(NamedTuple):
-    """ca, key: PEM."""
+    """The replicas' CA certificates and private key, in PEM, and the cluster ID derived from the CA."""
 
     ca: bytes
     key: bytes
@@ -58,20 +58,20 @@ def save_cluster_ca(directory: Path, ca: bytes, key: bytes) -> None:
 
 
 def renewed_ca(ca: bytes, key: bytes, now: datetime.datetime) -> bytes:
-    """Return the bundle of the CA, with a further certificate if the newest is due."""
+    """Return the CA bundle, with a new certificate appended if the newest is due for renewal."""
     return ca + new_cluster_ca(key).ca if is_due(x509.load_pem_x509_certificates(ca)[-1], now) else ca
 
 
 def completed_bundle(bundle: bytes, anchors: bytes) -> bytes:
-    """Return a bundle (PEM) that has these certificates, too; the same one if it has them already."""
+    """Return a PEM bundle with the trust anchors added; unchanged if it already contains them."""
     wanted = x509.load_pem_x509_certificates(anchors)
     try:
         present = x509.load_pem_x509_certificates(bundle)
     except ValueError:
         present = []
-    if all(each in present for each in wanted):
+    if all(cert in present for cert in wanted):
         return bundle
-    earlier = [each for each in present if each not in wanted][
+    earlier = [cert for cert in present if cert not in wanted][
         : max(0, BUNDLE_CERTIFICATES_MAX - len(wanted))
     ]
-    return b"".join(each.public_bytes(Encoding.PEM) for each in (*wanted, *earlier))
+    return b"".join(cert.public_bytes(Encoding.PEM) for cert in (*wanted, *earlier))

@@ -33,7 +33,7 @@ class Holds(StrEnum):
 
 @dataclass(frozen=True)
 class Record:
-    """The record of the replicas.
+    """The bootstrap state that the replicas share in a Kubernetes Secret: their volumes' contents, and their CA.
 
     Attributes:
         ca, key: The CA of the replicas' certificates (PEM); empty before the first cluster was founded.
@@ -54,7 +54,7 @@ class Record:
     version: str = ""
 
     def marked(self, name: str, holds: Holds) -> Record:
-        """Return the record with another entry for one replica."""
+        """Return a copy with the state of one replica's volume replaced."""
         return replace(self, replicas={**self.replicas, name: holds})
 
     def founded(self, name: str, ca: bytes, key: bytes, cluster_id: str) -> Record:
@@ -88,7 +88,10 @@ class Start(Enum):
 
 
 def start_with_data(name: str, cluster_id: str, record: Record) -> Start:
-    """Decide for a replica with intact data. A record that does not know its cluster is outdated, not the data."""
+    """Decide whether a starting replica uses its intact data, discards it, or recovers the cluster from it.
+
+    If the record does not know the replica's cluster, the record is considered stale, not the data.
+    """
     if cluster_id in record.former or record.replicas.get(name) is Holds.REMOVED:
         return Start.DISCARD
     return Start.RECOVER if record.recover_from == name else Start.USE
@@ -101,9 +104,11 @@ def is_superseded(status: Status, record: Record) -> bool:
 
 
 def why_not_found(name: str, pods: Sequence[str], record: Record, unclaimed: Collection[str]) -> str:
-    """Return why a replica without data must wait; "" if it founds the cluster.
+    """Return why a replica without data must wait; "" if it may bootstrap a new cluster.
 
-    pods: the names that the StatefulSet has now, in order. unclaimed: other replicas, whose claims are deleted.
+    Args:
+        pods: The StatefulSet's current pod names, in order.
+        unclaimed: Other replicas, whose PersistentVolumeClaims were deleted.
     """
     if holders := [other for other in record.with_data() if other not in unclaimed]:
         return (
@@ -119,7 +124,7 @@ def why_not_found(name: str, pods: Sequence[str], record: Record, unclaimed: Col
 
 
 class Step(NamedTuple):
-    """One change. observe, promote, remove: of the membership. admit, retire: of the record."""
+    """One change to the Raft membership (observe, promote, remove) or to the bootstrap record (admit, retire)."""
 
     op: Literal["observe", "admit", "promote", "remove", "retire"]
     name: str
@@ -128,9 +133,11 @@ class Step(NamedTuple):
 def leader_steps(
     pods: Sequence[str], surplus: Collection[str], record: Record, status: Status
 ) -> Iterator[Step]:
-    """Yield the changes that bring the cluster closer to the StatefulSet, the most urgent first.
+    """Yield the changes that bring the Raft membership closer to the StatefulSet, the most urgent first.
 
-    pods: the names that it has now. surplus: its other names that the cluster or the record knows.
+    Args:
+        pods: The StatefulSet's current pod names.
+        surplus: Its former pods that are still in the membership or the record.
     """
     if not pods:
         return  # scaled to 0: all replicas stop, and stay members
@@ -148,7 +155,7 @@ def leader_steps(
         ):
             yield Step("promote", name)
     # The leader last, so that leadership changes once at most.
-    for name in sorted(surplus, key=lambda each: (each == status.id, each)):
+    for name in sorted(surplus, key=lambda replica: (replica == status.id, replica)):
         if name not in members:
             if record.replicas.get(name, Holds.REMOVED) is not Holds.REMOVED:
                 yield Step("retire", name)
@@ -160,7 +167,11 @@ def leader_steps(
 
 
 def why_needed(pods: Sequence[str], status: Status, ready: Collection[str]) -> str:
-    """Return why a replica whose pod terminates should still run; "" if it may stop. ready: the other ready ones."""
+    """Return why a replica whose pod is terminating should keep running; "" if it may stop.
+
+    Args:
+        ready: The other replicas that are ready.
+    """
     voters = {member.id for member in status.members if member.role not in ("observer", "removed")}
     if not pods or status.id not in voters or not status.has_quorum:
         return ""

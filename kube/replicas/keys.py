@@ -50,7 +50,7 @@ class _Identity(msgspec.Struct):
 
 
 def resource_of(secret: Json) -> Resource | None:
-    """Return what a Kubernetes Secret of one of TYPES holds; None if it cannot be read."""
+    """Decode the mesh resource in a Kubernetes Secret of one of TYPES; None if it cannot be read."""
     meta, kind = secret["metadata"], _KINDS[secret["type"]]
     labels, value = meta.get("labels") or {}, (secret.get("data") or {}).get("value", "")
     try:
@@ -93,19 +93,23 @@ def mirror_of(resource: Resource, namespace: str, name: str) -> Json:
 
 
 def names_for(key: ResourceKey) -> list[str]:
-    """Return Kuma's name for a Secret, if it is valid, and one for the case that it is taken."""
+    """Return candidate names for a mirror Secret: Kuma's name if it is valid, then a hashed fallback."""
     unique = "raftmesh-" + hashlib.sha256("/".join(key).encode()).hexdigest()[:20]
     return [key.name, unique] if _NAME.fullmatch(key.name) and len(key.name) <= 253 else [unique]
 
 
 def _is_kept(key: ResourceKey) -> bool:
-    """Of the records, only the cluster's id is kept: without it, zones would not recognise their Global."""
+    """Return whether a resource is mirrored: secrets, and the cluster ID, by which zones recognize their Global."""
     return key.kind in TYPES and (key.kind != RECORD_KIND or CLUSTER_ID.matches(key))
 
 
 @dataclass
 class Keys:
-    """The Secrets of the API server by the resource that they hold, as last seen. others: those that are no mirrors."""
+    """The last seen Kubernetes Secrets, by the key of the resource that each holds.
+
+    Attributes:
+        others: The resources in Secrets that are not mirrors.
+    """
 
     context: Context
     mirrors: dict[ResourceKey, Json] = field(default_factory=dict)
@@ -124,7 +128,7 @@ def follow(keys: Keys, view: View, changes: Changes) -> Iterable[None]:
 
 
 def resync(keys: Keys, view: View) -> Iterable[None]:
-    """Compare with the API server again."""
+    """Schedule a reconciliation that lists the Kubernetes Secrets again."""
     keys.is_listed = False
     return (None,)
 
@@ -158,15 +162,15 @@ async def _list(keys: Keys, pod: Pod) -> None:
 
 
 def _restoration(keys: Keys, view: View) -> Writes:
-    """The next secrets that the log lacks, and with the last ones the record that there are no more."""
-    kept = keys.others | {each.key: each for each in map(resource_of, keys.mirrors.values()) if each}
+    """Return the next batch of writes that restore missing secrets. The last batch also records completion."""
+    kept = keys.others | {secret.key: secret for secret in map(resource_of, keys.mirrors.values()) if secret}
     absent = list(lost_secrets(view, kept))
-    resources = list(_first_bytes(absent))
+    resources = list(_first_batch(absent))
     if len(resources) == len(absent):
         resources.append(KEYS_RESTORED.resource(True, index_range(view)))
     return Writes(
         tuple(map(put_of, resources)),
-        tuple(require_unchanged(view, each.key) for each in resources),
+        tuple(require_unchanged(view, resource.key) for resource in resources),
         "keys were restored from Kubernetes Secrets",
         is_progress=True,
         on_applied=keys.context.enqueue,
@@ -174,7 +178,7 @@ def _restoration(keys: Keys, view: View) -> Writes:
 
 
 def lost_secrets(view: View, kept: Mapping[ResourceKey, Resource]) -> Iterator[Resource]:
-    """Yield the kept secrets that the log lacks, and its revocation lists with the entries that they lack."""
+    """Yield the backed-up secrets that are missing from the log, and revocation lists merged with their backups."""
     for key, secret in sorted(kept.items()):
         stored = view.get(*key)
         if stored is None:
@@ -186,7 +190,7 @@ def lost_secrets(view: View, kept: Mapping[ResourceKey, Resource]) -> Iterator[R
                 yield replace(stored, spec=merged.spec)
 
 
-def _first_bytes(resources: Iterable[Resource]) -> Iterator[Resource]:
+def _first_batch(resources: Iterable[Resource]) -> Iterator[Resource]:
     size = 0
     for resource in resources:
         yield resource
@@ -196,11 +200,12 @@ def _first_bytes(resources: Iterable[Resource]) -> Iterator[Resource]:
 
 async def _mirror(keys: Keys, pod: Pod, view: View) -> None:
     records = filter(None, [CLUSTER_ID.stored(view)])
-    secrets = (each for kind in ("Secret", "GlobalSecret") for each in view.list(kind))
+    secrets = (secret for kind in ("Secret", "GlobalSecret") for secret in view.list(kind))
     wanted: Mapping[ResourceKey, Resource] = {
-        each.key: each
-        for each in (*records, *secrets)
-        if keys.is_own(each) and (each.key not in keys.others or keys.others[each.key].spec != each.spec)
+        stored.key: stored
+        for stored in (*records, *secrets)
+        if keys.is_own(stored)
+        and (stored.key not in keys.others or keys.others[stored.key].spec != stored.spec)
     }
     for key, resource in wanted.items():
         if (present := keys.mirrors.get(key)) is None:

@@ -1,4 +1,4 @@
-"""The start and the end of a replica in a StatefulSet, around those of its processes (formation.py decides)."""
+"""Prepares, runs and gracefully stops a replica in a StatefulSet. The decisions are in formation.py."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ async def _until_recovery(pod: Pod, store_socket: str) -> None:
 
 
 async def _without_needless_recovery(pod: Pod, record: Record) -> Record:
-    """Withdraw the request to recover from this replica if any has a quorum. Raises ApiFailure."""
+    """Withdraw a request to recover from this replica if any replica has a quorum. Raises ApiFailure."""
     if record.recover_from == pod.name and (ready := await pod.ready(record.with_data())):
         log.warning("not recovering from this replica: a quorum confirms %s", ", ".join(ready))
         record = replace(record, recover_from="")
@@ -130,7 +130,10 @@ async def prepare(pod: Pod) -> None:
 
 
 async def _keeps_data(pod: Pod, cluster_id: str) -> bool:
-    """Decide what becomes of intact data. It needs no API server: a former member is harmless to Raft."""
+    """Keep, discard or recover from this volume's intact data, and return whether it was kept.
+
+    It is kept if the API server is unreachable, because a former member is harmless to Raft.
+    """
     raft, record = pod.config.raft, Record()
     deadline = asyncio.get_running_loop().time() + RECORD_WAIT_S
     while True:
@@ -192,7 +195,10 @@ def _join(pod: Pod, record: Record) -> None:
 
 
 async def _found(pod: Pod, record: Record) -> None:
-    """The record is written first: if this replica then ends, its volume is still empty, and it founds another."""
+    """Bootstrap a new cluster with this replica as its only voter.
+
+    The record is written first. After a crash in between, the volume is still empty, and the replica bootstraps again.
+    """
     raft = pod.config.raft
     try:
         record = record.founded(pod.name, *certificates.new_cluster_ca(record.key))
@@ -213,7 +219,7 @@ async def leave(pod: Pod, store_socket: str) -> None:
         await asyncio.sleep(DRAIN_S)
         while True:
             status = await store.status()
-            ready = await pod.ready(each.id for each in status.members if each.id != pod.name)
+            ready = await pod.ready(member.id for member in status.members if member.id != pod.name)
             try:
                 pods, record = await pod.wanted(), await pod.read()
             except ApiFailure as failure:
@@ -225,7 +231,9 @@ async def leave(pod: Pod, store_socket: str) -> None:
             if reason != logged:
                 log.warning("this replica does not stop yet: %s", logged := reason)
             await asyncio.sleep(RETRY_S)
-        successors = [each.id for each in status.members if each.role == "follower" and each.id in ready]
+        successors = [
+            member.id for member in status.members if member.role == "follower" and member.id in ready
+        ]
         if status.role == "leader" and successors and pods:
             await store.transfer(successors[0])
     except StoreError as error:

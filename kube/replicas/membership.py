@@ -27,7 +27,11 @@ NEXT_STEP_S = 0.2
 
 @dataclass
 class Scaling:
-    """surplus_since: when this leader first saw that the StatefulSet no longer has a replica."""
+    """Tracks the replicas that a scale-down has removed from the StatefulSet.
+
+    Attributes:
+        surplus_since: When this leader first saw that each of them was removed.
+    """
 
     context: Context
     surplus_since: dict[str, float] = field(default_factory=dict)
@@ -39,7 +43,7 @@ class Scaling:
 
 
 async def reconcile(scaling: Scaling, key: None, view: View, now: float) -> float:
-    """Take one step; if it is refused, try the next."""
+    """Make one membership change towards the StatefulSet's size. If it is rejected, try the next."""
     pod, store = scaling.context.services.get(Pod), scaling.context.services.get(EncryptedStore)
     try:
         pods, record, status = await pod.wanted(), await pod.read(), await store.status()
@@ -62,7 +66,10 @@ async def reconcile(scaling: Scaling, key: None, view: View, now: float) -> floa
 
 
 async def _take(step: Step, pod: Pod, store: Operable, pods: list[str], record: Record) -> bool:
-    """Return whether the step was taken. Raises StoreError, ApiFailure."""
+    """Apply one change to the membership or the record, and return whether it was made.
+
+    Raises StoreError and ApiFailure.
+    """
     match step.op:
         case "observe" | "promote":
             await store.add(step.name, pod.address_of(step.name), step.op == "promote")

@@ -32,7 +32,7 @@ def place_of_majority(nodes: Sequence[str], zones: Sequence[str]) -> str:
 
 
 async def reconcile(context: Context, key: None, view: View, now: float) -> Result:
-    """Return the write that updates the record, if it has changed."""
+    """Return the write that records which node or availability zone has a majority of the replicas, if changed."""
     pod = context.services.get(Pod)
     try:
         replicas = [await pod.api.get(POD, pod.namespace, name) for name in await pod.wanted()]

@@ -35,7 +35,7 @@ class _State(msgspec.Struct, rename="camel"):
 
 
 class Pod:
-    """This replica. Methods that use the API server raise ApiFailure."""
+    """This replica's access to its StatefulSet, its peers and the bootstrap record. API requests raise ApiFailure."""
 
     def __init__(self, config: Config, api: Api) -> None:
         self.config, self.api = config, api
@@ -86,7 +86,7 @@ class Pod:
             return list(filter(None, await asyncio.gather(*map(if_ready, names))))
 
     async def read(self) -> Record:
-        """Return the record; an empty one if its Secret does not exist. Raises Unusable if it cannot be decoded."""
+        """Return the bootstrap record; empty if its Secret does not exist. Raises Unusable if it cannot be decoded."""
         secret = await self.api.get(SECRET, self.namespace, self.settings.secret)
         if secret is None:
             return Record()

@@ -22,7 +22,7 @@ _UNCONFIRMED = "no quorum has confirmed this replica's view yet"
 
 
 class Readiness:
-    """That of this replica's pod."""
+    """Decides the result of this replica's readiness probe."""
 
     def __init__(self, worker: Worker, pod: Pod) -> None:
         self._worker, self._pod = worker, pod
@@ -38,17 +38,20 @@ class Readiness:
             status = await worker.store.status()
         except StoreError as error:
             return f"the store does not respond: {error}"
-        if any(each.id == pod.name and each.role in ("observer", "removed") for each in status.members):
+        if any(member.id == pod.name and member.role in ("observer", "removed") for member in status.members):
             return "this replica is not a voter"
         if await pod.ready([pod.name]):
             return ""
-        if others := await pod.ready(each.id for each in status.members if each.id != pod.name):
+        if others := await pod.ready(member.id for member in status.members if member.id != pod.name):
             self._is_last_resort = False
             return f"this replica is cut off from {', '.join(others)}, which a quorum confirms"
         return ""
 
     async def _may_enter(self) -> bool:
-        """Whether it found the Service empty. It does not ask again: by then, it is the ready pod itself."""
+        """Return whether a replica that never had a quorum may become ready, because no other pod is.
+
+        A positive result is cached, because a later check would see this pod as ready.
+        """
         if not self._is_last_resort and asyncio.get_running_loop().time() >= self._waits_until:
             try:
                 self._is_last_resort = await self._pod.is_service_empty()

@@ -29,7 +29,7 @@ CHECK_S = 15.0
 
 
 async def reconcile(context: Context, task: str, view: View, now: float) -> float:
-    """Do one of TASKS; each is retried by itself."""
+    """Run one maintenance task of TASKS, and return when it is next due. Each is retried independently."""
     try:
         await TASKS[task](context, context.services.get(Pod))
     except ApiFailure as failure:

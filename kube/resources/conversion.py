@@ -40,7 +40,12 @@ _IN_METADATA = ("name", "labels")
 
 
 class Admitted(NamedTuple):
-    """What an object becomes. resource: None if it is refused. reason, message: for its condition Accepted."""
+    """The result of validating a Kubernetes object as a mesh resource.
+
+    Attributes:
+        resource: None if the object is rejected.
+        reason, message: The contents of its `Accepted` condition.
+    """
 
     key: ResourceKey
     resource: Resource | None
@@ -50,14 +55,14 @@ class Admitted(NamedTuple):
 
 
 def admit(obj: Json, config: Config, reader: Reader) -> Admitted:
-    """Return what a custom resource, or a Secret of one of Kuma's types, becomes in the state that `reader` reads."""
+    """Validate a custom resource or a Kuma Secret against the stored state, and convert it to a mesh resource."""
     key = key_of(obj, required(kind_of(obj)))
     try:
         update = check_put(reader, PutOp(obj, from_kubernetes=True), config, allowed=rights_of(obj, config))
         if MESH.owns(update.resource):
             # Its Secrets cannot exist before a new Mesh.
             found = ca_errors(update.resource, reader)
-            if errors := [each for each in found if update.previous or not is_missing_secret(each)]:
+            if errors := [error for error in found if update.previous or not is_missing_secret(error)]:
                 raise Problem(400, PROCESS, INVALID_DETAIL, errors)
     except Problem as problem:
         if problem.detail == MESH_NOT_FOUND:
@@ -90,16 +95,16 @@ def missing_mesh(mesh: str) -> str:
 
 
 def describe(problem: Problem, kind: str) -> str:
-    """Return the message of a refusal, with the paths that its fields have in an object."""
+    """Return a rejection's message, with field paths as they are in the Kubernetes object."""
     errors = in_object(problem.invalid, kind)
     return (
-        "; ".join(f"{each.field}: {each.reason}" if each.field else each.reason for each in errors)
+        "; ".join(f"{error.field}: {error.reason}" if error.field else error.reason for error in errors)
         or problem.detail
     )
 
 
 def in_object(errors: Iterable[FieldError], kind: str) -> list[FieldError]:
-    """Return errors of a document with the paths that their fields have in an object."""
+    """Convert the field paths of validation errors from the Universal format to the Kubernetes format."""
 
     def path(field: str) -> str:
         if field.partition("[")[0] in _IN_METADATA:
@@ -111,14 +116,16 @@ def in_object(errors: Iterable[FieldError], kind: str) -> list[FieldError]:
 
 
 def is_left_by_kuma(obj: Json, config: Config, reader: Reader) -> bool:
-    """Return whether a control plane of Kuma has generated or copied an object, so that it must not be copied: the log
-    gets the same resource from its real source."""
+    """Return whether a Kuma control plane generated or synced an object.
+
+    Such an object is ignored, because the log gets the same resource from its real source.
+    """
     labels, kind = labels_of(obj), obj.get("kind")
     if MANAGED_BY in labels:
         return True
     if kind == "MeshTrust":
         owners = obj["metadata"].get("ownerReferences") or ()
-        if any(each.get("kind") == "MeshIdentity" for each in owners) or (obj.get("status") or {}).get(
+        if any(owner.get("kind") == "MeshIdentity" for owner in owners) or (obj.get("status") or {}).get(
             "origin"
         ):
             return True
@@ -137,6 +144,6 @@ def author_of(obj: Json) -> str:
     user = (metadata.get("annotations") or {}).get(CHANGED_BY)
     if user and not metadata.get("deletionTimestamp"):  # from then on, no webhook is called
         return str(user)
-    entries = [each for each in metadata.get("managedFields") or () if not each.get("subresource")]
-    newest: Json = max(reversed(entries), key=lambda each: each.get("time") or "", default={})
+    entries = [entry for entry in metadata.get("managedFields") or () if not entry.get("subresource")]
+    newest: Json = max(reversed(entries), key=lambda entry: entry.get("time") or "", default={})
     return str(newest.get("manager", ""))

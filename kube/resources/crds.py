@@ -35,7 +35,7 @@ def definitions() -> list[Json]:
     """Return all definitions, sorted by name."""
     made = [_of_kind(KINDS[name], api) for name, api in CUSTOM_KINDS.items()]
     made += (_of_container_patch(), _of_gateway_instance())
-    return sorted(made, key=lambda each: each["metadata"]["name"])
+    return sorted(made, key=lambda crd: crd["metadata"]["name"])
 
 
 def _of_kind(kind: Kind, api: ApiKind) -> Json:
@@ -45,7 +45,7 @@ def _of_kind(kind: Kind, api: ApiKind) -> Json:
         "spec": _structural(schema_of(kind.model), is_typed=kind.wrapped),
         "status": _object(
             "What the control plane has observed. The condition Accepted says whether the resource is in effect.",
-            {name: _structural(each, is_typed=False) for name, each in status["properties"].items()},
+            {name: _structural(schema, is_typed=False) for name, schema in status["properties"].items()},
         ),
     }
     # Without it, Flux and Helm take an object for healthy that the control plane has not read yet.
@@ -143,8 +143,12 @@ def _object(description: str, properties: Json) -> Json:
 
 
 def _structural(schema: Json, *, is_typed: bool) -> Json:
-    """A JSON Schema in the form that the API server requires. is_typed: plain values have one spelling; in the old
-    kinds, a number may be a string, and a name of an enumeration a number."""
+    """Convert a JSON Schema to the structural schema that a CRD requires.
+
+    Args:
+        is_typed: Whether scalars have a single JSON type. In legacy kinds, a number may be a string, and an enum name a
+            number.
+    """
     sentences = [schema.get("description", "")]
     if "enum" in schema:
         sentences.append(f"One of: {', '.join(map(str, schema['enum']))}.")
@@ -152,7 +156,7 @@ def _structural(schema: Json, *, is_typed: bool) -> Json:
         sentences.append(f"Default: {schema['default']!r}.")
     description = " ".join(filter(None, sentences))
     if "properties" in schema:
-        fields = {name: _structural(each, is_typed=is_typed) for name, each in schema["properties"].items()}
+        fields = {name: _structural(field, is_typed=is_typed) for name, field in schema["properties"].items()}
         return _object(description, fields)
     result: Json = {"description": description} if description else {}
     for nested in ("items", "additionalProperties"):

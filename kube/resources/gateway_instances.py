@@ -54,7 +54,12 @@ class PodTemplate(_Part, frozen=True):
 
 
 class InstanceSpec(_Part, frozen=True):
-    """tags: of its Dataplanes, besides their service. resources: of the container; by default those of a sidecar."""
+    """The spec of a MeshGatewayInstance.
+
+    Attributes:
+        tags: The tags of its Dataplanes, besides the service tag.
+        resources: The container's requests and limits; by default those of a sidecar.
+    """
 
     replicas: Annotated[int, msgspec.Meta(ge=1)] = 1
     service_type: Literal["LoadBalancer", "ClusterIP", "NodePort"] = "LoadBalancer"

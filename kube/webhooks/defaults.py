@@ -29,7 +29,7 @@ _NOT_CONTENT = ("apiVersion", "metadata", "status")
 
 
 def patch_for(request: Request, control_plane: ControlPlane, reader: Reader) -> list[Json]:
-    """Return the operations of JSON Patch that complete an object. One that will be refused gets no labels."""
+    """Return the JSON Patch that adds computed labels and the author. An object to be rejected gets no labels."""
     obj, old = request.object, request.old_object
     labels = dict(labels_of(obj))
     if not label_refusal(request, control_plane):
@@ -86,7 +86,7 @@ def label_refusal(request: Request, control_plane: ControlPlane) -> str:
 
 
 def label_warnings(obj: Json, control_plane: ControlPlane, reader: Reader) -> Iterator[str]:
-    """Yield a sentence for each label of an object that its resource has with another value, or not at all."""
+    """Yield a warning for each of an object's labels that the control plane overrides or drops."""
     computed = {DISPLAY_NAME: obj["metadata"].get("name")} | computed_labels(obj, control_plane, reader)
     for label, value in labels_of(obj).items():
         if is_ignored_label(label, obj, control_plane) and value != computed.get(label):
@@ -95,8 +95,8 @@ def label_warnings(obj: Json, control_plane: ControlPlane, reader: Reader) -> It
 
 
 def _managed_labels(obj: Json) -> set[str]:
-    fields = (each.get("fieldsV1") or {} for each in obj["metadata"].get("managedFields") or ())
-    return {name for each in fields for name in (each.get("f:metadata") or {}).get("f:labels") or ()}
+    fields = (entry.get("fieldsV1") or {} for entry in obj["metadata"].get("managedFields") or ())
+    return {name for managed in fields for name in (managed.get("f:metadata") or {}).get("f:labels") or ()}
 
 
 def _content(obj: Json) -> Json:
@@ -104,6 +104,6 @@ def _content(obj: Json) -> Json:
 
 
 def _chosen(labels: Mapping[str, str]) -> dict[str, str]:
-    """The labels without those that the webhook adds, except for another mesh than the default."""
+    """Return the labels without those that the webhook computes, but with the mesh label or its default."""
     chosen = {label: value for label, value in labels.items() if label not in COMPUTED_LABELS}
     return chosen | {MESH: labels.get(MESH, DEFAULT_MESH)}

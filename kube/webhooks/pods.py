@@ -21,7 +21,7 @@ READERS_MAX: Final = 8
 
 
 class InjectorWebhook:
-    """The handler of one worker."""
+    """One worker's mutating webhook that injects sidecars into new pods."""
 
     def __init__(self, config: Config, live: LiveView, api: Api) -> None:
         self._config, self._live, self._api = config, live, api
@@ -47,7 +47,7 @@ class InjectorWebhook:
         return Response(warnings=injection.warnings, patch=injection.patch)
 
     async def _surroundings(self, namespace: str, pod: Json) -> Surroundings:
-        """From the API server itself: a watch may not show a label that was set just before (ADR 110)."""
+        """Read the injector's inputs from the API server, as a watch may miss a label that was just set (ADR 110)."""
         config, patches = self._config, {}
         found = await self._api.get(NAMESPACE, "", namespace) if namespace else None
         if found is None:
@@ -60,7 +60,7 @@ class InjectorWebhook:
         return Surroundings(config, found["metadata"], has_mesh, patches, control_plane_ca(config))
 
     async def _has_mesh(self, name: str) -> bool:
-        """A Mesh that was created just before its pods, or while there is no quorum, is not in the view yet."""
+        """Return whether a Mesh exists in the view or, if new or created without a quorum, only in the API server."""
         if self._live.view.get("Mesh", "", name) is not None:
             return True
         return is_1123_subdomain(name) and await self._api.get(CUSTOM_KINDS["Mesh"], "", name) is not None

@@ -54,7 +54,11 @@ _APPLIED = frozenset({"kubectl.kubernetes.io/last-applied-configuration", "meta.
 
 
 class ResourceWebhooks:
-    """The handlers of one worker. get: reads an object (kind, namespace, name) from the API server."""
+    """One worker's mutating and validating webhooks for custom resources and Secrets.
+
+    Args:
+        get: Reads an object (kind, namespace, name) from the API server.
+    """
 
     def __init__(self, context: Context, get: Get) -> None:
         self._context, self._config, self._get = context, context.config, get
@@ -76,7 +80,7 @@ class ResourceWebhooks:
             return Response(403 if problem.status in (403, 405) else 422, describe(problem, request.kind))
 
     def _without_plan(self, request: Request) -> Response | None:
-        """The verdict on a write that changes no resource; None for others."""
+        """Return the admission response for a write that changes no mesh resource; None if it needs a dry run."""
         obj, old, view = request.object, request.old_object, self._context.live.view
         if not obj or (request.kind == "Secret" and kind_of(obj) is None):
             return Response()
@@ -144,7 +148,7 @@ class ResourceWebhooks:
         return Response(422, missing_mesh(mesh))
 
     async def _validate_deletion(self, request: Request) -> Response:
-        """Only a resource that is in effect can be needed by others."""
+        """Reject a deletion if other resources need the object. Only a resource that is in effect can be needed."""
         old, view = request.old_object, self._context.live.view
         kind = kind_of(old)
         stored = view.get(*key_of(old, kind)) if kind is not None else None
@@ -162,7 +166,7 @@ class ResourceWebhooks:
         )
 
     async def _review(self, request: Request, made: Plan) -> list[str]:
-        """The warnings of `apply`. Who calls whom is only told to a client that is known to be the API server."""
+        """Return the warnings of `raftmesh apply`. Only operators, via a verified API server, see traffic details."""
         reviewer = self._context.services.get(Reviewer)
         review = await reviewer.review_write(lambda mesh: True, made, made.results, is_single=True)
         is_operator = request.namespace in ("", self._config.system_namespace)
@@ -193,7 +197,7 @@ class ResourceWebhooks:
         return warnings
 
     async def _look_up(self, kind: ApiKind, name: str) -> Json | None:
-        """An object of the cluster; {} if it does not exist, None if that is unknown."""
+        """Return a cluster-scoped object; {} if it does not exist, None if the request failed."""
         if not is_1123_subdomain(name):
             return {}
         try:
@@ -206,5 +210,5 @@ class ResourceWebhooks:
 def _is_applied(obj: Json) -> bool:
     """Whether kubectl, Helm, Argo CD or Flux applies the object, among others in an order of its own."""
     metadata = obj["metadata"]
-    by_server = any(each.get("operation") == "Apply" for each in metadata.get("managedFields") or ())
+    by_server = any(entry.get("operation") == "Apply" for entry in metadata.get("managedFields") or ())
     return by_server or not _APPLIED.isdisjoint(metadata.get("annotations") or ())

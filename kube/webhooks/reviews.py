@@ -25,7 +25,7 @@ _REASONS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """What the API server is about to do.
+    """An admission request from the API server.
 
     Attributes:
         group: "" for the core group.
@@ -51,8 +51,12 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """The verdict. code: 200 allows the request; any other HTTP status refuses it, with the message. patch: operations
-    of JSON Patch (RFC 6902)."""
+    """An admission response.
+
+    Attributes:
+        code: 200 allows the request. Any other HTTP status denies it, with the message.
+        patch: JSON Patch operations (RFC 6902).
+    """
 
     code: int = 200
     message: str = ""
@@ -77,7 +81,7 @@ class _Manager(Fields, frozen=True):
 
 
 class _Metadata(Fields, frozen=True):
-    """What handlers may rely on."""
+    """The metadata fields whose types are validated before a handler runs."""
 
     name: str = ""
     namespace: str = ""
@@ -155,5 +159,5 @@ def encode_review(uid: str, response: Response) -> Json:
 
 
 def _one_line(warning: str) -> str:
-    """The API server drops a warning that has a control character."""
-    return "".join(each if each.isprintable() else " " for each in warning[:MESSAGE_CHARS_MAX])
+    """Truncate a warning and blank its control characters, for which the API server would drop it."""
+    return "".join(char if char.isprintable() else " " for char in warning[:MESSAGE_CHARS_MAX])

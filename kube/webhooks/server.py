@@ -80,7 +80,11 @@ async def serve_webhooks(worker: Worker) -> None:
 def create_app(
     handlers: Mapping[str, Handler], observe: Callable[[str, int, float], None]
 ) -> web.Application:
-    """Return the application with a handler for each path. observe: gets path, status and seconds of each review."""
+    """Return the aiohttp application that serves a webhook at each path.
+
+    Args:
+        observe: Called with the path, status and duration in seconds of each review.
+    """
     budgets = _Budgets()
 
     async def review(http: web.Request) -> web.Response:
@@ -104,14 +108,17 @@ def create_app(
 
 
 class _Budgets:
-    """The processor time of each address, and of each namespace at an address."""
+    """Rate-limits admission reviews by estimated CPU time, per client address and per namespace at an address."""
 
     def __init__(self) -> None:
         self._addresses = CpuBudget(CPU_SHARE, CPU_BURST_S)
         self._namespaces = CpuBudget(CPU_SHARE / 2, CPU_BURST_S / 2)
 
     async def read(self, http: web.Request) -> tuple[str, Request | None]:
-        """The uid and the request of a review; None if it is refused. Raises Problem, DecodeError and TimeoutError."""
+        """Read an AdmissionReview, and return its UID and request; None for the request if it is over budget.
+
+        Raises Problem, DecodeError and TimeoutError.
+        """
         address, size_bytes = network_of(http.remote or ""), http.content_length or REVIEW_BYTES_MAX
         cost_s = REVIEW_CPU_S + size_bytes * BYTE_CPU_S
         await self._addresses.turn(address, cost_s)
