@@ -39,7 +39,7 @@ access_log = logging.getLogger("cp.access")
 
 
 def create_app(context: Context) -> web.Application:
-    """Return the API over one worker's view and log."""
+    """Create the aiohttp application that serves one worker's HTTP API."""
     cors = Cors(context.config.api_server.cors_allowed_domains)
     prefix = context.config.api_server.base_path.rstrip("/")
     routes = served_routes(context)
@@ -78,7 +78,7 @@ def create_app(context: Context) -> web.Application:
 
 
 def _methods(prefix: str, served: Sequence[Route]) -> dict[str, list[str]]:
-    """The methods of each path without variable parts."""
+    """Return the allowed HTTP methods of each path that has no variables."""
     by_path: dict[str, list[str]] = {}
     for route in served:
         by_path.setdefault(prefix + route.path, []).append(route.method)
@@ -175,6 +175,6 @@ async def _admit(
 
 
 def _route(request: web.Request) -> str:
-    """The route's pattern, never the path: labels must not grow with the names of resources."""
+    """Return the route pattern for a metrics label. The path would make cardinality grow with resource names."""
     resource = request.match_info.route.resource
     return resource.canonical if resource is not None else "unknown"

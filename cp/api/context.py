@@ -32,7 +32,7 @@ from raftstore.port import Status, Workers
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """One worker: its settings, the store, the view derived from the log, and the writer."""
+    """The dependencies of one worker's API handlers: settings, store, view, writer and shared services."""
 
     config: Config
     store: EncryptedStore

@@ -189,7 +189,7 @@ async def read_body(request: web.Request, endpoint: Endpoint[RequestT, Any], tit
 
 
 def _check_return_type(function: Function, endpoint: Endpoint[Any, Any]) -> None:
-    """Tie the handler's annotation to the endpoint; mypy ties the handler's body to the annotation."""
+    """Raise TypeError unless a handler's return annotation has the endpoint's response type; mypy checks its body."""
     returned = typing.get_type_hints(function).get("return")
     if not _mentions(returned, endpoint.response):
         raise TypeError(
@@ -262,7 +262,9 @@ def _precedence(declared: Route) -> tuple[int, list[int]]:
     compared with the many long paths of inspection.
     """
     segments = declared.path.split("/")
-    return len(segments), [2 if re.fullmatch(r"{\w+}", each) else int("{" in each) for each in segments]
+    return len(segments), [
+        2 if re.fullmatch(r"{\w+}", segment) else int("{" in segment) for segment in segments
+    ]
 
 
 @cache  # the number of routes is fixed

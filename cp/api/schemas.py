@@ -24,7 +24,7 @@ LABELS: Spec = {"type": "object", "additionalProperties": TEXT}
 
 
 def obj(required: Mapping[str, Spec] | None = None, optional: Mapping[str, Spec] | None = None) -> Spec:
-    """Return an object with required and optional members."""
+    """Return the JSON schema of an object with required and optional members."""
     schema: Spec = {"type": "object", "properties": {**(required or {}), **(optional or {})}}
     return schema | {"required": list(required)} if required else schema
 
@@ -42,7 +42,7 @@ def ref(name: str) -> Spec:
 
 
 def page(items: Spec, *, next_always: bool = True) -> Spec:
-    """Return a list in pages. next: the URL of the following page, null (or absent) on the last one."""
+    """Return the JSON schema of a list page, whose `next` is the next page's URL, or null (or absent) at the end."""
     following = {"next": {"type": ["string", "null"]}}
     always = {"total": NUMBER, "items": array(items)}
     return obj(always | following) if next_always else obj(always, following)
@@ -66,13 +66,13 @@ def schema_of(model: Any) -> Spec:
 
 
 def describe_json(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:
-    """Return a JSON response."""
+    """Return the OpenAPI description of a JSON response."""
     response: Spec = {"description": description, "content": {"application/json": {"schema": schema}}}
     return response | {"headers": headers} if headers else response
 
 
 def describe_media(media: str, description: str, schema: Spec | None = None) -> Spec:
-    """Return a response of another media type."""
+    """Return the OpenAPI description of a response with the given media type."""
     return {"description": description, "content": {media: {"schema": schema or TEXT}}}
 
 

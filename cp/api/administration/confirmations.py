@@ -1,4 +1,4 @@
-"""The changes that wait for an operator (cp/confirmations)."""
+"""Endpoints that list and confirm the changes held for an operator's decision (cp/confirmations)."""
 
 from __future__ import annotations
 

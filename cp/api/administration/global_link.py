@@ -206,9 +206,11 @@ async def _change(
     cause: str,
     link: Precondition,
 ) -> None:
-    """Write changes until none remain. Repeating the request continues this if it is interrupted. Raises Problem.
+    """Write changes until none remain. Repeating an interrupted request continues the work. Raises Problem.
 
-    link: the state of the link for which they are meant. This replica may stall while the zone leaves and joins.
+    Args:
+        remaining: Returns the changes that a view still needs.
+        link: The link state for which they are meant. This replica may stall while the zone leaves and rejoins.
     """
     via = context.config.raft.node_id
     to = Destination(
@@ -236,7 +238,7 @@ async def _write(context: Context, origin: Origin, operations: Sequence[Operatio
 
 
 def _require_no_setting(context: Context) -> None:
-    """The settings of a replica take precedence over what is joined at runtime. Raises Problem."""
+    """Raise Problem on Global, or if the settings name a Global, which would override a join at runtime."""
     config = context.config
     if config.mode != "zone":
         raise Problem(405, "Method not Allowed", "this is a global control plane; only zones can join one")

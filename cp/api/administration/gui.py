@@ -1,4 +1,4 @@
-"""`/gui`: the web page (docs/interfaces/gui.md). Its files are in cp/ui; all its data comes from this API.
+"""`/gui`: the web UI (docs/interfaces/gui.md). Its files are in cp/ui; all its data comes from this API.
 
 As in Kuma's GUI, an element `kuma-config` holds the API's address and the control plane's settings. The paths of
 scripts and styles contain a hash of all of them, so browsers may keep them for ever.
@@ -71,7 +71,11 @@ async def get_gui(request: web.Request, context: Context, path: str | None = Non
 
 
 def page(context: Context, way_up: str) -> str:
-    """The HTML. way_up: from the requested URL to the page's folder; relative, so it holds behind a reverse proxy."""
+    """Render the web UI's HTML page.
+
+    Args:
+        way_up: The path from the requested URL to the UI's root. It is relative, so it works behind a reverse proxy.
+    """
     version, assets = _assets()
     folder = html.escape(f"{way_up}assets/{version}")
     links = [f'<link rel="stylesheet" href="{folder}/{name}">' for name in assets if name.endswith(".css")]
@@ -85,7 +89,7 @@ def page(context: Context, way_up: str) -> str:
 
 
 def _asset(path: str) -> web.Response:
-    """The file at `HASH/NAME`. During an upgrade, the hash may be another replica's; then it must not be kept."""
+    """Serve the static file `HASH/NAME`. Caching is disabled if the hash is another replica's, as during an upgrade."""
     (asked, _, name), (version, assets) = path.partition("/"), _assets()
     if name not in assets:
         raise not_found("Could not retrieve a GUI file")
@@ -95,10 +99,10 @@ def _asset(path: str) -> web.Response:
 
 @cache
 def _assets() -> tuple[str, dict[str, bytes]]:
-    """A hash of all scripts, styles and images, and each by its name. Read at the first request."""
+    """Return a hash of all static files, and their contents by name. They are read at the first request."""
     root = Path(str(files("cp.ui").joinpath("gui.html"))).parent
-    paths = sorted(each for each in root.rglob("*") if each.suffix in _TYPES)
-    assets = {each.relative_to(root).as_posix(): each.read_bytes() for each in paths}
+    paths = sorted(path for path in root.rglob("*") if path.suffix in _TYPES)
+    assets = {path.relative_to(root).as_posix(): path.read_bytes() for path in paths}
     return hashlib.sha256(b"".join(assets.values())).hexdigest()[:12], assets
 
 

@@ -61,7 +61,7 @@ async def start_key_rotation(request: web.Request, context: Context) -> KeyRotat
         return KeyRotationStatus(kept=new.kept, replaced=tuple(replaced_keys(new)), need_credentials=lost)
 
     def save(planned: Plan) -> None:
-        # One that has ended just now must not begin again.
+        # A rotation that has just finished must not start again.
         rotation = (last_rotation if was_running else running_rotation)(planned.base) or new
         planned.depend_on(KEY_ROTATION.key())
         planned.put(

@@ -1,4 +1,4 @@
-"""`POST /login/device` and `/login/token`: a short-lived user token for a person whom the provider knows.
+"""`POST /login/device` and `/login/token`: issue a short-lived user token after an OIDC device login.
 
 Both need no token and cause requests to the provider, so they are off unless `apiServer.authn.oidc` is set, and
 limited for each client.
@@ -37,12 +37,12 @@ log = logging.getLogger(__name__)
 TITLE = "Could not log in"
 BODY_BYTES_MAX = 8 << 10
 REQUESTS_AT_ONCE = 16
-# For each client address and worker. A login makes 12; the command waits longer if it is told to.
+# The limit per client address and worker. A login makes 12 a minute, and slows down if it is told to.
 REQUESTS_PER_MINUTE = 120
 
 
 class _Logins:
-    """The client of the provider, and the limits of one worker's requests to it."""
+    """One worker's OIDC client, with rate and concurrency limits for login requests."""
 
     def __init__(self, settings: Oidc) -> None:
         self._settings = settings

@@ -79,7 +79,8 @@ async def get_index(request: web.Request, context: Context) -> Json | web.Respon
         location = gui.root_url or context.config.api_server.base_path.rstrip("/") + gui_path(context)
         return web.Response(status=302, headers={"Location": location, "Vary": "Accept"})
     status = await _status(context)
-    shared = CLUSTER_ID.get(context.live.view)  # with all zones; see GET /cluster for the replicas'
+    # Shared with all zones; GET /cluster has the Raft cluster's ID.
+    shared = CLUSTER_ID.get(context.live.view)
     own = context.cluster_id(status) if status else ""
     return {
         "hostname": context.hostname,

@@ -39,7 +39,7 @@ Change = Callable[[Revocations], Revocations]
 
 
 class _WriteLock(asyncio.Lock):
-    """Keeps the requests to one worker from conflicting with each other."""
+    """Serializes one worker's writes to revocation lists, so that they do not conflict."""
 
 
 @dataclass(frozen=True)
@@ -62,7 +62,7 @@ class ListWriter:
         return is_federated(self.context.config, self.context.live.view)
 
     async def change_tokens(self, keys: Keys, change: Change, cause: str) -> None:
-        """Change the revoked tokens of one type."""
+        """Update the revocation list for one token type. A federated zone uses its local list, except for users."""
         is_local = keys != USER and self.is_federated
         await self.change((LOCAL_REVOCATIONS,) if is_local else keys.kuma_revocation_lists, change, cause)
 
@@ -126,7 +126,7 @@ def without_instance(known: Revocations, mesh: str, instance_id: str) -> Revocat
 
 
 def free_places(listed: Sequence[RevokedInstance], *, is_administrator: bool) -> int:
-    """Return how many more instances a user may add to a list."""
+    """Return how many more instances a user may add to a revocation list."""
     free = REVOKED_INSTANCES_MAX - len(listed)
     if not is_administrator:
         free = min(free, OF_OWNERS_MAX - sum(entry.is_by_owner for entry in listed))

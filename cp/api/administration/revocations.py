@@ -60,7 +60,7 @@ from raftmesh_api.tokens import LOG_OUT, LOGIN, REVOKE_TOKENS, RevokedTokens, To
 
 # Every user can log out, and must not be able to fill the list.
 LOGOUTS_MAX = 2_000
-# A user with many proxies must not take the last places from `revoke dataplane`.
+# Entries that a cascading revocation leaves free, so that `revoke dataplane` still works.
 _SPARE_PLACES = 10
 _NAMES_SHOWN = 50
 # Stands for the list that applies to all types of tokens in this cluster.
@@ -99,13 +99,16 @@ async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens
         change = partial(_with_revocation, asked, now_s=context.live.clock.latest())
         await writer.change_tokens(keys, change, f"revoke {(asked.id or asked.name)[:200]}")
     audit_request(request, "token-revoked", **msgspec.to_builtins(asked))
-    return await _end_obtained(request, writer, asked, keys)
+    return await _cascade_revocation(request, writer, asked, keys)
 
 
-async def _end_obtained(
+async def _cascade_revocation(
     request: web.Request, writer: ListWriter, asked: TokenRevocation, keys: Keys
 ) -> RevokedTokens:
-    """Revoke or list all that was obtained with the revoked tokens. Raises Problem, StoreError."""
+    """Revoke or report the tokens, instances and other access obtained with revoked tokens.
+
+    Raises Problem and StoreError.
+    """
     context = writer.context
     view = await context.live.confirmed()
     user = _user_of(asked, keys, view)
@@ -211,7 +214,7 @@ def _validate(asked: TokenRevocation) -> None:
 
 
 def _keys_to_revoke(asked: TokenRevocation, view: View) -> Keys:
-    """Return the keys whose list the requester must be allowed to write. Raises Problem."""
+    """Return the token type whose revocation list the requester must be allowed to write. Raises Problem."""
     if asked.type or asked.issued_by:
         return {"dataplane": of_dataplanes(asked.mesh), "zone": ZONE}.get(asked.type, USER)
     token = ISSUED_TOKEN.get(view, asked.id)
@@ -291,7 +294,7 @@ def _still_valid(issuer: str, failures: list[Problem]) -> Problem:
 
 
 def _warnings(request: web.Request, context: Context, asked: TokenRevocation, keys: Keys) -> list[str]:
-    """Return the access that remains after a revocation."""
+    """Return warnings about the access that remains after a revocation."""
     view = context.live.view
     warnings = []
     token = ISSUED_TOKEN.get(view, asked.id)
@@ -362,7 +365,7 @@ def _remaining_instances(
 
 
 def _remaining_members(view: View, tokens: Sequence[IssuedToken]) -> Iterator[str]:
-    """Yield the zones and replicas that have joined with these tokens."""
+    """Yield a warning for each zone and replica token among these, since members that joined with them remain."""
     for zone in sorted({token.name for token in tokens if "cp" in token.claims.get("Scope", ())}):
         if view.get("Zone", "", zone) is not None:
             yield f"zone {zone} keeps its Secrets, and its services and CA stay in use; see `raftmesh zone remove`"

@@ -1,4 +1,4 @@
-"""Taking over another global control plane (`raftmesh migrate kuma --global`): what only that one can know.
+"""Endpoints that import the cluster ID and zone resources of a previous Global (`raftmesh migrate kuma --global`).
 
 Zones move one by one. Until a zone is connected here, the other zones need its services, so its resources are taken
 from the previous Global. They are stored by the rules for what the zone itself sends (kds/rules), which then replaces
@@ -89,7 +89,7 @@ def _require_global(context: Context) -> None:
 
 
 def _message(documents: list[Any]) -> tuple[Message, tuple[Refused, ...]]:
-    """The copies in the body, and those that cannot be decoded. Raises Problem."""
+    """Parse a request body into a KDS message, and the resources that cannot be decoded. Raises Problem."""
     body = documents[0] if len(documents) == 1 and isinstance(documents[0], dict) else {}
     kind = KINDS.get(str(body.get("kind")))
     given, removed = body.get("resources", []), body.get("removed", [])
@@ -110,7 +110,7 @@ def _message(documents: list[Any]) -> tuple[Message, tuple[Refused, ...]]:
             copies.append(copy)
         else:
             refused.append(copy)
-    return Message(kind.name, copies, [_key(kind, each) for each in removed]), tuple(refused)
+    return Message(kind.name, copies, [_key(kind, deleted) for deleted in removed]), tuple(refused)
 
 
 def _decoded(kind: Kind, document: dict[str, Any]) -> Resource | Refused:

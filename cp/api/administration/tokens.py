@@ -169,7 +169,7 @@ async def issue_zone_token(request: web.Request, context: Context) -> web.Respon
     zone, scope, valid_s = body.text("zone"), body.texts("scope"), body.duration("validFor")
     if scope is None:  # as clients of Kuma 3.0, whose zone tokens are for control planes only
         scope = [CP_SCOPE]
-    for unknown in [each for each in scope if each not in SCOPES]:
+    for unknown in [name for name in scope if name not in SCOPES]:
         body.add_error("scope", f"unknown scope {unknown[:40]!r}; allowed: {', '.join(SCOPES)}")
     body.check()
     if not (for_proxies or set(scope) == {CP_SCOPE}) or not (for_zones or CP_SCOPE not in scope):
@@ -284,7 +284,7 @@ class _Body:
         return self._read(name, False, lambda value: isinstance(value, bool), "must be true or false")
 
     def dataplane(self, name: str) -> Resource | None:
-        """None if it is absent. Raises Problem if it cannot be decoded."""
+        """Decode a field as a Dataplane; None if it is absent. Raises Problem if it is invalid."""
         if (document := self._given.get(name)) is None:
             return None
         try:
@@ -311,7 +311,7 @@ class _Body:
         )
 
     def count(self, name: str, most: int) -> int:
-        """1 if absent."""
+        """Return a positive integer field; 1 if it is absent. An invalid value is recorded as an error."""
         reason = f"must be an integer from 1 to {most}"
         return self._read(name, 1, lambda value: type(value) is int and 1 <= value <= most, reason)
 
@@ -325,7 +325,7 @@ class _Body:
         )
 
     def duration(self, name: str) -> float:
-        """Seconds; 0 if absent; NaN, and a validation error, if invalid."""
+        """Return a duration field in seconds; 0 if absent. If it is invalid, record an error and return NaN."""
         text = self.text(name)
         try:
             return parse_lifetime_s(text) if text else 0.0
@@ -347,4 +347,4 @@ class _Body:
 
 
 def _are_strings(value: Any) -> bool:
-    return isinstance(value, list) and all(isinstance(each, str) for each in value)
+    return isinstance(value, list) and all(isinstance(item, str) for item in value)

@@ -47,7 +47,7 @@ async def discard_unreadable(request: web.Request, context: Context) -> Discarde
         Key(*key): unreadable[key] for key in islice(unreadable, min(TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX))
     }
     if chosen:
-        preconditions = tuple(VersionIs(key, each.version) for key, each in chosen.items())
+        preconditions = tuple(VersionIs(key, record.version) for key, record in chosen.items())
         await _commit(
             context, Txn(tuple(map(Delete, chosen)), preconditions, actor, cause="no replica can read it")
         )

@@ -95,7 +95,7 @@ async def take_over(request: web.Request, context: Context) -> Reply[Empty]:
 
 
 def _zone_of_global(request: web.Request, context: Context) -> str:
-    """The zone that the path names. Raises Problem if it cannot be one of this control plane."""
+    """Return the zone name in the path. Raises Problem if it is invalid, or this is not Global."""
     if context.config.mode != "global":
         raise Problem(405, "Method not Allowed", "zones connect to Global: send this to a replica of Global")
     if not is_zone_name(zone := request.match_info["zone"]):
@@ -121,9 +121,11 @@ def _link(context: Context, view: View, zone: str) -> LinkStatus:
 
 
 def document_of(link: LinkStatus, view: View) -> ZoneLink:
-    """The record, and what the operator decided about the link. Resources of the zone that Global does not pass on
-    count as withheld."""
-    kept = [LinkProblem(*each.key, each.reason) for each in list_withheld(view, link.zone)]
+    """Return a zone link's API document: its status, and the operator's decisions about it.
+
+    The zone's resources that Global does not forward count as withheld.
+    """
+    kept = [LinkProblem(*withheld.key, withheld.reason) for withheld in list_withheld(view, link.zone)]
     problems = (*link.problems, *kept[:PROBLEMS_MAX])
     link = msgspec.structs.replace(link, withheld=link.withheld + len(kept), problems=problems)
     return ZoneLink(
@@ -138,7 +140,7 @@ def document_of(link: LinkStatus, view: View) -> ZoneLink:
 
 
 def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
-    """The permissions with the fields of a request. Raises Problem."""
+    """Return a zone's permissions with the request's fields applied and validated. Raises Problem."""
     fields = msgspec.to_builtins(before)
     errors = [
         FieldError(name[:80], f"unknown field; known: {', '.join(fields)}")
@@ -158,7 +160,9 @@ def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
     ]
     if not all(0 < len(mesh) <= MESH_CHARS_MAX and mesh.isprintable() for mesh in after.meshes):
         errors.append(FieldError("meshes", "must be names of meshes"))
-    if len(after.own_secrets) > OWN_SECRETS_MAX or any(each.count("/") != 2 for each in after.own_secrets):
+    if len(after.own_secrets) > OWN_SECRETS_MAX or any(
+        secret.count("/") != 2 for secret in after.own_secrets
+    ):
         errors.append(
             FieldError("ownSecrets", f"must be at most {OWN_SECRETS_MAX} names of the form KIND/MESH/NAME")
         )

@@ -28,8 +28,10 @@ def _nobody(resource: Resource) -> bool:
 
 
 def with_failure(text: bytes, failure: Failure | None) -> bytes:
-    """The JSON of a resource with the condition `Derived` in its status, if it has failed. Also for kinds that have no
-    status otherwise: clients ignore it there."""
+    """Add the condition `Derived` to a resource's JSON if deriving configuration from it has failed.
+
+    Kinds without a status get one, too; clients ignore it there.
+    """
     if failure is None:
         return text
     document = orjson.loads(text)
@@ -39,7 +41,7 @@ def with_failure(text: bytes, failure: Failure | None) -> bytes:
 
 
 class Documents:
-    """The cache of one worker; beyond `bytes_max` bytes, the oldest entries are dropped."""
+    """One worker's cache of JSON-encoded resources. Beyond its size limit, the oldest entries are evicted."""
 
     def __init__(self, bytes_max: int = DOCUMENTS_BYTES_MAX) -> None:
         # By identity, with and without keys. The entry references its resource, so its id cannot be reused.
@@ -48,7 +50,7 @@ class Documents:
         self._bytes_max = bytes_max
 
     def of(self, resource: Resource, *, with_keys: bool = False) -> bytes:
-        """Return the JSON object of the API."""
+        """Return a resource's JSON, from the cache if possible. Key material is redacted by default."""
         with_keys = with_keys or not may_hold_keys(resource.kind)
         key = id(resource), with_keys
         known = self._known.get(key)
@@ -74,7 +76,11 @@ class Documents:
         sees_keys: SeesKeys = _nobody,
         failures: Mapping[ResourceKey, Failure] | None = None,
     ) -> web.Response:
-        """A page of a list, in the format of Kuma's API. following: the URL of the next page, or None."""
+        """Return one page of a resource list, in the format of Kuma's API.
+
+        Args:
+            following: The URL of the next page, or None.
+        """
         texts = []
         for resource in resources:
             text = self.of(resource, with_keys=sees_keys(resource))

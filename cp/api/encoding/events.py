@@ -16,7 +16,8 @@ from raftstore.types import Event, Op
 def event_body(event: Event, *, with_resource: bool = True, before: View | None = None) -> dict[str, Any]:
     """Return the JSON of one event. `resource` is None after a delete; key material is redacted.
 
-    before: the state before the event, from which `changes` lists the changed fields; None omits them.
+    Args:
+        before: The view before the event. If it is given, `changes` lists the changed fields.
     """
     body: dict[str, Any] = {
         "index": event.index,

@@ -16,7 +16,7 @@ from raftstore.types import Commit
 
 
 class Messages:
-    """A cache of the latest messages of one worker."""
+    """One worker's cache of recently encoded server-sent events."""
 
     def __init__(self, bytes_max: int = WATCH_MESSAGES_BYTES_MAX) -> None:
         self._made: dict[tuple[int, tuple[int, ...], bool], bytes] = {}
@@ -24,7 +24,12 @@ class Messages:
         self._bytes_max = bytes_max
 
     def of_commit(self, commit: Commit, positions: tuple[int, ...], before: View | None) -> bytes:
-        """Return the message with these events of a commit, and with the changed fields if `before` is given."""
+        """Return the server-sent event for a commit.
+
+        Args:
+            positions: The positions of the commit's events to include.
+            before: The view before the commit. If it is given, the changed fields are included.
+        """
         key = (commit.index, positions, before is not None)
         known = self._made.get(key)
         if known is not None:
@@ -39,10 +44,10 @@ class Messages:
 
 
 def message(event: str, index: int, body: Any) -> bytes:
-    """Return one message. Its id is an index, from which a browser's EventSource resumes."""
+    """Encode a server-sent event. Its ID is a log index, from which a browser's EventSource resumes."""
     return encode_message(event, index, orjson.dumps(body))
 
 
 def encode_message(event: str, index: int, body: bytes) -> bytes:
-    """Return one message, from a body that is already JSON."""
+    """Encode a server-sent event whose body is already JSON."""
     return b"id: %d\nevent: %b\ndata: %b\n\n" % (index, event.encode(), body)

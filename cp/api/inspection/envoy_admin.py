@@ -36,8 +36,12 @@ _TYPES = ("application/json", "text/plain")
 
 @dataclass(frozen=True, slots=True)
 class Aspect:
-    """One endpoint of Envoy's admin API. parameters: our query parameter -> (Envoy's name, allowed values);
-    `true` is sent as the name without a value, as Envoy expects."""
+    """One endpoint of Envoy's admin API.
+
+    Attributes:
+        parameters: Envoy's name and the allowed values for each of our query parameters. `true` is sent as the name
+            without a value, as Envoy expects.
+    """
 
     path: str
     right: Look
@@ -125,7 +129,7 @@ async def diagnose_proxy(request: web.Request, context: Context) -> Diagnostics:
     )
     subject = *proxy.key, proxy.zone
     failures = await asyncio.to_thread(lambda: list(counters.diagnose_counters(subject, statistics, {})))
-    if any(each.direction == "inbound" and each.cluster for each in failures):
+    if any(failure.direction == "inbound" and failure.cluster for failure in failures):
         with contextlib.suppress(Problem):  # the addresses of the applications need a right of their own
             context.access.authorize_inspection(user_of(request, context), "VIEW_CLUSTERS", proxy.key)
             clusters = await _read(context, view, proxy, "clusters", {})
@@ -140,7 +144,7 @@ async def diagnose_proxy(request: web.Request, context: Context) -> Diagnostics:
 async def _read(
     context: Context, view: View, proxy: Resource, aspect_name: str, options: dict[str, str]
 ) -> str:
-    """The complete response of a proxy's Envoy, also through its zone. Raises Problem."""
+    """Return a complete Envoy admin response; on Global, through the proxy's zone. Raises Problem."""
     title = "Could not diagnose the proxy"
     if context.config.mode == "global":
         body = await inspect(context.config, context.store, view, proxy, aspect_name, options)
@@ -166,7 +170,7 @@ def _proxy_key(request: web.Request) -> ResourceKey:
 
 
 async def _find_proxy(request: web.Request, context: Context, aspect: Aspect) -> tuple[View, Resource]:
-    """The proxy in the path, if the user may see this aspect of it. Raises Problem."""
+    """Authorize an Envoy admin request, and return the view and the proxy in its path. Raises Problem."""
     key = _proxy_key(request)
     context.access.authorize_inspection(user_of(request, context), aspect.right, key)
     _query(request, aspect)  # an invalid parameter is reported before a missing proxy
@@ -180,7 +184,7 @@ async def _find_proxy(request: web.Request, context: Context, aspect: Aspect) ->
 
 
 async def _forward(request: web.Request, context: Context, aspect_name: str) -> web.StreamResponse:
-    """Ask the proxy's Envoy, and stream its response without credentials."""
+    """Forward a request to the proxy's Envoy admin API, and stream the response with credentials redacted."""
     aspect = ASPECTS[aspect_name]
     view, proxy = await _find_proxy(request, context, aspect)
     query = _query(request, aspect)
@@ -208,7 +212,7 @@ async def _forward(request: web.Request, context: Context, aspect_name: str) -> 
 
 
 def _relayed_response(found: bytes) -> web.Response:
-    """The response of an Envoy in another zone."""
+    """Return the HTTP response for Envoy admin output from a zone, with credentials redacted."""
     hiding = CredentialFilter()
     body = hiding.feed(found) + hiding.end()
     content_type = "application/json" if body.startswith(b"{") else "text/plain"

@@ -60,8 +60,8 @@ EXPLANATIONS_WAITING_MAX = 8
 
 
 @dataclass(frozen=True, slots=True)
-class _Question:
-    """One request: the state, the resource and path, and the commits that show who wrote what."""
+class _ExplainRequest:
+    """A parsed `_explain` request, with the view and the commits needed to answer it."""
 
     view: View
     plan: Query
@@ -119,7 +119,7 @@ async def explain_proxy(
 
 
 class Queue:
-    """Lets explanations run one after the other."""
+    """A bounded queue that runs `_explain` requests one at a time."""
 
     def __init__(self) -> None:
         self._running = asyncio.Semaphore(EXPLANATIONS_AT_ONCE)
@@ -127,7 +127,7 @@ class Queue:
 
     @contextlib.asynccontextmanager
     async def next(self) -> AsyncIterator[None]:
-        """Wait until no other one runs. Raises Problem (503) if too many wait already."""
+        """Wait for this request's turn. Raises Problem (503) if the queue is full."""
         if self._waiting >= EXPLANATIONS_WAITING_MAX:
             detail = f"{self._waiting} explanations are queued on this replica; retry, or use another replica"
             raise Problem(503, "Service unavailable", detail, headers={"Retry-After": "1"})
@@ -142,7 +142,7 @@ class Queue:
 # --- the question -------------------------------------------------------------------------------------
 
 
-def _question(request: web.Request, context: Context, view: View) -> _Question:
+def _question(request: web.Request, context: Context, view: View) -> _ExplainRequest:
     mesh, name = request.match_info["mesh"], request.match_info["name"]
     if MESH.get(view, "", mesh) is None:
         raise not_found("Failed to retrieve Mesh")
@@ -166,7 +166,7 @@ def _question(request: web.Request, context: Context, view: View) -> _Question:
         log_dirs=config.defaults.access_log_dirs,
     )
     past = _past(context.live.history, view)
-    return _Question(
+    return _ExplainRequest(
         view,
         plan_of(node)(mesh, name, client),
         dataplane,
@@ -210,8 +210,8 @@ def _past(history: History, view: View) -> list[Undone]:
 # --- the response ---------------------------------------------------------------------------------------
 
 
-def _build_response(question: _Question) -> Json:
-    """The response. It derives the configuration several times. Raises Problem for an unknown resource."""
+def _build_response(question: _ExplainRequest) -> Json:
+    """Build the `_explain` response, deriving the configuration repeatedly. Raises Problem for an unknown resource."""
     head = {"mesh": question.dataplane.mesh, "name": question.dataplane.name, "index": question.view.index}
     try:
         if not question.name:
@@ -221,7 +221,7 @@ def _build_response(question: _Question) -> Json:
         raise Problem(500, "Could not derive the configuration", failed.summary) from failed
 
 
-def _overview(question: _Question) -> Json:
+def _overview(question: _ExplainRequest) -> Json:
     view, dataplane = question.view, question.dataplane
     decided = verdicts(view, proxy_of(view, item_of(dataplane)), shadow=question.shadow)
     applied = []
@@ -236,7 +236,7 @@ def _overview(question: _Question) -> Json:
     return {"resources": names, "from": applied, "passedOver": list(map(_passed, decided.passed))}
 
 
-def _explained(question: _Question) -> Json:
+def _explained(question: _ExplainRequest) -> Json:
     view, name = question.view, question.name
     type_url = question.type_url or _likely_type(question)
     probe = Probe(view, question.plan, type_url, name, question.path)
@@ -247,9 +247,11 @@ def _explained(question: _Question) -> Json:
     return {"type": type_url, "resource": name} | _why(explanation, question.commits)
 
 
-def _likely_type(question: _Question) -> str:
-    """The type of the resource with that name. A cluster and its endpoints share one; then the first type in TYPES
-    that has a value at the path."""
+def _likely_type(question: _ExplainRequest) -> str:
+    """Infer the type URL of the requested Envoy resource from its name.
+
+    If several types have the name, as a cluster and its endpoints do, the first in TYPES with a value at the path wins.
+    """
     items = list(item_names(Engine(question.view), question.plan))
     having = {url for url, name in items if name == question.name}
     if not having:
@@ -294,7 +296,7 @@ def _value(value: Any) -> Any:
 def _resource(resource: Resource, commits: Mapping[int, Commit]) -> Json:
     """A resource, the index that wrote it, and the event if it is retained."""
     commit = commits.get(resource.version)
-    events = [each for each in _events(commit) if _is_of(each, resource)]
+    events = [event for event in _events(commit) if _is_of(event, resource)]
     return {
         "type": resource.kind,
         "mesh": resource.mesh,

@@ -48,7 +48,9 @@ _TOTAL = obj({"total": NUMBER})
 async def list_mesh_insights(request: web.Request, context: Context) -> Json:
     """List of MeshInsight."""
     view = await view_for(request, context)
-    names = {each.name for kind in ("Mesh", "MeshInsight") for each in within_scope(request, view.list(kind))}
+    names = {
+        stored.name for kind in ("Mesh", "MeshInsight") for stored in within_scope(request, view.list(kind))
+    }
     insights = await asyncio.to_thread(lambda: [mesh_insight(view, name) for name in sorted(names)])
     keep = filters_of(request, KINDS["MeshInsight"])
     kept = [insight for insight in insights if all(accept(insight) for accept in keep)]

@@ -53,7 +53,7 @@ _ATTACHED = obj(
 
 
 async def _compute(document: Callable[[], Json]) -> web.Response:
-    """Respond with a document that may be costly. Raises Problem."""
+    """Compute an inspection document within the work budget, and return it as JSON. Raises Problem."""
     try:
         return json_response(await within_budget(*_BUDGET, document))
     except TooManySubsets as error:
@@ -282,7 +282,7 @@ async def list_gateway_dataplanes(request: web.Request, context: Context) -> Jso
     view = await _view(request, context)
     gateway = _require(view, "MeshGateway", request, "Could not retrieve MeshGateway")
     dataplanes = dataplanes_of_gateway(view, gateway)
-    items = [{"dataplane": {"mesh": each.mesh, "name": each.name}} for each in dataplanes]
+    items = [{"dataplane": {"mesh": dataplane.mesh, "name": dataplane.name}} for dataplane in dataplanes]
     return {"total": len(items), "items": items}
 
 
@@ -313,7 +313,7 @@ async def list_hostnames(request: web.Request, context: Context, plural: str) ->
 def _page(request: web.Request, context: Context, dataplanes: Sequence[Resource]) -> web.Response:
     """A page of Dataplanes, with the filters of their list; `next` is present only if there are more."""
     keep = filters_of(request, KINDS["Dataplane"])
-    matching = [each for each in dataplanes if all(accept(each) for accept in keep)]
+    matching = [proxy for proxy in dataplanes if all(accept(proxy) for accept in keep)]
     matching.sort(key=resource_position)
     shown, following = paginate(request, context, matching, resource_position)
     items = [documents.meta_json(item_of(dataplane).meta) for dataplane in shown]

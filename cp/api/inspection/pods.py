@@ -31,10 +31,10 @@ LISTED_MAX = 1_000
 
 
 class Pods(Protocol):
-    """The pods of the cluster. Both methods raise Problem if the API server does not respond."""
+    """Looks up the sidecar status of pods. Both methods raise Problem if the API server does not respond."""
 
     async def one(self, namespace: str, name: str) -> PodSidecar | None:
-        """Return a pod; None if it does not exist."""
+        """Return whether a pod has a sidecar, and if not, why; None if the pod does not exist."""
 
     async def missing_sidecars(self) -> PodSidecars:
         """Return all pods in the states `missing` and `blocked`, and the namespaces that refuse injected pods."""
@@ -42,9 +42,10 @@ class Pods(Protocol):
 
 @dataclass
 class PodSource:
-    """Get it with `Services.get_or_create`. Its fields are set in a zone on Kubernetes.
+    """The Kubernetes lookups behind these routes; unset outside a Kubernetes zone. Use `Services.get_or_create`.
 
-    review: returns that of a namespace by a view; None if it does not exist. Raises Problem like `pods`.
+    Attributes:
+        review: Checks a namespace against a view; returns None if it does not exist. Raises Problem like `pods`.
     """
 
     pods: Pods | None = None
@@ -56,8 +57,10 @@ async def list_pods_without_sidecar(request: web.Request, context: Context) -> P
     """The pods that expect a sidecar and have none, with the reason; none outside Kubernetes."""
     pods = context.services.get_or_create(PodSource).pods
     found = await pods.missing_sidecars() if pods else PodSidecars(0, [])
-    visible = [each for each in found.items if may_see_proxies(request, context, each.mesh)]
-    refusing = [each for each in found.refusing if may_see_proxies(request, context, each.mesh)]
+    visible = [pod for pod in found.items if may_see_proxies(request, context, pod.mesh)]
+    refusing = [
+        namespace for namespace in found.refusing if may_see_proxies(request, context, namespace.mesh)
+    ]
     return PodSidecars(len(visible), visible[:LISTED_MAX], refusing[:LISTED_MAX])
 
 

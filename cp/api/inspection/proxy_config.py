@@ -87,7 +87,7 @@ def _includes(request: web.Request) -> set[str]:
 
 
 def _node(view: View, context: Context, mesh: str, name: str) -> NodeInfo:
-    """What the proxy reported about itself: on its stream if it is connected here, else from its insight."""
+    """Return a proxy's xDS node metadata: from its stream if it is connected here, else from its insight."""
     if MESH.get(view, "", mesh) is None:
         raise not_found("Failed to retrieve Mesh")
     if DATAPLANE.get(view, mesh, name) is None:

@@ -33,7 +33,7 @@ LOGIN_RECORD_S = 2.0
 
 
 class _QuotaLock(asyncio.Lock):
-    """Keeps concurrent requests to one worker from counting the same tokens."""
+    """Serializes one worker's token quota checks, so that concurrent requests cannot exceed a quota together."""
 
 
 def default_lifetime_s(context: Context, user: User, usual_s: float = TEN_YEARS_S) -> float:

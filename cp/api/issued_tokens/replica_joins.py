@@ -93,7 +93,7 @@ async def create_join_token(request: web.Request, context: Context) -> Reply[Rep
 
 
 def _validate(asked: ReplicaTokenRequest, members: Sequence[Member]) -> float:
-    """Return the token's lifetime in seconds. Raises Problem."""
+    """Validate a request for a replica join token, and return its lifetime in seconds. Raises Problem."""
     try:
         valid_s = parse_lifetime_s(asked.valid_for)
     except ValueError as error:
@@ -120,7 +120,10 @@ def _validate(asked: ReplicaTokenRequest, members: Sequence[Member]) -> float:
 
 
 def _found_cluster(config: Config) -> None:
-    """Write the files of a first member. `raftmesh cp run` notices them, and restarts. Raises Problem."""
+    """Write the files that make a single replica a cluster's first member. Raises Problem.
+
+    `raftmesh cp run` notices them, and restarts.
+    """
     if not config.api_server.https.enabled:
         raise Problem(409, TITLE, "apiServer.https.enabled: must be true, because a replica joins over TLS")
     try:

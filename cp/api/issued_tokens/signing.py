@@ -44,8 +44,11 @@ async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], val
 
 
 async def _wait_for_key(context: Context, keys: Keys) -> None:
-    """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key,
-    but a zone generates its local one after it has received the mesh."""
+    """Wait up to INDEX_WAIT_S for a signing key that is still being generated.
+
+    The cluster's own keys are generated in its first seconds. A mesh is created with its key, but a zone generates its
+    local key only after it has received the mesh.
+    """
     live, clock = synced_view(context), asyncio.get_running_loop().time
     if keys.prefix != USER.prefix and is_federated(context.config, live.view):
         if not keys.shared_serials(live.view):

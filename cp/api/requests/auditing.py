@@ -19,7 +19,7 @@ def audit_request(request: web.Request, event: str, **fields: object) -> None:
 
 
 def audit_refusal(request: web.Request, context: Context, reason: str) -> None:
-    """Log that a request lacked a credential or a right."""
+    """Write an audit entry for a request that failed authentication or authorization."""
     user = request.get(USER, ANONYMOUS)
     name = "" if user is ANONYMOUS else user.name
     refusals = context.services.get_or_create(audit.RefusalLog)
@@ -27,6 +27,6 @@ def audit_refusal(request: web.Request, context: Context, reason: str) -> None:
 
 
 def audit_failure(request: web.Request, context: Context, error: Exception) -> None:
-    """Log the error of a request if it is a refusal."""
+    """Write an audit entry if a request has failed with 401 or 403."""
     if isinstance(error, Problem) and error.status in (401, 403):
         audit_refusal(request, context, error.detail)

@@ -44,7 +44,7 @@ class Authorizer:
         self._names = frozenset(name.lower() for name in (*named, *api.authn.host_names) if name)
 
     def admit(self, request: web.Request, right: Right) -> None:
-        """Raises Problem: 401 without a user, 403 without the right, or if another site's page sent the request."""
+        """Authorize a request. Raises Problem: 401 without a user, 403 without the right or if it is cross-site."""
         if right in _OPEN or (within_replica(request) and right is Right.READ):
             return
         user = user_of(request, self._context)

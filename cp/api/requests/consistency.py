@@ -92,7 +92,11 @@ async def _reach(live: LiveView, wanted: int) -> None:
 
 
 def moment(text: str, live: LiveView, name: str = "at") -> int:
-    """The log index of an index or a time. Raises Problem if invalid or in the future (400), or compacted (410)."""
+    """Parse a log index or an RFC 3339 time, and return the log index.
+
+    Raises:
+        Problem: The text is invalid or in the future (400), or the time was compacted (410).
+    """
     if text.isascii() and text.isdecimal():
         return read_number(name, text)
     try:

@@ -23,7 +23,7 @@ class Cors:
     """The CORS rules, by the origin of the request."""
 
     def __init__(self, allowed: Sequence[str]) -> None:
-        self._patterns = [origin_pattern(each) for each in allowed]
+        self._patterns = [origin_pattern(origin) for origin in allowed]
 
     def preflight(self, request: web.Request) -> web.Response | None:
         """Return the response to a preflight request; None if the request is not one."""

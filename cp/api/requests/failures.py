@@ -92,10 +92,12 @@ def _of_store(error: StoreError, outcome: str) -> Problem:
 
 
 def method_not_allowed(error: Exception, request: web.Request, methods: Mapping[str, list[str]]) -> Exception:
-    """Return `error`, or a 405 if the path is served, but not with the request's method.
+    """Return the error, or a 405 if the path is served, but not with the request's method.
 
     `/tokens/user` also matches the route of a resource; without this, GET would report an unknown path.
-    methods: those of each path without a variable part.
+
+    Args:
+        methods: The allowed methods of each path that has no variables.
     """
     allowed = methods.get(request.path.rstrip("/"), [])
     if isinstance(error, Problem) and error.status == 404 and allowed and request.method not in allowed:

@@ -69,7 +69,7 @@ def not_local(request: web.Request) -> str:
 
 
 def ends_on_this_machine(request: web.Request) -> tuple[SocketAddress, SocketAddress] | None:
-    """Return the addresses of the client and the server, if both are of this machine."""
+    """Return the socket addresses of the client and the server if both are on this host; otherwise None."""
     if request.transport is None:
         return None
     client, opened = request.transport.get_extra_info("peername"), request.transport.get_extra_info("socket")
@@ -89,9 +89,11 @@ def within_replica(request: web.Request) -> bool:
 
 
 def foreign_page(request: web.Request, names: Container[str], is_allowed: Callable[[str], bool]) -> str:
-    """Return why the request may come from a page of another site; "" if it does not.
+    """Return why a request may be a cross-site or DNS rebinding attack; "" if it is not.
 
-    names: host names of this control plane. is_allowed: whether pages of an origin may use the API.
+    Args:
+        names: This control plane's host names.
+        is_allowed: Returns whether pages of an origin may use the API.
     """
     origin = request.headers.get("Origin")
     if origin is not None and is_allowed(origin):

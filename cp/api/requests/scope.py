@@ -17,7 +17,7 @@ from mesh.resource import Resource
 
 
 def check_scope(request: web.Request, scope: Scope) -> None:
-    """Raise Problem (403) if a limited user asks for another mesh, or for a route that would not hide it."""
+    """Raise Problem (403) if a user who is limited to some meshes requests another mesh, or a cluster-wide route."""
     if not is_scoped(request):
         return
     if scope is Scope.CLUSTER:
@@ -42,7 +42,7 @@ def in_scope(request: web.Request, key: tuple[str, str, str]) -> bool:
 
 
 def within_scope(request: web.Request, resources: Sequence[Resource]) -> Sequence[Resource]:
-    """Return those of some resources that are `in_scope`."""
+    """Return the resources in the meshes that the request's user may see."""
     if not is_scoped(request):
         return resources
     return [resource for resource in resources if in_scope(request, resource.key)]

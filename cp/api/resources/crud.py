@@ -148,7 +148,7 @@ async def put_resource(request: web.Request, context: Context) -> web.Response:
 
 
 def _describe_delete(kind: Kind) -> Operation | bool:
-    parameters = [each for each in (*WRITE, CHECK, *GUARDING) if each["name"] != "If-None-Match"]
+    parameters = [spec for spec in (*WRITE, CHECK, *GUARDING) if spec["name"] != "If-None-Match"]
     return not kind.read_only and Operation(f"Delete a {kind.name}", ref("Written"), parameters=parameters)
 
 

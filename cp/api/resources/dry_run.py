@@ -81,7 +81,7 @@ async def dry_run(context: Context, view: View, asked: DryRun) -> Json:
 def _results(
     requester: Requester, view: View, results: list[Result], changes: list[Change]
 ) -> Iterable[Json]:
-    """One item per operation, then implied ones: default policies, the resources of a deleted mesh."""
+    """Yield the dry-run result of each operation, then of implied writes (default policies, cascading deletes)."""
     after = dict(changes)
     asked = dict.fromkeys(result.key for result in results)
     warned = {result.key: result.warnings for result in results}
@@ -116,7 +116,7 @@ def _result(
 def _impact(requester: Requester, impact: Impact) -> Json:
     proxies = [change for change in impact.proxies if requester.in_scope(change.key)]
     body: Json = {
-        "proxies": [_proxy(each) for each in proxies[:DRY_RUN_PROXIES_MAX]],
+        "proxies": [_proxy(proxy) for proxy in proxies[:DRY_RUN_PROXIES_MAX]],
         "proxiesTotal": len(proxies),
     }
     if impact.left_out:
@@ -131,8 +131,8 @@ def _proxy(change: ProxyChange) -> Json:
         "name": change.key.name,
         "op": change.op,
         "resources": [
-            {"type": each.type_url, "name": each.name, "op": each.op}
-            for each in change.resources[:DRY_RUN_RESOURCES_MAX]
+            {"type": resource.type_url, "name": resource.name, "op": resource.op}
+            for resource in change.resources[:DRY_RUN_RESOURCES_MAX]
         ],
         "resourcesTotal": len(change.resources),
     }

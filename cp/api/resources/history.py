@@ -206,7 +206,7 @@ def _visible(request: web.Request, context: Context, key: ResourceKey) -> bool:
 
 
 def filter_of(request: web.Request) -> Callable[[Event], bool]:
-    """Return the filter of the request's query parameters, and of its user's meshes."""
+    """Return a predicate for the history events that match the query, and are in the user's meshes."""
     asked = [(read, request.query[name]) for name, read in _FILTERS.items() if name in request.query]
     sees_all = not is_scoped(request)
 

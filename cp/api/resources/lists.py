@@ -30,7 +30,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh_api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 
-# A list of a removed kind, which kumactl still asks for.
+# The empty list returned for removed kinds, which kumactl still requests.
 NONE = {"total": 0, "items": [], "next": None}
 RETRIEVE = "Could not retrieve resources"
 Filter = Callable[[Resource], bool]
@@ -144,7 +144,7 @@ def expect_kind_of_any_scope(plural: str, path: str) -> Kind:
 
 
 def page_of(query: Mapping[str, str]) -> tuple[int, int]:
-    """(offset, size). Raises Problem with Kuma's wording."""
+    """Return the requested page's offset and size. Raises Problem with Kuma's wording."""
     size = PAGE_SIZE_DEFAULT
     if size_text := query.get("size"):
         if not _is_number(size_text) or int(size_text) == 0:

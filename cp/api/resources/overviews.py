@@ -154,9 +154,9 @@ async def list_services(request: web.Request, context: Context) -> Json:
     """The services of all meshes."""
     wanted = _types(request)
     name = request.query.get("name", "")
-    services = [each for each in await _services(request, context) if name in each["name"]]
+    services = [item for item in await _services(request, context) if name in item["name"]]
     if wanted:
-        services = [each for each in services if each.get("serviceType", "internal") in wanted]
+        services = [item for item in services if item.get("serviceType", "internal") in wanted]
     shown, following = paginate(
         request, context, services, lambda service: (service["mesh"], service["name"])
     )
@@ -189,11 +189,13 @@ async def _services(request: web.Request, context: Context) -> Any:
 
 
 async def _insights(request: web.Request, context: Context) -> list[Resource]:
-    """The services of one mesh or of all; in a thread, since it iterates over all their proxies."""
+    """Compute the ServiceInsight of one mesh or of all, in a thread because it iterates over all their proxies."""
     view = await _view(request, context)
     mesh = request.match_info.get("mesh")
-    meshes = [mesh] if mesh is not None else [each.name for each in within_scope(request, MESH.list(view))]
-    return await asyncio.to_thread(lambda: [service_insight(view, each) for each in meshes])
+    meshes = (
+        [mesh] if mesh is not None else [stored.name for stored in within_scope(request, MESH.list(view))]
+    )
+    return await asyncio.to_thread(lambda: [service_insight(view, name) for name in meshes])
 
 
 async def _view(request: web.Request, context: Context) -> View:
@@ -212,7 +214,7 @@ def services_of(insight: Resource) -> Iterator[dict[str, Any]]:
 
 
 def service_of(insight: Resource, name: str, service: Service | None) -> dict[str, Any]:
-    """Return one service. Its total and address are not stored but computed."""
+    """Return the API document for one service in a ServiceInsight, with its computed proxy total and address."""
     document = msgspec.to_builtins(service) if service is not None else {}
     counts = document.get("dataplanes") or {}
     total = counts.get("online", 0) + counts.get("offline", 0)

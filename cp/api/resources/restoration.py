@@ -1,4 +1,4 @@
-"""The writes that restore resources to their state at a log index, for `raftmesh rollback` and the web page.
+"""The writes that restore resources to their state at a log index, for `raftmesh rollback` and the web UI.
 
 The history lists what changed since, so the cost is proportional to that. A wide selection (a mesh, labels, or
 everything) excludes
@@ -36,7 +36,11 @@ _ONLY_BY_KIND = (*TYPE_OF_KIND, *CREDENTIAL_KINDS)
 
 
 class Selection(NamedTuple):
-    """The resources to restore; an empty field selects all. mesh: includes the Mesh itself."""
+    """The resources to restore. An empty field selects all.
+
+    Attributes:
+        mesh: Selects the Mesh itself, too.
+    """
 
     kind: str = ""
     name: str = ""
@@ -53,11 +57,15 @@ class Selection(NamedTuple):
 
 
 def to_restore(then: View, now: View, commits: Sequence[Commit], selection: Selection) -> list[ResourceKey]:
-    """The selected resources that differ, in the order in which to write them. commits: those between the views."""
+    """Return the keys of the selected resources that differ between two views, in write order.
+
+    Args:
+        commits: The commits between the views.
+    """
     events = [event for commit in reversed(commits) for event in reversed(commit.events)]
     changed = [ResourceKey(*key) for key in dict.fromkeys(event.key for event in events)]
-    created = (each for each in events if each.op is Op.PUT and not each.previous_version)
-    own = {ResourceKey(*each.key) for each in created if each.actor == ACTOR and not then.get(*each.key)}
+    created = (write for write in events if write.op is Op.PUT and not write.previous_version)
+    own = {ResourceKey(*put.key) for put in created if put.actor == ACTOR and not then.get(*put.key)}
     keys = [
         key
         for key in changed
@@ -65,7 +73,7 @@ def to_restore(then: View, now: View, commits: Sequence[Commit], selection: Sele
         and (selection.has_labels(then.get(*key)) or selection.has_labels(now.get(*key)))
         and (selection.kind or key not in own)
     ]
-    deleted = {each.key.name for each in events if each.op is Op.DELETE and each.key.kind == "Mesh"}
+    deleted = {write.key.name for write in events if write.op is Op.DELETE and write.key.kind == "Mesh"}
     meshes = deleted & {key.name for key in keys if key.kind == "Mesh"}
     keys += [key for key in changed if key.mesh in meshes and then.get(*key) and not _registered(then, key)]
     return _writes(then, now, keys)
@@ -88,16 +96,23 @@ def is_automatic(event: Event) -> bool:
 
 
 def by_users(commit: Commit) -> list[Commit]:
-    """Return the transactions of a commit that are not automatic."""
-    return [each for each in transactions_of(commit) if not is_automatic(each.events[0])]
+    """Return the transactions in a commit that neither the control plane nor a proxy wrote automatically."""
+    return [transaction for transaction in transactions_of(commit) if not is_automatic(transaction.events[0])]
 
 
 def to_undo(then: View, now: View, commit: Commit) -> list[ResourceKey]:
-    """As `to_restore`, for the resources of one commit, of whatever kind. then: the view before it.
+    """Return the keys to write in order to undo one commit, whatever their kinds, in write order.
 
     Automatic transactions that share the index with a user's are left alone.
+
+    Args:
+        then: The view before the commit.
     """
-    keys = (ResourceKey(*event.key) for each in by_users(commit) or [commit] for event in each.events)
+    keys = (
+        ResourceKey(*event.key)
+        for transaction in by_users(commit) or [commit]
+        for event in transaction.events
+    )
     return _writes(then, now, [key for key in keys if now.get(*key) or not _registered(then, key)])
 
 
@@ -106,27 +121,29 @@ def in_rollout(commit: Commit) -> set[str]:
 
     Each step waits until all proxies have the former one. Writing an earlier state at once would make requests fail.
     """
-    deleted = {each.key.name for each in commit.events if each.op is Op.DELETE and each.key.kind == "Mesh"}
-    keys = (each.key for each in commit.events)
+    deleted = {
+        event.key.name for event in commit.events if event.op is Op.DELETE and event.key.kind == "Mesh"
+    }
+    keys = (event.key for event in commit.events)
     return {key.mesh for key in keys if (key.kind, key.name) == ("Secret", RECORD)} - deleted
 
 
 def why_not_undoable(commit: Commit) -> str:
-    """Return why a commit cannot simply be reverted, as a predicate with the remedy; "" if it can."""
+    """Return why a commit cannot be reverted, and the remedy, as text to follow "commit N"; "" if it can."""
     if in_rollout(commit):
         return f"is a step of an identity migration or CA rotation; {WAY_BACK}"
     if any(ZONE_NAME.matches(ResourceKey(*event.key)) for event in commit.events):
         return "has named the zone, and a name cannot be changed"
     if any(
-        each.cause in (JOINING, LEAVING) or GLOBAL_LINK.matches(ResourceKey(*each.key))
-        for each in commit.events
+        write.cause in (JOINING, LEAVING) or GLOBAL_LINK.matches(ResourceKey(*write.key))
+        for write in commit.events
     ):
         return "is a step of joining or leaving Global; use `raftmesh zone leave` or `zone join`"
     return ""
 
 
 def differs(one: Resource | None, other: Resource | None) -> bool:
-    """Return whether two versions differ in what users write."""
+    """Return whether two versions of a resource differ in their spec or labels."""
     return (one and (one.spec, one.labels)) != (other and (other.spec, other.labels))
 
 
@@ -153,6 +170,6 @@ def _earlier(then: View, now: View, key: ResourceKey) -> Resource | None:
 
 
 def _registered(view: View, key: ResourceKey) -> bool:
-    """Whether a resource is that of a proxy which registered it itself."""
+    """Return whether a proxy's resource was registered by the proxy itself."""
     proxy = view.get(*key) if key.kind in TYPE_OF_KIND else None
     return proxy is not None and registered_version(insight_of(proxy, view)) == proxy.version

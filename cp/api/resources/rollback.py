@@ -97,10 +97,10 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
 def _without_copies(
     context: Context, views: tuple[View, View], keys: list[ResourceKey], warnings: list[str]
 ) -> list[ResourceKey]:
-    """Leave out what is, or was, a copy from Kubernetes, with a warning. Raises Problem if nothing is left."""
+    """Drop the keys that are or were synced from Kubernetes, and add a warning. Raises Problem if none are left."""
     config = context.config
     versions = (view.get(*key) for key in (keys if config.on_kubernetes else ()) for view in views)
-    copies = {each.key: each for each in versions if each and is_from_kubernetes(each, config.mode)}
+    copies = {stored.key: stored for stored in versions if stored and is_from_kubernetes(stored, config.mode)}
     if not copies:
         return keys
     first = where_to_change(next(iter(copies.values())))
@@ -134,7 +134,7 @@ def _undo(context: Context, requester: Requester, now: View, index: int) -> Foun
     later = [key for key in keys if differs(entries[0].view.get(*key), now.get(*key))]
     warnings = [f"{key.kind} {key.name} was changed again later; that change is also undone" for key in later]
     if len(together := by_users(commit)) > 1:
-        actors = ", ".join(sorted({each.events[0].actor for each in together}))
+        actors = ", ".join(sorted({transaction.events[0].actor for transaction in together}))
         warnings.append(f"{len(together)} transactions (by {actors}) share index {index}; all are undone")
     return then, keys, warnings
 
@@ -153,8 +153,8 @@ async def _restore(
     kind, name = selection.kind, selection.name
     if kind and name:
         requester.allowed(KINDS[kind], ResourceKey(kind, selection.mesh, name))
-        known = (each for view in (then, now) for each in view.list(kind))
-        if not any(selection.has_key(each.key) for each in known):
+        known = (resource for view in (then, now) for resource in view.list(kind))
+        if not any(selection.has_key(resource.key) for resource in known):
             raise Problem(
                 404, TITLE, f'there was no {kind} with name "{name}" at {to}, and there is none now'
             )
@@ -173,7 +173,7 @@ async def _restore(
             raise Problem(409, TITLE, f"{reason}; choose a later time, or select other resources")
     meshes = {key.mesh or key.name for key in keys if key.kind in _OF_ROLLOUTS}
     if meshes:
-        meshes &= await asyncio.to_thread(lambda: {mesh for each in commits for mesh in in_rollout(each)})
+        meshes &= await asyncio.to_thread(lambda: {mesh for commit in commits for mesh in in_rollout(commit)})
     warning = f"has changed its identities or CAs since, so requests may fail; to go back, {WAY_BACK}"
     return then, keys, [f"mesh {mesh} {warning}" for mesh in sorted(meshes)]
 

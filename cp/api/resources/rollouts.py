@@ -234,7 +234,7 @@ async def _prepare(
 async def _change_run(
     request: web.Request, context: Context, mesh: str, run_id: str, change: _Change
 ) -> api.RolloutStatus:
-    """Handle a request that changes a run, and return the run's new status."""
+    """Handle a request to pause, resume or abort a rollout, or to skip proxies, and return the rollout's status."""
     origin = origin_of(request, context)
     requester = requester_of(request, context)
     index = await _write_change(context, change, mesh=mesh, run_id=run_id, origin=origin, requester=requester)
@@ -244,7 +244,7 @@ async def _change_run(
 async def _write_change(
     context: Context, change: _Change, *, mesh: str, run_id: str, origin: Origin, requester: Requester
 ) -> int:
-    """Write a change of an unfinished run, if the user could write its remaining steps. Returns the log index."""
+    """Update an unfinished rollout, if the user may write its remaining steps. Return the log index."""
     allowed = requester.allowed
 
     def amend(planned: Plan) -> None:
@@ -267,7 +267,7 @@ async def _write_change(
 async def _describe_written(
     request: web.Request, context: Context, index: int, mesh: str, run_id: str
 ) -> api.RolloutStatus:
-    """Describe a run as a write has left it. The controller may already be further."""
+    """Return a rollout's status at the log index of a write. The controller may have advanced it since."""
     request[INDEX] = index
     state = _state_of(context, await view_at(context, index), mesh)
     return await _describe(context, requester_of(request, context), state, _expect_run(state, run_id))

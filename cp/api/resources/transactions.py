@@ -118,9 +118,7 @@ async def read_operations(request: web.Request, context: Context, *, is_dry: boo
     """Return the operations of a request, with their preconditions. Raises Problem."""
     operations = operations_of(await read_documents(request, TRANSACTION_BYTES_MAX))
     if not (is_dry and context.config.on_kubernetes):
-        operations = [
-            replace(each, from_kubernetes=False) if each.from_kubernetes else each for each in operations
-        ]
+        operations = [replace(op, from_kubernetes=False) if op.from_kubernetes else op for op in operations]
     if since := request.query.get("ifUnchangedSince"):
         await context.live.confirmed()  # a stale view would map a time to an earlier index
         then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
@@ -132,7 +130,7 @@ async def _commit(context: Context, write: WriteRequest) -> JsonReply[Any]:
     """Commit a transaction, and return the response. Raises Problem."""
     written = await write_resources(context.resources, context.services.get(Reviewer), write)
     review = written.review
-    body = {"index": written.index, "results": [_result(each) for each in review.results]}
+    body = {"index": written.index, "results": [_result(result) for result in review.results]}
     body |= written.guard_fields | (review.calls_document() if review.concerns_calls else {})
     return JsonReply(body, {INDEX_HEADER: str(written.index)})
 
@@ -141,19 +139,19 @@ def operations_of(documents: list[Any]) -> list[Operation]:
     """Return the operations in the body. Raises Problem with all invalid ones."""
     first = documents[0] if documents else None
     if isinstance(first, list):
-        listed, prefix = [{"op": "put", "resource": each} for each in first], ""
+        listed, prefix = [{"op": "put", "resource": document} for document in first], ""
     elif isinstance(first, dict) and "operations" in first and "type" not in first:
         given = first["operations"]
         if not isinstance(given, list):
             raise not_valid(TITLE, [FieldError("operations", "must be a list")])
         listed, prefix = given, "operations"
     else:
-        listed, prefix = [{"op": "put", "resource": each} for each in documents], ""
+        listed, prefix = [{"op": "put", "resource": document} for document in documents], ""
     if not 1 <= len(listed) <= TRANSACTION_DOCUMENTS_MAX:
         reason = f"operations: must have 1 to {TRANSACTION_DOCUMENTS_MAX} items, got {len(listed)}"
         raise Problem(400 if not listed else 413, TITLE, reason)
     errors: list[FieldError] = []
-    operations = [_operation(each, f"{prefix}[{n}]", errors) for n, each in enumerate(listed)]
+    operations = [_operation(item, f"{prefix}[{n}]", errors) for n, item in enumerate(listed)]
     if errors:
         raise not_valid(TITLE, errors)
     return [operation for operation in operations if operation is not None]
@@ -220,7 +218,7 @@ def _expect(version: Any, path: str, errors: list[FieldError]) -> Expect:
 
 
 def _if_unchanged(operation: Operation, then: View) -> Operation:
-    """The operation on the condition that its resource is as in `then`, unless it has a condition of its own."""
+    """Make an operation conditional on its resource's version in an earlier view, unless it has a precondition."""
     if operation.expect:
         return operation
     if isinstance(operation, DeleteOp):

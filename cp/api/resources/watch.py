@@ -42,10 +42,13 @@ Matches = Callable[[Event], bool]
 
 
 class _Watch(NamedTuple):
-    """What a stream delivers.
+    """The filters and options of one watch stream.
 
-    wanted: filters the snapshot and commits by key; matches: filters events. kind, mesh: of the initial
-    snapshot; without a kind there is none. with_changes: include the changed fields.
+    Attributes:
+        wanted: Filters the snapshot and the commits by resource key.
+        kind, mesh: The scope of the initial snapshot. Without a kind, none is sent.
+        matches: Filters events.
+        with_changes: Whether to include the changed fields.
     """
 
     wanted: Wanted
@@ -87,7 +90,7 @@ async def watch(
     matches: Matches = _every,
     with_changes: bool = False,
 ) -> web.StreamResponse:
-    """Respond with the stream; returns when the client disconnects or the worker stops. See _Watch."""
+    """Stream changes as server-sent events until the client disconnects or the worker stops. Options: see _Watch."""
     require_current(context)
     live = context.live
     asked = _Watch(lambda key: wanted(key) and in_scope(request, key), kind, mesh, matches, with_changes)
@@ -159,7 +162,7 @@ async def _messages(context: Context, asked: _Watch, since: int | None) -> Async
 def _snapshot(
     documents: Documents, view: View, wanted: Wanted, kind: str, mesh: str | None
 ) -> Iterator[bytes]:
-    """The state, in messages of limited size, each encoded after the previous one was sent."""
+    """Yield a watch's initial snapshot in messages of limited size, each encoded after the previous one was sent."""
     resources = [resource for resource in view.list(kind, mesh) if wanted(resource.key)]
     for start in range(0, len(resources) or 1, WATCH_CHUNK):
         items = b",".join([documents.of(resource) for resource in resources[start : start + WATCH_CHUNK]])

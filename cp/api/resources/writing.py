@@ -60,7 +60,7 @@ def parse_write(
 def parse_guard(
     request: web.Request, context: Context, duration_parameter: str, *, undoes_security: bool = False
 ) -> GuardRequest:
-    """Return the guard that a request asks for. Raises Problem if its duration is invalid."""
+    """Parse the options of a write's automatic rollback (guard). Raises Problem if its duration is invalid."""
     duration_s = seconds(
         request, duration_parameter, otherwise=GUARD_DURATION_S_DEFAULT, at_most=GUARD_DURATION_S_MAX
     )

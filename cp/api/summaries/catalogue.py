@@ -1,4 +1,4 @@
-"""What a client can offer its user: the resources of all kinds, their schemas, default settings, the user's rights."""
+"""Discovery endpoints for clients: the resource inventory, schemas, default settings and the user's rights."""
 
 from __future__ import annotations
 
@@ -49,7 +49,9 @@ async def get_inventory(request: web.Request, context: Context) -> Json:
         for kind, scope in scopes
         if kind.name == "Mesh" or may_see(request, context, kind, ResourceKey(kind.name, scope, ""))
     ]
-    items = await asyncio.to_thread(lambda: [row for each in readable for row in _rows(view, *each)])
+    items = await asyncio.to_thread(
+        lambda: [row for kind_and_mesh in readable for row in _rows(view, *kind_and_mesh)]
+    )
     items = [row for row in items if in_scope(request, (row["type"], row["mesh"], row["name"]))]
     return {"total": len(items), "items": items[:INVENTORY_MAX]}
 
@@ -79,7 +81,11 @@ async def get_default_settings() -> Json:
 async def get_rights(request: web.Request, context: Context) -> Json:
     """The rights of the request's user."""
     user, granted = user_of(request, context), []
-    for right in (each for each in Right if each is not Right.NOTHING and each is not Right.JOIN_TOKEN):
+    for right in (
+        candidate
+        for candidate in Right
+        if candidate is not Right.NOTHING and candidate is not Right.JOIN_TOKEN
+    ):
         if is_scoped(request) and right in _OF_THE_CLUSTER:
             continue
         with contextlib.suppress(Problem):
@@ -89,24 +95,26 @@ async def get_rights(request: web.Request, context: Context) -> Json:
 
 
 def _is_listed(kind: Kind) -> bool:
-    """Proxies are many, and in `/topology`."""
+    """Return whether the inventory includes a kind. It omits insights, and proxies, which are many (`/topology`)."""
     return bool(kind.path) and not kind.name.endswith("Insight") and kind.name not in TYPE_OF_KIND
 
 
 def _rows(view: View, kind: Kind, mesh: str) -> list[Json]:
-    """The resources of a kind. A policy also has its targets, the names of all that it refers to, and its precedence
-    within the kind: 1 is the highest."""
+    """Return an inventory row for each resource of a kind.
+
+    A policy's row also has its targets, the names that it refers to, and its precedence in the kind (1 is highest).
+    """
     rows: dict[str, Json] = {
-        each.name: {"type": kind.name, "mesh": mesh, "name": each.name, "zone": each.zone}
-        | {"modificationTime": rfc3339(each.modified_ms)}
-        for each in view.list(kind.name, mesh)
+        resource.name: {"type": kind.name, "mesh": mesh, "name": resource.name, "zone": resource.zone}
+        | {"modificationTime": rfc3339(resource.modified_ms)}
+        for resource in view.list(kind.name, mesh)
     }
     policies = ordered_policies(view, kind.name, mesh) if kind.is_policy else ()
     for rank, policy in enumerate(reversed(policies), start=1):
         rows[policy.meta.name] |= {
             "precedence": rank,
             "targetRef": target_of(policy),
-            "to": [each["targetRef"] for each in elements(policy, "to")],
+            "to": [rule["targetRef"] for rule in elements(policy, "to")],
             "refersTo": sorted(_references(policy.spec)),
         }
     return list(rows.values())
@@ -115,8 +123,10 @@ def _rows(view: View, kind: Kind, mesh: str) -> list[Json]:
 def _references(value: Any) -> set[str]:
     """The names, and the values of tags and labels, in all targetRefs and backendRefs of a spec."""
     if isinstance(value, dict) and isinstance(value.get("kind"), str):
-        selectors = (each for each in (value.get("tags"), value.get("labels")) if isinstance(each, dict))
-        names = [value.get("name"), *(name for each in selectors for name in each.values())]
+        selectors = (
+            selector for selector in (value.get("tags"), value.get("labels")) if isinstance(selector, dict)
+        )
+        names = [value.get("name"), *(name for selector in selectors for name in selector.values())]
         return {name for name in names if isinstance(name, str)}
     children = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple) else ()
     return {name for child in children for name in _references(child)}

@@ -29,24 +29,24 @@ from raftmesh_api.problems import LIST_STATUSES, StatusList
 )
 async def list_statuses(request: web.Request, context: Context) -> StatusList:
     """How many proxies each policy, route and gateway affects, and why it has no effect."""
-    kind, mesh, name = (request.query.get(each, "") for each in ("type", "mesh", "name"))
+    kind, mesh, name = (request.query.get(parameter, "") for parameter in ("type", "mesh", "name"))
     if kind and kind not in KINDS_WITH_STATUS:
         raise bad_parameter(
             "type", f"{kind[:60]!r} has no computed status; allowed: {', '.join(KINDS_WITH_STATUS)}"
         )
     view = await view_for(request, context)
-    meshes = [each.name for each in view.list("Mesh") if mesh in ("", each.name)]
+    meshes = [stored.name for stored in view.list("Mesh") if mesh in ("", stored.name)]
     resources = [
         resource
-        for each in meshes
-        if may_see_proxies(request, context, each)
+        for mesh_name in meshes
+        if may_see_proxies(request, context, mesh_name)
         for listed in ([kind] if kind else KINDS_WITH_STATUS)
-        for resource in view.list(listed, each)
+        for resource in view.list(listed, mesh_name)
         if name in ("", resource.name) and may_see(request, context, KINDS[listed], resource.key)
     ]
     statuses = Statuses(analysis_context(context.config, view, counts_proxies=True))
     async with context.services.get_or_create(
         asyncio.Lock
     ):  # more threads would only compete with the event loop
-        items = await asyncio.to_thread(lambda: [statuses.status(each) for each in resources])
+        items = await asyncio.to_thread(lambda: [statuses.status(policy) for policy in resources])
     return StatusList(len(items), items)

@@ -71,7 +71,7 @@ _EVENTS = (
     tag="summaries",
     parameters=[
         query("automatic", FLAG, "false: omit changes made by the control plane and proxies"),
-        *(each for each in PAGES if each["name"] == "size"),
+        *(parameter for parameter in PAGES if parameter["name"] == "size"),
         *_EVENTS,
         *READ,
     ],
@@ -93,13 +93,17 @@ async def list_commits(request: web.Request, context: Context) -> JsonReply[Comm
             (transaction, events)
             for transaction in reversed(transactions_of(commit))
             if (with_automatic or not is_automatic(transaction.events[0]))
-            and (events := [each for each in transaction.events if each.key.kind in _SHOWN and wanted(each)])
+            and (
+                events := [
+                    event for event in transaction.events if event.key.kind in _SHOWN and wanted(event)
+                ]
+            )
         ]
         if listed and len(items) >= size:
             return JsonReply({"items": items, "older": commit.index})
         for transaction, events in listed:
             item = _commit(request, context, events, entries[-1].view if entries else base)
-            # The view of an older page lacks a rescue that a newer page lists.
+            # Use the live view: an older page's view does not have the automatic rollbacks that newer pages list.
             item |= _guard(requester_of(request, context), context.live.view, transaction)
             # The control plane would write again what it wrote.
             is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
@@ -113,15 +117,15 @@ async def list_commits(request: web.Request, context: Context) -> JsonReply[Comm
 
 
 def _may_belong_to_rescue(item: Json) -> bool:
-    """Return whether a listed commit is a guard's rescue, or was reverted by one. No undo is offered for these."""
+    """Return whether a listed commit is an automatic rollback, or was reverted by one. These offer no undo."""
     if "guard" in item:
         return item["guard"]["state"] in REVERTED_STATES
     return bool(item["actor"] == GUARD_ACTOR)
 
 
 def _guard(requester: Requester, view: View, commit: Commit) -> Json:
-    """The present state of the guard that watches a commit, or wrote it."""
-    written = (each.key for each in commit.events if each.op is Op.PUT and GUARD.matches(each.key))
+    """Return the current state of the guard (automatic rollback) that watches or wrote a commit; {} if none."""
+    written = (event.key for event in commit.events if event.op is Op.PUT and GUARD.matches(event.key))
     guard_id = next((GUARD.suffix_of(ResourceKey(*key)) for key in written), "")
     guard = GUARD.get(view, guard_id) if guard_id else None
     if guard is None or not requester.guard_in_scope(guard):
@@ -181,11 +185,13 @@ async def get_history_diff(request: web.Request, context: Context) -> JsonReply[
     keys = await asyncio.to_thread(_differing, entries, wanted, before, after)
     results = []
     for key in keys[:DIFF_RESOURCES_MAX]:
-        old, new = (to_document(each) if each else None for each in (before.get(*key), after.get(*key)))
+        old, new = (
+            to_document(version) if version else None for version in (before.get(*key), after.get(*key))
+        )
         changes = field_changes(old, new) if _may_see(request, context, key) else []
         named = {"type": key.kind, "mesh": key.mesh, "name": key.name}
         outcome = _outcome(old is not None, new is not None)
-        results.append(named | {"outcome": outcome, "changes": [each.document() for each in changes]})
+        results.append(named | {"outcome": outcome, "changes": [change.document() for change in changes]})
     return JsonReply({"results": results, "total": len(keys)})
 
 
@@ -198,8 +204,8 @@ def _filter(request: web.Request) -> Callable[[Event], bool]:
     exact, part = filter_of(request), request.query.get("search", "").lower()
     if not part:
         return exact
-    return lambda each: (
-        part in f"{each.key.kind} {each.key.name} {each.actor} {each.cause}".lower() and exact(each)
+    return lambda event: (
+        part in f"{event.key.kind} {event.key.name} {event.actor} {event.cause}".lower() and exact(event)
     )
 
 
@@ -216,7 +222,7 @@ def _counts(request: web.Request, entries: Sequence[Entry], first: int, last: in
                 commit.index, tuple(event for event in commit.events if in_scope(request, event.key))
             )
         total += len(commit.events)
-        if any(event.key.kind in _SHOWN for each in by_users(commit) for event in each.events):
+        if any(event.key.kind in _SHOWN for transaction in by_users(commit) for event in transaction.events):
             changes[(entry.commit.index - first) * (HISTORY_BUCKETS - 1) // max(last - first, 1)] += 1
     return total, changes
 

@@ -53,7 +53,7 @@ async def get_values(request: web.Request, context: Context, mesh: str, name: st
 
 
 def _callee(request: web.Request, view: View) -> Callee | None:
-    name, kind, port = (request.query.get(each, "") for each in ("to", "toType", "port"))
+    name, kind, port = (request.query.get(parameter, "") for parameter in ("to", "toType", "port"))
     if not kind and not port:
         return Callee(name) if name else None
     if kind not in SELECTORS:
