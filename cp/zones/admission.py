@@ -50,7 +50,7 @@ def is_zone_name(text: str) -> bool:
 
 
 class ZoneAdmission:
-    """Admits zones. The constructor raises Unusable if a configured key is invalid."""
+    """Authenticates zones that connect to Global. The constructor raises Unusable if a configured key is invalid."""
 
     def __init__(self, config: Config, live: LiveView, clock: Callable[[], float] = time.time) -> None:
         auth = config.multizone.global_.kds.auth
@@ -61,9 +61,11 @@ class ZoneAdmission:
         self._clock = clock
 
     def admit(self, zone: str, headers: Mapping[str, str], client: str) -> bool:
-        """Return whether the zone has a valid token. Raises CallRefused.
+        """Authenticate a zone, and return whether it did so with a token. Raises CallRefused if it may not connect.
 
-        zone: the name that it announces. client: its IP address.
+        Args:
+            zone: The name that the client announces.
+            client: The client's IP address.
         """
         if not is_zone_name(zone):
             raise CallRefused(
@@ -90,7 +92,7 @@ class ZoneAdmission:
         return self._is_required and bool(token)
 
     def renew(self, token: str, generation: int = 0) -> tuple[Renewed, int]:
-        """Return the token to use instead of an admitted one, and its expiry in Unix seconds. Raises CallRefused."""
+        """Return the renewal of a zone token, and its expiry in Unix seconds. Raises CallRefused."""
         now_s = self._clock()
         try:
             renewal = renew(
@@ -152,9 +154,10 @@ class ZoneAdmission:
 
 
 class Refusals:
-    """Tells the operator of Global which control planes were refused: in the log, and in the status of known zones.
+    """Reports rejected zone connections in Global's log output, and in the link status of known zones.
 
-    unrecorded: by zone, the last refusal that its status does not have yet.
+    Attributes:
+        unrecorded: By zone, the last rejection that is not yet in its link status.
     """
 
     def __init__(self, live: LiveView, clock: Callable[[], float] = time.monotonic) -> None:
@@ -165,9 +168,12 @@ class Refusals:
         self.unrecorded: dict[str, str] = {}
 
     def note(self, zone: str, refused: CallRefused, client: str = "") -> bool:
-        """Return whether the status must be written. Anybody can cause this, so the same refusal counts once a minute.
+        """Log a rejected connection, and return whether the zone's link status must be updated.
 
-        client: its address.
+        Anybody can cause a rejection, so identical ones are reported once a minute.
+
+        Args:
+            client: The client's IP address.
         """
         self._audit_log.record(client, f"link of zone {zone}", refused.detail)
         key, now = (zone[:NAME_CHARS_MAX], refused.code), self._clock()

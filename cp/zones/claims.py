@@ -1,4 +1,4 @@
-"""Gives the name of a zone to one cluster, and to one of its connections at a time (ADR 31, ADR 69).
+"""Binds a zone name to one cluster, and to one of its connections at a time (ADR 31, ADR 69).
 
 Two zones with one name would delete each other's resources: each takes the first list of the other for the whole
 truth. So a control plane holds its name by an open subscription in the ZoneInsight before anything is exchanged, and
@@ -50,19 +50,21 @@ log = logging.getLogger(__name__)
 # Longer than a ping takes to find out that the previous connection is dead (kds/kuma/global_server.py).
 HELD_S_MAX = 40.0
 LOOK_S = 0.25
-# Between two records of rivals of one zone.
+# The minimum interval between two writes that record a competing cluster for one zone name.
 RIVAL_S = 5.0
 
 
 class NotOwner(CallRefused):
-    """The name belongs to another cluster."""
+    """The zone name belongs to another cluster."""
 
 
 class Claims:
-    """Claims names for connections to this replica.
+    """Acquires exclusive ownership of zone names for the connections to this replica.
 
-    serves: whether it has a connection with that subscription. is_complete: whether the view has all that Global
-    creates by itself; a zone deletes what the first lists lack.
+    Args:
+        serves: Returns whether this replica has a connection with a subscription ID.
+        is_complete: Returns whether Global has created its initial resources. Zones wait for that, because they delete
+            resources that are missing from the initial sync.
     """
 
     def __init__(
@@ -83,9 +85,10 @@ class Claims:
     async def take(
         self, zone: str, subscription: KdsSubscription, claimant: Holder, was_served: bool = False
     ) -> None:
-        """Return when the connection holds the name of its zone. Raises CallRefused, or its subclass NotOwner.
+        """Acquire the zone name for a connection, waiting if necessary. Raises CallRefused, or its subclass NotOwner.
 
-        was_served: the claimant says that it has its meshes from this Global.
+        Args:
+            was_served: Whether the claimant reports that it received its meshes from this Global.
         """
         clock = asyncio.get_running_loop().time
         deadline, reported = clock() + HELD_S_MAX, ""
@@ -123,7 +126,7 @@ class Claims:
         )
 
     async def _refusal(self, view: View, zone: str, claimant: Holder) -> CallRefused | None:
-        """Why the name cannot be taken now, for the log of the zone; None if it can."""
+        """Return the error for the zone if its name cannot be acquired now; otherwise None."""
         if not self._is_complete(view):
             return CallRefused("UNAVAILABLE", "Global is still creating its first resources")
         if is_being_removed(view, zone):
@@ -154,17 +157,21 @@ class Claims:
 
 
 def is_holder(view: View, zone: str, claimant: Holder) -> bool:
-    """Return whether a call is of the cluster of raftmesh that the name belongs to."""
+    """Return whether a caller is the raftmesh cluster that owns the zone name."""
     known = holder_of(view, zone)
-    # A record from before 0.3.0 has no log, which is then only in the position.
+    # A record from before 0.3.0 has no log ID, which is then only in the stored sync position.
     own_log = known.log or position.read(view, zone)[0].cluster
-    # The calls with which a zone joins name no log.
+    # A joining zone sends no log ID.
     is_same_log = not claimant.log or own_log in ("", claimant.log)
     return bool(claimant.key_hash) and known.key_hash == claimant.key_hash and is_same_log
 
 
 def may_own(view: View, zone: str, claimant: Holder, *, was_served: bool = False) -> bool:
-    """Whether a cluster may hold the name. The backup of a restored Global may be from before the zone was rebuilt."""
+    """Return whether a cluster may use a zone name.
+
+    An owner known only from Global's backup yields to a cluster that was served since: the zone may have been rebuilt
+    after the backup.
+    """
     known = holder_of(view, zone)
     is_later = (
         was_served and known.key_hash != claimant.key_hash and not is_current(view, ZONE_HOLDER.key(zone))
@@ -173,12 +180,12 @@ def may_own(view: View, zone: str, claimant: Holder, *, was_served: bool = False
 
 
 def is_guest(view: View, zone: str, claimant: Holder) -> bool:
-    """Return whether a cluster was restored from a backup of the one that the name belongs to."""
+    """Return whether a cluster was restored from a backup of the zone name's owner."""
     return holder_of(view, zone).key_hash == claimant.key_hash and not may_own(view, zone, claimant)
 
 
 def why_not_owner(view: View, zone: str, rival: Holder) -> str:
-    """Return why a cluster does not get the name, with the remedies."""
+    """Return the error message, with remedies, for a cluster whose zone name belongs to another cluster."""
     if is_guest(view, zone, rival):
         what = "was restored from a backup of the zone. It gets the resources of Global, but none are taken from it"
     else:
@@ -210,19 +217,19 @@ def why_name_is_taken(view: View, zone: str, claimant: Holder) -> str:
 
 
 def waiting_rival(view: View, zone: str) -> str:
-    """See why_not_owner; "" without a rival, or while the zone itself is connected."""
+    """Return why a competing cluster was denied a zone's name; "" if there is none, or the owner is connected."""
     rival = holder_of(view, zone).rival
     return "" if rival is None or is_connected(view, zone) else why_not_owner(view, zone, rival)
 
 
 def is_connected(view: View, zone: str) -> bool:
-    """Return whether a connection holds the name."""
+    """Return whether a zone has an open KDS subscription."""
     insight = ZONE_INSIGHT.get(view, "", zone)
     return insight is not None and holder(insight.spec) is not None
 
 
 def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder) -> Txn:
-    """The transaction by which a subscription gets the name of a zone. It creates the Zone at the first contact."""
+    """Return the transaction that assigns a zone name to a subscription. It creates the Zone on first contact."""
     writes: list[Write] = []
     record = Key("Zone", "", zone)
     preconditions: list[Precondition] = [Exists(record)]

@@ -31,13 +31,17 @@ STREAM_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
 
 @dataclass(eq=False)
 class ZoneConnection:
-    """subscription: once the connection holds the name of its zone. opened: the time when each call opened, by method.
+    """A zone's gRPC connection to this replica of Global.
 
-    is_separate: it has further calls of a zone whose name another connection holds, and is allowed to.
-    guest: the cluster, if it gets the resources of Global without holding the name (cp/zones/claims.py).
-    token_expires_s, token_renews: see LinkStatus.
-    alive_at, health_at: the last report of its health, by the event loop's clock and as text.
-    kuma: the two sync calls of Kuma's protocol. link: the same, unless the zone has opened a stream of events.
+    Attributes:
+        calls: The time when each open call began.
+        subscription: Its entry in the ZoneInsight, once it claims the zone name.
+        is_separate: Whether it may carry further calls of a zone whose name another connection holds.
+        guest: The cluster, if it receives Global's resources without holding the name (cp/zones/claims.py).
+        token_expires_s, token_renews: See LinkStatus.
+        alive_at, health_at: The time of the last health check, by the event loop's clock and as text.
+        kuma: The two sync streams of Kuma's protocol.
+        link: The same, unless the zone has opened an event stream.
     """
 
     zone: str
@@ -59,7 +63,7 @@ class ZoneConnection:
 
     @property
     def streams(self) -> dict[str, str]:
-        """The time when each open stream opened, by field of KdsStreams; none while they wait for the name."""
+        """The start time of each open stream, by KdsStreams field; empty while the zone name is being acquired."""
         streams: dict[str, str] = {}
         for call, since in self.calls.items() if self.claimed.is_set() or self.is_separate else ():
             streams |= dict.fromkeys(STREAM_FIELDS[call.method], since)
@@ -71,14 +75,14 @@ class ZoneConnection:
             call.end(code, detail)
 
     def recorded(self, now: str) -> KdsSubscription:
-        """Return the subscription with the counters of the present."""
+        """Update the connection's subscription with the current counters, and return it."""
         assert self.subscription is not None
         if (counters := self.link.counters) is not None:
             self.subscription = update_counters(self.subscription, counters, now)
         return self.subscription
 
     def status(self, replica: str) -> LinkStatus:
-        """Return the state of the link. replica: the name of this one."""
+        """Return the link's status, as served by the given replica."""
         return replace(
             self.link.status(),
             connected=True,

@@ -1,4 +1,4 @@
-"""The port of Global for zones (5685), on every replica."""
+"""The KDS server (port 5685) that every replica of Global runs for zones."""
 
 from __future__ import annotations
 
@@ -42,9 +42,10 @@ HELLO = "This port is for the control planes of zones: set multizone.zone.global
 
 
 class ZoneServer:
-    """Serves the zones of one replica of Global.
+    """The KDS server of one replica of Global. The constructor raises Unusable for invalid settings.
 
-    is_complete: see cp/zones/claims.py. Raises Unusable if its settings cannot be used.
+    Args:
+        is_complete: Returns whether Global has created its initial resources (cp/zones/claims.py).
     """
 
     def __init__(

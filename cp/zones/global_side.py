@@ -77,10 +77,12 @@ SUPERSEDED = "the zone has opened a newer stream"
 
 
 class GlobalSide:
-    """Serves zones (kds.kuma.global_server.Zones).
+    """Handles the KDS calls of zones on Global (implements kds.kuma.global_server.Zones).
 
-    report, progress: called with the name of a zone when the state of its link, or only its counters, have changed.
-    is_complete: see Claims.
+    Args:
+        report: Called with a zone's name when its link state has changed.
+        progress: Called instead if only counters have changed.
+        is_complete: See Claims.
     """
 
     def __init__(
@@ -131,12 +133,12 @@ class GlobalSide:
             elif call.method == messages.ZONE_TO_GLOBAL:
                 await self._receive_copies(call, connection)
             else:
-                await self._has_claimed(connection, call)
+                await self._wait_for_claim(connection, call)
                 await self._inspect(call)
 
     @contextlib.asynccontextmanager
     async def link(self, call: ZoneCall) -> AsyncIterator[EventLink]:
-        """The link with a zone that runs raftmesh, for its event stream. Raises CallRefused."""
+        """Claim a raftmesh zone's name, and yield the link that serves its event stream. Raises CallRefused."""
         with self._connected(call) as connection, self._holding(connection, call):
             await self._takeovers.record(call.zone, takeover_from_metadata(self._live.view, call.headers))
             lost = lost_permissions(self._live.view, call.zone, call.headers)
@@ -162,7 +164,9 @@ class GlobalSide:
         ):
             raise NotOwner("ALREADY_EXISTS", reason)
         is_of_zone = self._may_be_separate(call)
-        connections = [each for each in self.of(call.zone) if is_of_zone or each.peer == call.connection]
+        connections = [
+            candidate for candidate in self.of(call.zone) if is_of_zone or candidate.peer == call.connection
+        ]
         for connection in connections:
             connection.health_at = wall_time()
             connection.alive_at = asyncio.get_running_loop().time()
@@ -185,7 +189,7 @@ class GlobalSide:
         return renewed
 
     def readmit(self, call: ZoneCall, connection: ZoneConnection) -> None:
-        """End the connection if this call would no longer be admitted."""
+        """Authenticate an open call again, and close its connection if that fails."""
         try:
             self._admission.admit(call.zone, AdmittedHeaders(call.headers), call.client)
         except CallRefused as refused:
@@ -193,11 +197,11 @@ class GlobalSide:
 
     def of(self, zone: str) -> list[ZoneConnection]:
         """Return the connections of a zone to this replica."""
-        return [each for each in self.connections.values() if each.zone == zone]
+        return [connection for connection in self.connections.values() if connection.zone == zone]
 
     def follow(self, zones: Iterable[str]) -> None:
-        """End connections that have lost the name of their zone, after changes of these zones in the view."""
-        for connection in [each for zone in zones for each in self.of(zone)]:
+        """Close the connections of these zones that no longer hold their zone name in the view."""
+        for connection in [candidate for zone in zones for candidate in self.of(zone)]:
             zone, mine = connection.zone, connection.subscription
             if connection.guest is not None and connection.guest != holder_of(self._live.view, zone).rival:
                 connection.end("UNAVAILABLE", "the holder of the zone's name has changed; reconnect")
@@ -218,7 +222,7 @@ class GlobalSide:
             connection.end("UNAVAILABLE", "the permissions of the zone have changed; reconnect")
 
     def readmit_all(self) -> None:
-        """End the connections that would no longer be admitted."""
+        """Authenticate all open calls again, and close the connections for which that fails."""
         for connection in list(self.connections.values()):
             for call in list(connection.calls):
                 self.readmit(call, connection)
@@ -227,12 +231,12 @@ class GlobalSide:
 
     @contextlib.contextmanager
     def _connected(self, call: ZoneCall) -> Iterator[ZoneConnection]:
-        """The connection of a call, while that is served."""
+        """Register a call with its connection while it is served, and cancel older calls of the same method."""
         connection = self.connections.setdefault(
             (call.zone, call.connection), ZoneConnection(call.zone, call.connection)
         )
         connection.health_at = self._checked.pop((call.zone, call.connection), connection.health_at)
-        for other in [each for each in connection.calls if each.method == call.method]:
+        for other in [open_call for open_call in connection.calls if open_call.method == call.method]:
             other.end("CANCELLED", SUPERSEDED)
         connection.calls[call] = wall_time()
         try:
@@ -246,34 +250,36 @@ class GlobalSide:
 
     @contextlib.contextmanager
     def _holding(self, connection: ZoneConnection, call: ZoneCall) -> Iterator[None]:
-        """While the call lasts that claims the name of the zone. The other calls end with it, as they do in a zone,
-        unless the zone has opened a newer one."""
+        """Release the zone name and close the connection's other calls when the claiming call exits.
+
+        The zone closes them too. Nothing happens if it has opened a newer call of the same method.
+        """
         try:
             yield
         finally:
-            if not any(each.method == call.method for each in connection.calls if each is not call):
+            if not any(other.method == call.method for other in connection.calls if other is not call):
                 connection.subscription = None
                 connection.claimed.clear()
                 connection.end("UNAVAILABLE", "the resource stream has ended; reconnect")
 
     def _serves(self, subscription_id: str) -> bool:
         return any(
-            each.subscription is not None and each.subscription.id == subscription_id
-            for each in self.connections.values()
+            connection.subscription is not None and connection.subscription.id == subscription_id
+            for connection in self.connections.values()
         )
 
     def _may_be_separate(self, call: ZoneCall) -> bool:
-        """Whether a call counts as one of the zone although another connection holds the name."""
+        """Return whether a call is accepted for its zone although another connection holds the zone name."""
         view = self._live.view
         return is_holder(view, call.zone, _claimant(call)) or permissions_of(view, call.zone).separate_calls
 
-    async def _has_claimed(self, connection: ZoneConnection, call: ZoneCall) -> None:
+    async def _wait_for_claim(self, connection: ZoneConnection, call: ZoneCall) -> None:
         """Wait until the connection holds the name of its zone. Raises CallRefused."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ALONE_S):
                 await connection.claimed.wait()
                 return
-        if any(each.method in (messages.GLOBAL_TO_ZONE, EVENTS) for each in connection.calls):
+        if any(open_call.method in (messages.GLOBAL_TO_ZONE, EVENTS) for open_call in connection.calls):
             await connection.claimed.wait()  # or until that call is refused, which ends the connection
             return
         await self._live.become_current()
@@ -289,7 +295,10 @@ class GlobalSide:
         connection.is_separate = True
 
     async def _claim(self, connection: ZoneConnection, call: ZoneCall, introduced: Introduction) -> str:
-        """Let the connection hold the name of its zone. Returns why it is only a guest, or "". Raises CallRefused."""
+        """Acquire the zone name for a connection. Raises CallRefused.
+
+        Return "", or the reason why the cluster may only receive resources, as a guest.
+        """
         subscription = KdsSubscription(
             id=str(uuid.uuid4()),
             global_instance_id=self._node_id,
@@ -381,7 +390,7 @@ class GlobalSide:
             lists, unread = await first_lists(call.read)
             await self._takeovers.record(zone, as_new(self._live.view) if lists == CONFIRMED else lists)
         self._takeovers.require(zone)
-        await self._has_claimed(connection, call)
+        await self._wait_for_claim(connection, call)
         destination = Destination(
             store=self._store,
             live=self._live,
@@ -411,7 +420,7 @@ class GlobalSide:
 
 
 def _preconditions_of(zone: str) -> tuple[Precondition, ...]:
-    """What a zone has sent is not stored after its deletion, when nothing would remove it any more."""
+    """Require that the Zone exists: resources stored after its deletion would never be removed."""
     return (Exists(Key("Zone", "", zone)),)
 
 
@@ -420,7 +429,7 @@ def _claimant(call: ZoneCall) -> Holder:
 
 
 def _after(unread: list[bytes], call: ZoneCall) -> Callable[[], Awaitable[bytes | None]]:
-    """Reads the messages of a call, beginning with some that were read already."""
+    """Return a reader that yields buffered messages first, and then those of the call."""
 
     async def read() -> bytes | None:
         return unread.pop(0) if unread else await call.read()

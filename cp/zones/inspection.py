@@ -1,4 +1,4 @@
-"""Asks a proxy for its configuration, statistics and clusters through the connection of its zone, from any replica.
+"""Forwards Envoy admin requests (config dump, stats, clusters) from any replica of Global to a proxy in a zone.
 
     replica --POST /proxy-requests--> replica that holds the zone's stream --KDS--> zone --> Envoy
 
@@ -40,9 +40,9 @@ from raftstore.port import Store
 
 PATH = "/proxy-requests"
 SIGNATURE = "X-Raftmesh-Signature"
-# A signature of no body. It can be checked before the body is read, which may then be as long as a query to a zone.
+# The signature of an empty body. It is checked before the body is read, and raises its limit to QUERY_BYTES_MAX.
 PERMIT = "X-Raftmesh-Permit"
-SIGNED_S = 30.0  # for which a signature is valid, and by which clocks may differ
+SIGNED_S = 30.0  # the lifetime of a signature, and the tolerated clock skew
 CONNECT_TIMEOUT_S = 3.0
 REQUEST_BYTES_MAX = 16 << 10
 QUERY_BYTES_MAX = 1 << 20
@@ -50,7 +50,12 @@ TITLE = "Could not reach the proxy through its zone"
 
 
 class ProxyRequest(msgspec.Struct, frozen=True):
-    """aspect: "xds", "stats" or "clusters". kind, mesh, name: of the proxy, as its zone names it."""
+    """An Envoy admin request for a proxy in a zone.
+
+    Attributes:
+        aspect: "xds", "stats" or "clusters".
+        kind, mesh, name: The proxy's key in its zone.
+    """
 
     zone: str
     aspect: str
@@ -108,7 +113,7 @@ def _served_by(reader: Reader, zone: str, aspect: str) -> tuple[str, str]:
 
 
 async def _url(config: Config, store: Store, node_id: str, port: str) -> str:
-    """Raises Problem."""
+    """Return the URL at which a replica accepts forwarded proxy requests. Raises Problem."""
     kds = config.multizone.global_.kds
     scheme = "https" if kds.tls_enabled else "http"
     if node_id == config.raft.node_id:
@@ -124,7 +129,7 @@ async def _url(config: Config, store: Store, node_id: str, port: str) -> str:
 
 
 def _context(config: Config) -> ssl.SSLContext | bool:
-    """Trusts what this replica's own certificate is verified by; all replicas of a cluster have such ones."""
+    """Return a TLS context with this replica's trust anchors, which all replicas share; False without TLS."""
     kds = config.multizone.global_.kds
     if not kds.tls_enabled:
         return False
@@ -156,7 +161,7 @@ def _is_signed(reader: Reader, body: bytes, signature: str) -> bool:
 
 
 def routes(live: LiveView, side: GlobalSide) -> list[web.RouteDef]:
-    """Return the route on the port for zones by which other replicas ask."""
+    """Return the route on the KDS port that accepts proxy requests from other replicas."""
 
     async def respond(request: web.Request) -> web.Response:
         if _is_signed(live.view, b"", request.headers.get(PERMIT, "")):

@@ -22,8 +22,10 @@ JOINING, LEAVING = "the zone joins Global", "the zone has left Global"
 
 
 def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]:
-    """What changes in the log when a zone has left Global: its copies of Global's resources become its own, so that it
-    can change them, and that another Global does not delete them. Copies from other zones stay what they are."""
+    """Return the changes that turn a zone's copies of Global's resources into its own after it has left Global.
+
+    The zone can then edit them, and another Global does not delete them. Copies from other zones are unchanged.
+    """
     changes, mark = [], kept_from(CLUSTER_ID.get(view) or "")
     for stored in view.unordered():
         if RETIRED_STATES.matches(stored.key) or stored.key == LINK_POSITION.key(control_plane.zone):
@@ -41,7 +43,7 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
             new = replace(stored, labels=labels.compute_labels(replace(stored, labels=own), control_plane))
         changes.append(CopyChange(stored.key, new, stored.version))
     return sorted(
-        changes, key=lambda each: CLUSTER_ID.matches(each.key)
+        changes, key=lambda change: CLUSTER_ID.matches(change.key)
     )  # a repeated request still needs the id
 
 
@@ -62,10 +64,15 @@ def _is_second_trust(view: View, copy: Resource, zone: str) -> bool:
 
 
 def returned_on_joining(view: View, cluster: str) -> list[CopyChange]:
-    """What changes in the log before a zone joins the Global with this id again: what it has kept from there becomes a
-    copy again, which the link then updates or deletes."""
+    """Return the changes that turn resources kept from a Global back into copies, before the zone rejoins it.
+
+    The link then updates or deletes them.
+
+    Args:
+        cluster: The cluster ID of that Global.
+    """
     changes, mark = [], kept_from(cluster).items()
-    for stored in (each for kind in KINDS_TO_RETURN if cluster for each in view.list(kind)):
+    for stored in (resource for kind in KINDS_TO_RETURN if cluster for resource in view.list(kind)):
         if stored.origin == "zone" and mark <= stored.labels.items():
             sent = {
                 label: value for label, value in stored.labels.items() if label not in (KEPT_FROM, ZONE, ENV)
@@ -77,10 +84,14 @@ def returned_on_joining(view: View, cluster: str) -> list[CopyChange]:
 
 
 def named_as_by_global(view: View) -> list[CopyChange]:
-    """What changes in the log before a zone joins: resources that Global decides about from then on, and that were
-    copied there, get the names of Global's copies. They keep their addresses, so proxies do not notice."""
+    """Return the changes that give Global's hashed names to the resources which a joining zone hands over to Global.
+
+    They keep their addresses, so proxies do not notice.
+    """
     changes = []
-    for stored in (each for kind in KINDS_TO_RENAME for each in view.list(kind) if each.origin != "global"):
+    for stored in (
+        resource for kind in KINDS_TO_RENAME for resource in view.list(kind) if resource.origin != "global"
+    ):
         name = hashed_name(stored.mesh, stored.display_name)
         own_labels = {DISPLAY_NAME: stored.display_name, **stored.labels, ORIGIN: "global"}
         new = replace(stored, name=name, labels=own_labels)

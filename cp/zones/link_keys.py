@@ -1,4 +1,4 @@
-"""How the renewal of a zone's token takes its link through a key rotation of either side (ADR 259). Pure."""
+"""Uses zone token renewals to keep a link working while the zone or Global rotates its keys (ADR 259). Pure."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def is_rotating(view: View) -> bool:
 
 
 def requested_generation(headers: Mapping[str, str]) -> int:
-    """On Global: return the generation that a zone asks for, or 0."""
+    """On Global: return the token generation that a zone requests, or 0."""
     text = headers.get(GENERATION_HEADER, "")[:6]
     return int(text) if text.isdecimal() else 0
 
 
 def writes_after_renewal(view: View, zone: str, headers: Mapping[str, str]) -> Iterator[Txn]:
-    """On Global: yield the transactions that follow from the verified token and the CAs that a zone presents."""
+    """On Global: yield the transactions that revoke a zone's previous token, and record its signing key and CAs."""
     token = token_in(headers)
     claims = unverified_claims(token)
     # Only now is it certain that the zone has stored the successor.
@@ -62,7 +62,7 @@ def writes_after_renewal(view: View, zone: str, headers: Mapping[str, str]) -> I
 
 
 def with_rotation(renewed: Renewed, view: View, zone: str, headers: Mapping[str, str]) -> Renewed:
-    """On Global: add the CAs to a response, and the state of the other zones if the zone needs it."""
+    """On Global: add the KDS CAs to a renewal response and, for a rotating zone, whether the others are in sync."""
     ca, version = announced_ca(view, "kds")
     is_settled = GENERATION_HEADER in headers and _are_others_settled(view, zone)
     return replace(renewed, ca=ca, ca_version=version, is_settled=is_settled)

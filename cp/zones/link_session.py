@@ -52,13 +52,17 @@ from raftmesh_api.version import BASED_ON_KUMA, version
 from raftstore.port import Store
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
-# Global introduces itself at the beginning of the other call.
+# The timeout for Global's version, which arrives in the first message of the other sync stream.
 INTRODUCTION_S = 10.0
 _EXPECTED = (CannotConnect, CallEnded, events.Ended, ProtocolError, Silent, Superseded)
 
 
 class LinkSession:
-    """See the module. instance: the unique name of this process."""
+    """One connection from this zone to Global, over the event stream or Kuma's protocol.
+
+    Args:
+        instance: The unique name of this process.
+    """
 
     def __init__(
         self,
@@ -85,7 +89,7 @@ class LinkSession:
         self._introduced = asyncio.Event()
         self._rules = FromGlobal()
         self._hold = LinkHold(from_global=True)
-        self._confirmed: set[str] = set()  # kinds whose changes this connection with Kuma does not hold
+        self._confirmed: set[str] = set()  # kinds whose changes from a Kuma Global the operator has confirmed
 
     @staticmethod
     def is_expected(error: Exception) -> bool:
@@ -159,7 +163,7 @@ class LinkSession:
             preconditions=target.preconditions,
         )
         settings = redact_settings(self._config)
-        # By this, a Global of Kuma knows that the names of pods contain their namespaces.
+        # This tells a Kuma Global that pod names contain their namespaces.
         settings["store"]["type"] = "kubernetes" if self._config.on_kubernetes else "raft"
         node = make_node(
             self._zone, instance=self._instance, version=BASED_ON_KUMA, config=json.dumps(settings)
@@ -215,7 +219,7 @@ class LinkSession:
 
     @property
     def needs_lists(self) -> bool:
-        """Whether the operator has confirmed changes that a Global of Kuma only sends again on a new connection."""
+        """Whether to reconnect, so that a Kuma Global resends held changes that the operator has since confirmed."""
         return (
             not read_allowed(self._live.view, self._zone).changed_kinds(self._hold.summary())
             <= self._confirmed
@@ -227,7 +231,7 @@ class LinkSession:
         return bool(self._since) and self._link.is_connected
 
     def subscription(self) -> KdsSubscription | None:
-        """Return the connection as ZoneInsight has it."""
+        """Return this connection's subscription entry for the ZoneInsight; None until Global has identified itself."""
         if self._subscription is None and (known := self._link.status()).peer:
             self._subscription = self._opened(known.peer, KumaCpVersion(version=known.peer_version))
         if self._subscription is not None and (counters := self._link.counters) is not None:

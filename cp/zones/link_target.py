@@ -27,10 +27,16 @@ RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the conf
 
 @dataclass(frozen=True, slots=True)
 class LinkTarget:
-    """token: "" if Global needs none. cluster: the id of the Global that was joined, "" if unknown.
-    key: the secret by which Global recognizes the replicas of this zone. renewed: the successor of `token`, or "".
-    preconditions: hold until the zone leaves this Global, so that nothing which it sends is stored afterwards.
-    discovers_replicas: see GlobalLink."""
+    """The addresses and credentials with which a zone connects to Global.
+
+    Attributes:
+        token: The configured zone token; "" if Global requires none.
+        cluster: The ID of the Global that was joined; "" if unknown.
+        key: The secret by which Global recognizes this zone's replicas.
+        renewed: The successor of `token`, or "".
+        preconditions: They fail once the zone leaves this Global, so that nothing it sends is stored afterwards.
+        discovers_replicas: See GlobalLink.
+    """
 
     addresses: tuple[GlobalAddress, ...]
     token: str = field(default="", repr=False)
@@ -57,9 +63,9 @@ def expiry_of(token: str) -> int:
 
 
 def link_target(config: Config, reader: Reader) -> LinkTarget | None:
-    """None if the zone has no Global. Reads the configured files, which may have changed since the last connection.
+    """Return the addresses and credentials for connecting to Global; None if the zone is standalone.
 
-    Raises CannotConnect if a file cannot be read.
+    The configured files are read on every call, as they may have changed. Raises CannotConnect if one is unreadable.
     """
     target = _configured(config, reader)
     if target is None:

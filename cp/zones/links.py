@@ -21,7 +21,7 @@ from raftmesh_api.zones import LinkState
 
 
 def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
-    """On Global the link of every zone, in a zone its own, sorted by zone; also those that never were connected.
+    """Yield the link status of every zone on Global, sorted, or a zone's own. Links that never connected are included.
 
     A zone that has left Global has none.
     """

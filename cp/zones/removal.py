@@ -36,7 +36,7 @@ def is_being_removed(reader: Reader, zone: str) -> bool:
 
 
 def left_by(view: View, zone: str) -> Iterator[ResourceKey]:
-    """Everything that came from a zone, and the records of its link."""
+    """Yield the keys of all resources that came from a zone, and of its link's records."""
     rule = FromZone(zone)
     for kind in KINDS:
         yield from (stored.key for stored in view.list(kind) if rule.owns(stored))
@@ -46,7 +46,12 @@ def left_by(view: View, zone: str) -> Iterator[ResourceKey]:
 
 
 class _Removal:
-    """What is left of one zone. version: of the record. total: the number of resources at the start."""
+    """The progress of deleting one zone's resources.
+
+    Attributes:
+        version: The version of the removal record.
+        total: The number of resources at the start.
+    """
 
     def __init__(self, view: View, zone: str, version: int) -> None:
         self.version = version
@@ -55,7 +60,7 @@ class _Removal:
 
 
 def remove_zone(removals: dict[str, _Removal], zone: str, view: View, now: float) -> Writes | None:
-    """Delete the next batch of what a deleted zone has left, and at last its record."""
+    """Delete the next batch of a deleted zone's resources, and finally the removal record."""
     record, removal = ZONE_REMOVAL.stored(view, zone), removals.pop(zone, None)
     if record is None:
         return None

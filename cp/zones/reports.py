@@ -55,15 +55,17 @@ FAILED_S = 15.0
 # The six calls of a zone open and end together. They are recorded together, because each ZoneInsight has the zone's
 # configuration, 10 kB, and remains in the log and in the history of all replicas.
 TOGETHER_S = 0.5
-# So many times as long between two records: on a busy machine, the calls open one after the other.
+# Two writes are at least APART * TOGETHER_S apart, because on a busy host the calls open one after the other.
 APART = 4
 
 
 class LinkReports:
-    """The desired records.
+    """Reconciles the ZoneInsights and link statuses with this replica's zone connections.
 
-    alive: the replicas that the leader reaches; None on the others, which leave the records of failed ones to it.
-    together_s: for how long a ZoneInsight waits for further changes of streams.
+    Attributes:
+        alive: The replicas that the leader reaches. None on other replicas, which leave the records of failed replicas
+            to the leader.
+        together_s: The debounce delay for recording opened and closed streams in a ZoneInsight.
     """
 
     def __init__(self, side: GlobalSide, node_id: str, interval_s: float) -> None:
@@ -71,12 +73,12 @@ class LinkReports:
         self._node_id = node_id
         self._interval_s = interval_s
         self._written: dict[ResourceKey, float] = {}
-        self._changed: dict[ResourceKey, float] = {}  # since when a changed stream is to be recorded
+        self._changed: dict[ResourceKey, float] = {}  # the time of the first unrecorded stream change
         self.alive: frozenset[str] | None = None
         self.together_s = TOGETHER_S
 
     def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
-        """Return what the log lacks for one record."""
+        """Return the write that updates a ZoneInsight or link status, the time when it is due, or None if current."""
         if key.kind == "ZoneInsight":
             return self._insight(key, view, now)
         return self._status(key, view, now)
@@ -89,21 +91,23 @@ class LinkReports:
         return self.alive is not None and replica not in (self._node_id, *self.alive)
 
     def _claimed(self, zone: str) -> list[ZoneConnection]:
-        return [each for each in self._side.of(zone) if each.claimed.is_set()]
+        return [connection for connection in self._side.of(zone) if connection.claimed.is_set()]
 
     def _insight(self, key: ResourceKey, view: View, now: float) -> Result:
         stored = view.get(*key)
         if stored is None or ZONE.get(view, "", key.name) is None:
             return None
         connections = self._side.of(key.name)
-        served = {each.subscription.id for each in connections if each.subscription is not None}
+        served = {
+            connection.subscription.id for connection in connections if connection.subscription is not None
+        }
 
         def is_ended(each: KdsSubscription) -> bool:
             replica = each.global_instance_id
             return self._has_failed(replica) or (replica == self._node_id and each.id not in served)
 
         time = wall_time()
-        streams = {name: since for each in connections for name, since in each.streams.items()}
+        streams = {name: since for connection in connections for name, since in connection.streams.items()}
         insight = with_streams(close_subscriptions(stored.spec, is_ended, time), self._node_id, streams)
         is_urgent = insight != stored.spec
         if is_urgent:
@@ -114,7 +118,7 @@ class LinkReports:
         self._changed.pop(key, None)
         for claim in self._claimed(key.name):
             insight = update_subscription(insight, claim.recorded(time))
-        if checked := max((each.health_at for each in connections), default=""):
+        if checked := max((connection.health_at for connection in connections), default=""):
             insight = replace(insight, health_check=HealthCheck(checked))
         if insight == stored.spec:
             return None
@@ -130,7 +134,7 @@ class LinkReports:
             if before is not None and before.since == status.since:
                 status = replace(status, last_error=before.last_error)
             if before is not None and status.protocol == "events" and status.peer_epoch is None:
-                # The zone reports again what it holds when it has compared.
+                # Keep the zone's held changes until it has compared its resources and reports them again.
                 status = replace(status, held_by_peer=before.held_by_peer, roots=before.roots)
             status = with_first_report(status, before, view)
         elif ZONE.get(view, "", zone) is None or not (refusal or (before and before.connected)):
@@ -146,7 +150,7 @@ class LinkReports:
             return None
         if refusal is not None:
             status = replace(status, last_error=refusal)
-        used = self._used_allowance(zone, claimed, status, view)
+        used = self._delete_used_confirmations(zone, claimed, status, view)
         if status == before and not used:
             self._side.refusals.unrecorded.pop(zone, None)
             return None
@@ -157,12 +161,12 @@ class LinkReports:
         return self._put(LINK_STATUS.resource(status, zone), view.get(*key), now, used, is_urgent=is_urgent)
 
     @staticmethod
-    def _used_allowance(
+    def _delete_used_confirmations(
         zone: str, claimed: Sequence[ZoneConnection], status: LinkStatus, view: View
     ) -> tuple[Write, ...]:
-        """Delete the operator's confirmations when they are used up: they are not for later differences."""
+        """Return the deletions of used-up operator confirmations, which must not release later held changes."""
         used = []
-        if any(each.link.is_complete for each in claimed) and not status.held:
+        if any(connection.link.is_complete for connection in claimed) and not status.held:
             used.append(Key(*CONFIRMATION.key(zone)))
         if not read_allowed(view, zone, CONFIRMATION_FOR_ZONE).covers_any(status.held_by_peer):
             used.append(Key(*CONFIRMATION_FOR_ZONE.key(zone)))
@@ -177,7 +181,11 @@ class LinkReports:
         *,
         is_urgent: bool,
     ) -> Writes | float:
-        """Write a record, now or when it is due. others: further writes of the same transaction."""
+        """Return the write of a record, or the time when it is due if it is throttled.
+
+        Args:
+            others: Further writes for the same transaction.
+        """
         key = resource.key
         if now < self.due(key) and not is_urgent:
             return self.due(key)
@@ -189,9 +197,10 @@ class LinkReports:
 
 
 class Reporter:
-    """Runs LinkReports on the event loop. CONTROLLER passes it the changes of the view and the failed replicas.
+    """Runs LinkReports on the event loop. CONTROLLER passes it the view's changes and the failed replicas.
 
-    port: of this replica, for zones; set it before the controller starts.
+    Attributes:
+        port: This replica's KDS port. Set it before the controller starts.
     """
 
     def __init__(
@@ -201,7 +210,11 @@ class Reporter:
         live: LiveView,
         is_complete: Callable[[View], bool] = lambda _: True,
     ) -> None:
-        """is_complete: see cp/zones/claims.py."""
+        """Create the handler for zone connections, and the reconciler that records their state.
+
+        Args:
+            is_complete: Returns whether Global has created its initial resources (cp/zones/claims.py).
+        """
         self._config = config
         self.side = GlobalSide(config, store, live, self.report, self.progress, is_complete)
         interval_s = config.multizone.global_.kds.zone_insight_flush_interval
@@ -215,12 +228,12 @@ class Reporter:
         self._reporting_revocations: set[str] = set()  # zones that report revoked tokens
 
     def report(self, zone: str) -> None:
-        """The state of a zone's link has changed."""
+        """Queue an update of a zone's ZoneInsight and link status after its link state has changed."""
         for key in _keys(zone):
             self._driver.enqueue(key)
 
     def progress(self, zone: str) -> None:
-        """Only counters have changed."""
+        """Queue an update of a zone's counters for the next flush interval."""
         for key in _keys(zone):
             self._driver.enqueue(key, self._reports.due(key))
 
@@ -232,9 +245,9 @@ class Reporter:
             self._report_all()
         now, members = asyncio.get_running_loop().time(), leadership.members if leadership.is_leader else {}
         self._lost_at = {
-            each: self._lost_at.get(each, now) for each, reached in members.items() if not reached
+            node_id: self._lost_at.get(node_id, now) for node_id, reached in members.items() if not reached
         }
-        alive = frozenset(each for each in members if now - self._lost_at.get(each, now) < FAILED_S)
+        alive = frozenset(node_id for node_id in members if now - self._lost_at.get(node_id, now) < FAILED_S)
         if (alive or None) != self._reports.alive:
             self._reports.alive = alive or None
             self._report_all()
@@ -257,7 +270,7 @@ class Reporter:
         await submit_and_wait(txn, self._store, self._live)
 
     async def stop(self, timeout_s: float) -> None:
-        """Write the end of the streams."""
+        """Record that this replica's streams have closed, and stop."""
         self._reports.together_s = 0.0
         self._report_all()
         await self._driver.stop(timeout_s)
@@ -289,7 +302,7 @@ class Reporter:
 
 
 def _urgent(status: LinkStatus) -> tuple[object, ...]:
-    """The fields that are recorded at once."""
+    """Return the link status fields whose changes are written immediately."""
     return *urgent(status), status.since, status.peer
 
 

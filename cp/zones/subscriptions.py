@@ -29,15 +29,15 @@ SUBSCRIPTIONS_KEPT = 10  # Kuma's metrics.zone.subscriptionLimit
 def holder(insight: ZoneInsight | None) -> KdsSubscription | None:
     """Return the open subscription that holds the name of the zone."""
     subscriptions = insight.subscriptions if insight is not None else ()
-    return next((each for each in reversed(subscriptions) if _is_open(each)), None)
+    return next((subscription for subscription in reversed(subscriptions) if _is_open(subscription)), None)
 
 
 def open_subscription(insight: ZoneInsight, subscription: KdsSubscription, now: str) -> ZoneInsight:
-    """Return the insight with a new subscription; others end. Their configurations, 10 kB each, are dropped."""
+    """Return the insight with a new subscription. The others are closed, and lose their configurations (10 kB each)."""
     ended = [
-        replace(each, config="", disconnect_time=each.disconnect_time or now)
-        for each in insight.subscriptions
-        if each.id != subscription.id
+        replace(older, config="", disconnect_time=older.disconnect_time or now)
+        for older in insight.subscriptions
+        if older.id != subscription.id
     ]
     return replace(insight, subscriptions=(*ended, subscription)[-SUBSCRIPTIONS_KEPT:])
 
@@ -45,12 +45,14 @@ def open_subscription(insight: ZoneInsight, subscription: KdsSubscription, now: 
 def close_subscriptions(
     insight: ZoneInsight, is_ended: Callable[[KdsSubscription], bool], now: str
 ) -> ZoneInsight:
-    """Return the insight after the end of open subscriptions."""
+    """Return the insight with a disconnect time on each open subscription that matches the predicate."""
     return replace(
         insight,
         subscriptions=tuple(
-            replace(each, disconnect_time=now) if _is_open(each) and is_ended(each) else each
-            for each in insight.subscriptions
+            replace(subscription, disconnect_time=now)
+            if _is_open(subscription) and is_ended(subscription)
+            else subscription
+            for subscription in insight.subscriptions
         ),
     )
 
@@ -60,10 +62,10 @@ def update_subscription(insight: ZoneInsight, subscription: KdsSubscription) -> 
     return replace(
         insight,
         subscriptions=tuple(
-            replace(subscription, disconnect_time=each.disconnect_time or subscription.disconnect_time)
-            if each.id == subscription.id
-            else each
-            for each in insight.subscriptions
+            replace(subscription, disconnect_time=stored.disconnect_time or subscription.disconnect_time)
+            if stored.id == subscription.id
+            else stored
+            for stored in insight.subscriptions
         ),
     )
 
@@ -73,13 +75,13 @@ def update_counters(
 ) -> KdsSubscription:
     """Return the subscription with the present counters of each kind."""
     stat = {
-        kind: KdsServiceStats(_number(each.sent), _number(each.acknowledged), _number(each.rejected))
-        for kind, each in sorted(counters.items())
+        kind: KdsServiceStats(_number(counts.sent), _number(counts.acknowledged), _number(counts.rejected))
+        for kind, counts in sorted(counters.items())
     }
     total = KdsServiceStats(
-        _number(sum(each.sent for each in counters.values())),
-        _number(sum(each.acknowledged for each in counters.values())),
-        _number(sum(each.rejected for each in counters.values())),
+        _number(sum(counts.sent for counts in counters.values())),
+        _number(sum(counts.acknowledged for counts in counters.values())),
+        _number(sum(counts.rejected for counts in counters.values())),
     )
     status = subscription.status
     if status is not None and (status.total, status.stat) == (total, stat):
@@ -88,7 +90,11 @@ def update_counters(
 
 
 def with_streams(insight: ZoneInsight, node_id: str, streams: Mapping[str, str]) -> ZoneInsight:
-    """Return the insight with the streams that a replica serves: by field of KdsStreams, the time when each opened."""
+    """Return the insight with one replica's open streams updated.
+
+    Args:
+        streams: The start time of each stream, by KdsStreams field.
+    """
     known = insight.kds_streams or KdsStreams()
     changed: dict[str, KdsStream | None] = {}
     for name in KdsStreams.__struct_fields__:

@@ -26,7 +26,7 @@ class Supervision:
         self._quorum_at = context.started_at
 
     def reconcile(self, key: None, view: View, now: float) -> float:
-        """Check all connections."""
+        """Close the zone connections that are unresponsive, or all of them if this replica has lost its quorum."""
         silence_s = self._context.config.multizone.global_.kds.zone_health_check.timeout
         if self._context.leadership.has_quorum:
             self._quorum_at = now

@@ -65,16 +65,16 @@ log = logging.getLogger(__name__)
 CHECK_S = 1.0
 # After Global was away, its zones are back within this time.
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 15.0
-# A connection that lasted this long was good: the next failure is a new one.
+# A connection that lasted this long resets the back-off.
 GOOD_S = 60.0
 # Kuma notices a dead connection after 30 s.
 UNCLOSED_S = 35.0
 REPORT_S = 10.0
-# Between two attempts to renew the token, after one that failed.
+# The longest back-off after a failed token renewal.
 RENEWAL_RETRY_S_MAX = 300.0
 # Between two requests for the addresses of Global's replicas.
 DISCOVERY_S = 10.0
-# Between two requests while either side replaces its keys.
+# The interval of token renewal requests while either side rotates its keys.
 ROTATION_S = 3.0
 REPLICAS_MAX = 16
 CHUNK_BYTES = 1 << 16
@@ -82,7 +82,7 @@ _PATHS = {"xds": "/config_dump", "stats": "/stats", "clusters": "/clusters"}
 
 
 class ZoneSide:
-    """Runs in one worker of each replica."""
+    """Maintains the zone's link with Global. It runs in one worker of each replica, and connects only on the leader."""
 
     def __init__(
         self,
@@ -134,7 +134,7 @@ class ZoneSide:
         await self._closed.wait()
 
     def _wanted(self) -> Hashable | None:
-        """None without a Global. When it changes, the zone has to connect again."""
+        """Return a value that changes whenever the zone must reconnect; None if it is stopping or has no Global."""
         view = self._live.view
         if self._stopping.is_set() or not is_federated(self._config, view):
             return None
@@ -144,7 +144,7 @@ class ZoneSide:
         return versions, needs_lists
 
     async def _lead(self, wanted: Hashable) -> None:
-        """Connect, and report, for as long as the link is wanted in this form."""
+        """Keep the link connected, its token renewed and its status recorded, until `_wanted` changes."""
         before = LINK_STATUS.get(self._live.view, self._zone)
         self._unclosed = before is not None and before.connected and before.protocol == "kds"
         self._last_error = ""
@@ -162,7 +162,7 @@ class ZoneSide:
 
     async def _connect(self) -> None:
         """Connect to the addresses of Global in turn, for ever."""
-        await self._live.become_current()  # what the first message lacks, Global deletes
+        await self._live.become_current()  # Global deletes resources that the first message omits
         while awaits_keys(self._config, self._live.view):  # Global knows this cluster by one of them
             await asyncio.sleep(RETRY_S_MIN)
         clock = asyncio.get_running_loop().time
@@ -187,7 +187,7 @@ class ZoneSide:
             await asyncio.sleep(backoff.failed() * random.uniform(0.5, 1.0))
 
     async def _exchange(self, address: GlobalAddress, target: LinkTarget) -> None:
-        """One connection, until it ends."""
+        """Run one connection to Global until it closes, and log why it failed."""
         session = LinkSession(
             self._config, self._store, self._live, self._encoder, self._inspection.inspect, self._instance
         )
@@ -269,7 +269,7 @@ class ZoneSide:
             await asyncio.sleep(CHECK_S)
 
     async def _ask(self, session: LinkSession, target: LinkTarget, backoff: Backoff) -> float:
-        """Ask for a renewal once. Returns the seconds until the next time."""
+        """Request a token renewal, and store the result. Return the seconds until the next request."""
         try:
             renewed = await session.renew(target.newest_token, renewal_headers(self._live.view, target))
         except CallRefused as refused:
@@ -293,7 +293,7 @@ class ZoneSide:
         await self._keep_secret(
             RENEWED_TOKEN, target.stored_form(renewed.token), "the zone's token was renewed"
         )
-        return 0.0  # if it could not be written
+        return 0.0  # retry immediately in case the token could not be stored
 
     # --- the record of the link -----------------------------------------------------------
 
@@ -330,14 +330,14 @@ class ZoneSide:
         mine = self._session.subscription() if self._session is not None else None
         if mine is None:
             insight = close_subscriptions(insight, lambda _: True, now)
-        elif any(each.id == mine.id for each in insight.subscriptions):
+        elif any(subscription.id == mine.id for subscription in insight.subscriptions):
             insight = update_subscription(insight, mine)
         else:
             insight = open_subscription(insight, mine, now)
         return to_document(Resource(*key, spec=insight))
 
     async def _write_status(self) -> None:
-        """Write the state of the link. A confirmation is used up when nothing is held."""
+        """Write the link status and the ZoneInsight. Delete the operator's confirmation once no change is held."""
         view = self._live.view
         status = self._status(LINK_STATUS.get(view, self._zone) or LinkStatus(self._zone))
         operations: list[Operation] = [
@@ -358,7 +358,7 @@ class ZoneSide:
 
 
 class ProxyInspection:
-    """Any replica reaches any proxy, so the one with the connection to Global can answer."""
+    """Serves Global's Envoy admin requests in a zone. Any replica reaches any proxy, so no forwarding is needed."""
 
     def __init__(self, live: LiveView, queries: ZoneQueryServer) -> None:
         self._live = live
@@ -366,7 +366,7 @@ class ProxyInspection:
         self._admin = EnvoyAdmin()
 
     async def inspect(self, key: ResourceKey, aspect: str, query: Mapping[str, str]) -> bytes:
-        """See kds.kuma.zone.proxy_responses.Inspect."""
+        """Return the response to Global's Envoy admin request or zone query (kds.kuma.zone.proxy_responses.Inspect)."""
         if key.kind.startswith(QUERY_PREFIX):
             return await self._queries.respond(key.kind.removeprefix(QUERY_PREFIX), key.name.encode())
         view = self._live.view

@@ -48,7 +48,7 @@ async def request_enrollment(token: JoinToken, request: Request) -> tuple[Respon
 
 
 def _decode(address: str, status: int, body: bytes) -> Response:
-    """Raises CannotEnroll for a refusal, and FetchError if another replica may be able to serve the request."""
+    """Decode an enrollment response. Raises CannotEnroll if rejected, and FetchError if another replica may succeed."""
     text = body.decode(errors="replace")
     if status == 401:
         raise CannotEnroll(f"Global refuses the join token: {text} (see `raftmesh zone join-token`)")

@@ -73,7 +73,7 @@ def _is_in_use(reader: Reader, mesh: Resource[Mesh]) -> bool:
 
 
 def _identity_ranks(reader: Reader, meshes: Sequence[Resource]) -> Iterator[tuple[str, tuple[int, str]]]:
-    """Yield the items of `Offer.identity_ranks`."""
+    """Yield each mesh whose proxies all have a MeshIdentity, with the highest `identity_rank` among these."""
     for mesh in meshes:
         identities = [identity_for(reader, proxy) for proxy in reader.list("Dataplane", mesh.name)]
         # While all proxies are stopped, any identity may be theirs.

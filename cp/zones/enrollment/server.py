@@ -136,7 +136,7 @@ class _Applicant:
         return Holder(self.address, hashlib.sha256(self.request.cluster_key.encode()).hexdigest())
 
     def review(self, view: View) -> tuple[Txn | None, list[Resource]]:
-        """Return the use of the token (see `claim_use`) and the resources to copy.
+        """Validate a join. Return the transaction that spends the token (`claim_use`), and the resources to copy.
 
         Raises:
             InvalidToken: The token has been revoked.
@@ -144,7 +144,7 @@ class _Applicant:
         """
         zone = self.zone
         verify_zone_join(view, self.token, "cp", self.now_s)
-        # These refusals come alone, so that a stolen token reveals nothing about Global's meshes.
+        # These errors are raised before any conflict, so that a stolen token reveals nothing about Global's meshes.
         if not permissions_of(view, zone).allows_address(self.address):
             raise CannotEnroll(
                 f"zone {zone} may not connect from {self.address}; see `raftmesh zone allow {zone} --from` on Global"

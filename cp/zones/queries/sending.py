@@ -35,14 +35,19 @@ RUNS_KUMA = "it runs Kuma"
 
 
 class Responses(NamedTuple, Generic[T]):
-    """By zone: its decoded response, or why there is none, as a clause."""
+    """The results of a query to several zones.
+
+    Attributes:
+        known: The decoded response of each zone that responded.
+        unknown: For each other zone, the reason, as a clause.
+    """
 
     known: dict[str, T]
     unknown: dict[str, str]
 
 
 class ZoneQueries:
-    """The queries of one worker of Global."""
+    """Sends queries from one worker of Global to zones."""
 
     def __init__(self, config: Config, store: Store, view: Callable[[], View]) -> None:
         self._config = config
@@ -87,7 +92,7 @@ class ZoneQueries:
         return Responses(dict(sorted(responses.known.items())), dict(sorted(responses.unknown.items())))
 
     def _refusal(self, zone: str, topic: str) -> str:
-        """Why a zone is not asked; "" if it is."""
+        """Return why a zone is skipped (it is offline, runs Kuma or timed out recently); "" if it can be queried."""
         view, now = self._view(), asyncio.get_running_loop().time()
         insight = ZONE_INSIGHT.get(view, "", zone)
         if insight is None or holder(insight.spec) is None:
@@ -99,7 +104,7 @@ class ZoneQueries:
         return _too_slow(TIMEOUT_S) if (zone, topic) in self._paused_until else ""
 
     async def _send(self, zone: str, topic: str, body: bytes, timeout_s: float) -> bytes | str:
-        """The response, or why there is none."""
+        """Send a query to one zone. Return the response as bytes, or the reason for its failure as a string."""
         request = ProxyRequest(zone, "stats", QUERY_PREFIX + topic, "", body.decode(), {})
         try:
             async with asyncio.timeout(timeout_s):
@@ -120,4 +125,4 @@ def _too_slow(timeout_s: float) -> str:
 
 
 def _shown(reason: str) -> str:
-    return "".join(each if each.isprintable() else "?" for each in reason[:_REASON_CHARS_MAX])
+    return "".join(char if char.isprintable() else "?" for char in reason[:_REASON_CHARS_MAX])

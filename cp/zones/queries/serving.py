@@ -10,7 +10,7 @@ from kds.kuma.proxy_requests import CannotInspect
 
 
 class ZoneQueryServer:
-    """The queries that Global may send. It cannot reach the queries between the zone's workers."""
+    """Handles Global's queries in a zone. The queries between the zone's workers are not exposed."""
 
     def __init__(self) -> None:
         self._handlers: dict[str, tuple[Query[Any, Any], Callable[[Any], Awaitable[Any]]]] = {}
