@@ -31,8 +31,11 @@ class Addresses:
         self._owners: dict[str, ResourceKey] = {}
 
     def claim(self, key: ResourceKey, address: str | None) -> str:
-        """The address of a destination whose status has `address`: the same one, unless another destination owns it, or
-        the network was changed."""
+        """Reserve and return a destination's virtual IP.
+
+        Args:
+            address: The IP in its status. It is kept unless another destination owns it or the CIDR has changed.
+        """
         taken = address is not None and self._owners.get(address, key) != key
         if address is None or taken or IPv4Address(address) not in self._ranges[key.kind]:
             address = self._free(key)
@@ -45,7 +48,7 @@ class Addresses:
             del self._owners[address]
 
     def _free(self, key: ResourceKey) -> str:
-        """The first free address from the one that the name hashes to. A range has millions, a zone needs thousands."""
+        """Return the first free IP, starting at the name's hash. A range has millions; a zone needs thousands."""
         network = self._ranges[key.kind]
         hosts = network.num_addresses - 2
         start = int.from_bytes(hashlib.sha256(f"{key.mesh}/{key.name}".encode()).digest()[:8])

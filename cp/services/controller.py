@@ -36,7 +36,7 @@ class Generation:
         context.on_stop(self._breakers.subscribe(partial(context.enqueue, ROUND)))
 
     def follow(self, view: View, changes: Changes) -> Iterable[None]:
-        """Mark what the changes may affect."""
+        """Invalidate the derivations that the changes may affect, and schedule a round."""
         self._generators.follow(*self._effective.follow(view, changes))
         return (ROUND,)
 
@@ -77,7 +77,7 @@ class Generation:
         return generators.next_s()
 
     async def _derive(self) -> bool:
-        """Run the slices of one round. Returns whether nothing is left."""
+        """Run up to ROUND_SLICES batches of derivations. Return whether all derivations are up to date."""
         self._generators.resume()
         for _ in range(ROUND_SLICES):
             if not self._generators.step():

@@ -1,4 +1,4 @@
-"""Which resources the generators must write now: follows the view, without I/O.
+"""Plans the writes that keep generated resources and service statuses in step with the view. No I/O.
 
     follow(view, changes)    mark what a change may affect
     step()                   derive some of it; True while there is more
@@ -72,10 +72,15 @@ class _OfMesh:
 
 
 class Generators:
-    """The generators of one zone, on one view.
+    """Computes a zone's generated resources and service statuses from a view.
 
-    breakers: if they share an event loop; then `take` leaves out the meshes for which `step` has work left.
-    failures: why resources are not as they should be, by key. runs: how often each derivation ran, by name.
+    Args:
+        breakers: Pass them if the generators share an event loop. `take` then skips meshes for which `step` has work
+            left.
+
+    Attributes:
+        failures: The reason for each resource that could not be generated or stored.
+        runs: The number of runs of each derivation, by name.
     """
 
     def __init__(self, config: Config, view: View, breakers: Breakers | None = None) -> None:
@@ -91,16 +96,16 @@ class Generators:
         self._has_address: dict[ResourceKey, str] = {}
         self._watched: dict[ResourceKey, tuple[Query, ...]] = {}
         self._leaving: dict[ResourceKey, float] = {}  # when to delete it, by the clock of `take`
-        # When to write a change that waits for others (`_pause_s`), by the same clock.
+        # The deadlines of debounced writes (`_pause_s`), by the same clock.
         self._paused_s: dict[ResourceKey, float] = {}
         self._planned: dict[ResourceKey, tuple[Write, Precondition]] = {}
         for kind in KINDS:
             for resource in view.list(kind):
-                self._look_at(resource.key)
+                self._enqueue(resource.key)
         for mesh, service in view.listed("dataplane_by_service"):
-            self._look_at(ResourceKey("MeshService", mesh, service))
+            self._enqueue(ResourceKey("MeshService", mesh, service))
         for mesh, workload in view.listed("dataplane_by_workload"):
-            self._look_at_workload(mesh, workload)
+            self._enqueue_workload(mesh, workload)
 
     def __len__(self) -> int:
         """Number of generated resources."""
@@ -123,18 +128,18 @@ class Generators:
         self.resume()
         for key in changes.keys:
             if key.kind in KINDS:
-                self._look_at(key)
+                self._enqueue(key)
             elif key.kind == "ZoneIngressInsight" and current_epoch(view):
-                self._look_at(key._replace(kind="ZoneIngress"))
+                self._enqueue(key._replace(kind="ZoneIngress"))
         for index_key in changes.index_keys:
             match index_key:
                 case "dataplane_by_service", str(mesh), str(service):
-                    self._look_at(ResourceKey("MeshService", mesh, service))
+                    self._enqueue(ResourceKey("MeshService", mesh, service))
                 case "dataplane_by_workload", str(mesh), str(workload):
-                    self._look_at_workload(mesh, workload)
+                    self._enqueue_workload(mesh, workload)
 
     def resume(self) -> None:
-        """Queue the meshes that have work; also after one was halted."""
+        """Queue the meshes that have pending derivations, including a mesh that was halted."""
         for mesh, mesh_state in self._meshes.items():
             if mesh_state.engine.pending:
                 self._turns.add(mesh)
@@ -159,16 +164,16 @@ class Generators:
 
     def next_s(self) -> float | None:
         """When the next write is due, by the clock of `take`; None if only a change can make one due."""
-        running = [each for each in self._meshes.values() if not each.engine.halted]
-        times = (AT_ONCE if each.engine.pending else each.due.next_s() for each in running)
-        return min((each for each in times if each is not None), default=None)
+        running = [mesh_state for mesh_state in self._meshes.values() if not mesh_state.engine.halted]
+        times = (AT_ONCE if mesh_state.engine.pending else mesh_state.due.next_s() for mesh_state in running)
+        return min((due_s for due_s in times if due_s is not None), default=None)
 
-    def _look_at_workload(self, mesh: str, name: str) -> None:
-        """A workload, and the service of Dataplanes that only have its label."""
-        self._look_at(ResourceKey("Workload", mesh, name))
-        self._look_at(ResourceKey("MeshService", mesh, name))
+    def _enqueue_workload(self, mesh: str, name: str) -> None:
+        """Queue a Workload, and the MeshService for Dataplanes that have its label but no service tag."""
+        self._enqueue(ResourceKey("Workload", mesh, name))
+        self._enqueue(ResourceKey("MeshService", mesh, name))
 
-    def _look_at(self, key: ResourceKey) -> None:
+    def _enqueue(self, key: ResourceKey) -> None:
         self._of(key.mesh).due.add(key)
         if key not in self._watched:
             self._turns.add(key.mesh)
@@ -191,8 +196,10 @@ class Generators:
     ) -> Iterator[tuple[ResourceKey, Write, Precondition]]:
         """Plan and yield the due writes.
 
-        now_s: Unix seconds. clock_s: seconds of a monotonic clock. quarantined: resources of which the view has a
-        substitute, or nothing; they are not written.
+        Args:
+            now_s: The time in Unix seconds.
+            clock_s: The time of a monotonic clock, in seconds.
+            quarantined: Resources that the view omits or replaces by a substitute. They are not written.
         """
         due: list[ResourceKey] = []
         for mesh_state in self._meshes.values():
@@ -215,11 +222,11 @@ class Generators:
         if planned is not None and planned[1] == require_unchanged(view, key):
             return planned
         if key not in self.failures:
-            self._look_at(key)
+            self._enqueue(key)
         return None
 
     def refused(self, key: ResourceKey, reason: str) -> None:
-        """The store will never accept the write. The resource is tried again when what it depends on changes."""
+        """Record that the store permanently rejected a write. It is retried when the resource's inputs change."""
         self.failures[key] = f"the store refuses what is generated for it: {reason}"
 
     def _write(self, key: ResourceKey, now_s: int, clock_s: float) -> Write | None:
@@ -228,7 +235,7 @@ class Generators:
             wanted = self._wanted(key, stored)
         except DerivationFailed as failed:
             self.failures[key] = failed.summary
-            return None  # the stored resource stays; a change of what was read marks it again
+            return None  # keep the stored resource; it is queued again when an input changes
         if wanted is None and key.kind == "ZoneServices":
             if key.name not in ingresses.PARTS or MESH.get(self._view, "", key.mesh) is None:
                 self._forget(key)
@@ -308,7 +315,7 @@ class Generators:
         return replace(resource, status=status_of(stored, status, address, local=is_local))
 
     def _ingress(self, stored: Resource) -> Resource:
-        if self._is_of_backup(stored.name):
+        if self._predates_restore(stored.name):
             return stored
         engine = self._of(stored.mesh).engine
         label = engine.get(ingresses.unreachable_label_of, stored.name)
@@ -317,32 +324,35 @@ class Generators:
         if found is None:
             return stored
         for mesh in found.apart:
-            self._look_at_parts(mesh)
+            self._enqueue_parts(mesh)
         if found.failed:
             self.failures[stored.key] = (
                 f"the services of the mesh {found.failed[0]} cannot be derived; the previous ones remain in effect"
             )
-        kept = (each for each in stored.spec.available_services if each.mesh in found.failed)
+        kept = (service for service in stored.spec.available_services if service.mesh in found.failed)
         services = (*found.services, *kept)
         return replace(stored, spec=msgspec.structs.replace(stored.spec, available_services=services))
 
     def _part(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
-        """A ZoneServices; those of other zones have other names."""
+        """Return the desired ZoneServices shard; None if empty. Other zones' copies, named differently, are kept."""
         if key.name not in ingresses.PARTS:
             return stored
         if stored is not None:
-            self._look_at_parts(key.mesh)
+            self._enqueue_parts(key.mesh)
         services = self._of(key.mesh).engine.get(ingresses.services_of_part, key.mesh, key.name)
         labels = {ORIGIN: "zone", ZONE: zone_name(self._config, self._view)}
         return Resource(*key, labels, ZoneServices(services)) if services else None
 
-    def _look_at_parts(self, mesh: str) -> None:
+    def _enqueue_parts(self, mesh: str) -> None:
         for key in (ResourceKey("ZoneServices", mesh, name) for name in ingresses.PARTS):
             if key not in self._watched:
-                self._look_at(key)
+                self._enqueue(key)
 
-    def _is_of_backup(self, ingress: str) -> bool:
-        """Whether nothing is known of an ingress since a restore. A write would tell other zones that it exists."""
+    def _predates_restore(self, ingress: str) -> bool:
+        """Return whether a ZoneIngress's insight dates from before the last restore.
+
+        Such an ingress may be gone, and a write would tell other zones that it exists.
+        """
         insight = ZONE_INGRESS_INSIGHT.get(self._view, "", ingress)
         return insight is not None and insight.version < first_index(self._view)
 
@@ -369,7 +379,7 @@ class Generators:
         return replace(resource, labels={k: v for k, v in resource.labels.items() if k != LEAVING})
 
     def _is_ours(self, stored: Resource) -> bool:
-        """Whether the generators of this zone created it."""
+        """Return whether this zone's generators created a resource."""
         manager = stored.labels.get(MANAGED_BY)
         is_of_pods = stored.kind == "Workload" and manager == pods.MANAGER
         return (is_of_pods or manager == MANAGERS.get(stored.kind)) and self._is_local(stored)
@@ -387,7 +397,7 @@ def _first_labels(key: ResourceKey) -> dict[str, str]:
 
 
 def _pause_s(stored: Resource | None, wanted: Resource) -> float:
-    """For how long a write waits, so that further changes share it."""
+    """Return the debounce delay of a write in seconds, within which further changes are merged into it."""
     if wanted.kind == "ZoneIngress":
         return ingresses.PAUSE_S if stored is None or is_serving(stored) == is_serving(wanted) else 0.0
     if not MESH_SERVICE.owns(wanted) or wanted.status is None or stored is None or stored.status is None:
@@ -420,7 +430,7 @@ def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
 
 def _key_of(query: Query) -> ResourceKey:
     """The resource that a derivation's result belongs to."""
-    args = [str(each) for each in query.args]
+    args = [str(arg) for arg in query.args]
     if query.derivation is services.wanted_service:
         return ResourceKey("MeshService", *args)
     if query.derivation is wanted_workload:

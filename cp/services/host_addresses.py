@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 
 THREADS = 16
 LOOKUP_S_MAX = 5.0
-# Seconds until the next attempt if names without a response occupied all threads.
+# Seconds until a retry if hanging lookups occupied all threads.
 BUSY_S = 1.0
 # Seconds until a name is looked up again: addresses of load balancers change within minutes.
 AGAIN_S = 30.0
@@ -39,7 +39,11 @@ Lookup = Callable[[str], list[str]]
 
 
 class _Response(NamedTuple):
-    """The result of a lookup, and when to repeat it. is_silent: the lookup timed out."""
+    """The cached result of a DNS lookup.
+
+    Attributes:
+        is_silent: Whether the lookup timed out.
+    """
 
     addresses: list[str]
     expires_at: float
@@ -56,8 +60,10 @@ def look_up(name: str) -> list[str]:
 
 
 def without_local(name: str, lookup: Lookup = look_up) -> list[str]:
-    """The addresses of a host that are not local: a proxy may control the name server of its name, and change the
-    answer after its admission. Only `localhost` has local addresses; admission knows that name."""
+    """Resolve a host name, and drop local addresses unless the name is `localhost`, which admission checks.
+
+    A proxy may control the name server for its host name, and change the DNS record after admission.
+    """
     addresses = lookup(name)
     kept = [address for address in addresses if is_localhost(name) or not is_local(address)]
     if addresses and not kept:
@@ -70,7 +76,7 @@ def without_local(name: str, lookup: Lookup = look_up) -> list[str]:
 
 
 def write_for(view: View, name: str, addresses: list[str]) -> Writes | None:
-    """Return the write for a response; None if the recorded address is still among them, or there are none."""
+    """Return the write that stores a host's new IP; None if the stored IP is still listed, or the list is empty."""
     if not addresses or HOST_ADDRESS.get(view, name) in addresses:
         return None
     record = HOST_ADDRESS.resource(addresses[0], name)
@@ -93,7 +99,7 @@ class HostAddresses:
             context.on_stop(partial(threads.shutdown, wait=False, cancel_futures=True))
 
     def track(self, key: ResourceKey, view: View) -> Iterable[str]:
-        """Count the host names of a changed resource, and return them."""
+        """Update the reference counts of a changed resource's host names, and return these names."""
         resource = view.get(*key)
         names = host_names(resource) if resource is not None else set()
         for name in self._names_of.pop(key, ()):

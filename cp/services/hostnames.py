@@ -19,7 +19,7 @@ from xds.engine import Context, derivation
 
 
 class Given(NamedTuple):
-    """The result of one generator for one destination. hostname is "" if there is a problem."""
+    """The host name that one HostnameGenerator renders for one destination; "" if the template failed."""
 
     generator: str
     hostname: str

@@ -33,9 +33,9 @@ from xds.model.inputs.services import services_of
 
 # An update of the services causes work in every zone, so changes within this time (in seconds) become one.
 PAUSE_S = 1.0
-# Sets of tags of one service that are listed as they are, and that remain at most after they were merged.
+# A service's tag sets are merged if they exceed the first limit. The second limits the merged sets.
 LISTED_SETS_MAX, MERGED_SETS_MAX = 16, 1_000
-# Of the services in a ZoneIngress, all of which each change rewrites: about 2,000.
+# The size limit for the services listed in a ZoneIngress (about 2,000). Every change rewrites all of them.
 INLINE_BYTES_MAX = 256 << 10
 PARTS = tuple(f"part-{number}" for number in range(64))
 """The names of the ZoneServices of a mesh."""
@@ -43,9 +43,12 @@ _ALWAYS = frozenset({SERVICE_TAG, PROTOCOL_TAG, ZONE_TAG})
 
 
 class Offers(NamedTuple):
-    """services: those for a ZoneIngress. apart: the meshes that have ZoneServices, or are to get them.
+    """The services that this zone advertises to other zones.
 
-    failed: the meshes whose services cannot be derived; the stored ones stay.
+    Attributes:
+        services: The `availableServices` of a ZoneIngress.
+        apart: The meshes whose services are in ZoneServices resources, or are about to move there.
+        failed: The meshes whose services cannot be derived. Their stored services are kept.
     """
 
     services: tuple[AvailableService, ...]
@@ -54,7 +57,7 @@ class Offers(NamedTuple):
 
 
 class _OfMesh(NamedTuple):
-    """size: in bytes."""
+    """The services that one mesh advertises to other zones, and their size in bytes."""
 
     services: tuple[AvailableService, ...]
     size: int
@@ -63,10 +66,11 @@ class _OfMesh(NamedTuple):
 
 @derivation
 def services_behind(ctx: Context, ingress: str) -> Offers | None:
-    """Return the services behind an ingress of the local zone: each set of tags with its number of instances.
-    Unreachable ones are not counted, so 0 means that the zone is a last resort for these tags.
+    """Return the services that a local ZoneIngress advertises: each tag set with its instance count.
 
-    None if its proxy has ended: the record must not change then, because it is removed after a time without changes.
+    Unreachable instances are not counted, so 0 means that the zone is a last resort for these tags.
+    The result is None if the ingress is offline. Its record must not change then, because it is only removed after a
+    period without changes.
     """
     return None if _has_ended(ctx, ingress) else all_services(ctx)
 
@@ -76,8 +80,8 @@ def unreachable_label_of(ctx: Context, ingress: str) -> str:
     """Return the label value that tells other zones that a local ingress is unreachable; "" if it is reachable."""
     if not is_unreachable(ctx, "ZoneIngress", "", ingress):
         return ""
-    others = (each for each in ZONE_INGRESS_INSIGHT.list(ctx, "") if not has_deregistered(each))
-    return LAST_RESORT if all(each.spec.is_unreachable for each in others) else STANDBY
+    others = (insight for insight in ZONE_INGRESS_INSIGHT.list(ctx, "") if not has_deregistered(insight))
+    return LAST_RESORT if all(insight.spec.is_unreachable for insight in others) else STANDBY
 
 
 @derivation
@@ -92,15 +96,15 @@ def all_services(ctx: Context) -> Offers:
     apart = _meshes_apart(ctx)
     # A mesh stays in the ZoneIngress until its parts are stored.
     by_mesh = {mesh: _of_mesh(ctx, mesh) for mesh in _meshes(ctx) if not _has_parts(ctx, mesh)}
-    inline = [each.services for each in by_mesh.values()]
-    failed = tuple(mesh for mesh, each in by_mesh.items() if each.has_failed)
+    inline = [offers.services for offers in by_mesh.values()]
+    failed = tuple(mesh for mesh, offers in by_mesh.items() if offers.has_failed)
     services = fitting_offers(inline, OFFERS_BYTES_MAX)
     return Offers(services, apart, failed)
 
 
 @derivation
 def _meshes_apart(ctx: Context) -> tuple[str, ...]:
-    """The meshes that have ZoneServices, and the largest ones of the others if these exceed a ZoneIngress."""
+    """Return the meshes that need ZoneServices: those that have them, and the largest if a ZoneIngress overflows."""
     meshes = [mesh for mesh in _meshes(ctx) if _has_parts(ctx, mesh)]
     size = 0
     inline = sorted((_of_mesh(ctx, mesh).size, mesh) for mesh in _meshes(ctx) if mesh not in meshes)
@@ -116,7 +120,9 @@ def services_of_part(ctx: Context, mesh: str, part: str) -> tuple[AvailableServi
     """Return the services of one ZoneServices of the local zone."""
     if mesh not in _meshes(ctx):
         return ()
-    return tuple(each for service in _names_of_part(ctx, mesh, part) for each in _offered(ctx, mesh, service))
+    return tuple(
+        offer for service in _names_of_part(ctx, mesh, part) for offer in _offered(ctx, mesh, service)
+    )
 
 
 @derivation
@@ -126,7 +132,7 @@ def _meshes(ctx: Context) -> tuple[str, ...]:
 
 @derivation
 def _has_parts(ctx: Context, mesh: str) -> bool:
-    return any(each.origin != "global" for each in ctx.list("ZoneServices", mesh))
+    return any(part.origin != "global" for part in ctx.list("ZoneServices", mesh))
 
 
 @derivation
@@ -146,7 +152,7 @@ def _names_of_part(ctx: Context, mesh: str, part: str) -> tuple[str, ...]:
 def _of_mesh(ctx: Context, mesh: str) -> _OfMesh:
     try:
         services = tuple(
-            each for service in services_of(ctx, mesh, False) for each in _offered(ctx, mesh, service)
+            offer for service in services_of(ctx, mesh, False) for offer in _offered(ctx, mesh, service)
         )
     except DerivationFailed:
         return _OfMesh((), 0, has_failed=True)
@@ -155,7 +161,7 @@ def _of_mesh(ctx: Context, mesh: str) -> _OfMesh:
 
 @derivation
 def _offered(ctx: Context, mesh: str, service: str) -> tuple[AvailableService, ...]:
-    """The sets of tags of a service, merged if they are many."""
+    """Return the advertised tag sets of a service, merged if there are more than LISTED_SETS_MAX."""
     offers = _of_service(ctx, mesh, service)
     if len(offers) > LISTED_SETS_MAX:
         named = {pair for tags in route_subsets(ctx, mesh) if (SERVICE_TAG, service) in tags for pair in tags}
@@ -192,18 +198,22 @@ def _of_service(ctx: Context, mesh: str, service: str) -> tuple[AvailableService
 def _of_dataplane(
     ctx: Context, mesh: str, name: str, service: str
 ) -> tuple[tuple[tuple[str, str], ...], ...]:
-    """The sets of tags of the inbounds that serve a service now."""
+    """Return the tag sets of a Dataplane's ready inbounds for a service."""
     dataplane = DATAPLANE.get(ctx, mesh, name)
     networking = dataplane.spec.networking if dataplane is not None else None
     if networking is None or networking.gateway is not None:
         return ()
     closed = closed_ports(ctx, "Dataplane", mesh, name)
-    ready = (each for each in networking.inbound if each.service == service and takes_traffic(each, closed))
+    ready = (
+        candidate
+        for candidate in networking.inbound
+        if candidate.service == service and takes_traffic(candidate, closed)
+    )
     return tuple(pairs(_tags_of(inbound)) for inbound in ready)
 
 
 def _tags_of(inbound: Inbound) -> dict[str, str]:
-    """Zones learn the protocol of a service from its tag, also if the inbound has it in a field."""
+    """Return an inbound's tags, with its protocol field as a tag, because other zones only read the tag."""
     return {**(inbound.tags or {}), **({PROTOCOL_TAG: inbound.app_protocol} if inbound.protocol else {})}
 
 

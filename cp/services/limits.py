@@ -1,15 +1,15 @@
 """Limits of the generators, with their reasons."""
 
-# Derivations that run before other tasks of the event loop: a few milliseconds.
+# The number of derivations in a slice, after which other event-loop tasks run. It takes a few milliseconds.
 SLICE = 64
 
 # Seconds between two rounds: many proxies may connect at once, and should cause one write of their service.
 ROUND_S = 0.2
 
-# Seconds for which the status of a service waits if only more of its proxies have connected, and others still may.
+# Seconds by which a service's status update is delayed if only its connected count rose, and may rise further.
 CONNECTING_S = 5.0
 
-# Slices after which the meshes that are derived get their writes, although others are not.
+# The most slices in a round. Fully derived meshes are then written, even if others have work left.
 ROUND_SLICES = 32
 
 # Resources of one mesh that are compared and written in one round: up to a tenth of a second.

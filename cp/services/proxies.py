@@ -1,4 +1,4 @@
-"""The proxies behind a service or workload: how many there are, and who they are."""
+"""Derives the counts, readiness and identities of the proxies behind a service or workload."""
 
 from __future__ import annotations
 
@@ -27,7 +27,11 @@ WORKLOAD_MANAGER = "workload-generator"
 
 
 class Count(NamedTuple):
-    """healthy: not known to be disconnected, with a ready inbound for each port of the service."""
+    """The proxy counts of a service or workload.
+
+    Attributes:
+        healthy: Proxies that are not known to be disconnected, and have a ready inbound for each service port.
+    """
 
     connected: int = 0
     healthy: int = 0
@@ -35,8 +39,13 @@ class Count(NamedTuple):
 
 
 class Behind(NamedTuple):
-    """available: at least one proxy has a ready inbound for each port. services, spiffe_ids: how they identify
-    themselves to clients. unreachable: it is available only because of unreachable proxies."""
+    """A summary of the proxies that a service selects.
+
+    Attributes:
+        available: Whether at least one proxy has a ready inbound for each port.
+        services, spiffe_ids: The identities that the proxies present to clients.
+        unreachable: Whether the service is available only because of unreachable proxies.
+    """
 
     counts: Count = Count()
     available: bool = False
@@ -47,22 +56,22 @@ class Behind(NamedTuple):
 
 @derivation
 def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = ()) -> Behind:
-    """Return the proxies that a selector matches."""
+    """Return the counts, availability and identities of the proxies that a selector matches."""
     names = candidates(ctx, mesh, selector)
-    proxies = [each for name in names if (each := one_behind(ctx, mesh, name, selector, ports)) is not None]
-    counts = [each.counts for each in proxies]
+    proxies = [found for name in names if (found := one_behind(ctx, mesh, name, selector, ports)) is not None]
+    counts = [proxy.counts for proxy in proxies]
     return Behind(
-        Count(sum(each.connected for each in counts), sum(each.healthy for each in counts), len(counts)),
-        any(each.available for each in proxies),
-        tuple(sorted({name for each in proxies for name in each.services})),
-        tuple(sorted({name for each in proxies for name in each.spiffe_ids})),
-        {each.unreachable for each in proxies if each.available} == {True},
+        Count(sum(count.connected for count in counts), sum(count.healthy for count in counts), len(counts)),
+        any(proxy.available for proxy in proxies),
+        tuple(sorted({name for proxy in proxies for name in proxy.services})),
+        tuple(sorted({name for proxy in proxies for name in proxy.spiffe_ids})),
+        {proxy.unreachable for proxy in proxies if proxy.available} == {True},
     )
 
 
 @derivation
 def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Ports) -> Behind | None:
-    """Return the contribution of one proxy; None if it is not selected."""
+    """Return the counts, availability and identities of a single proxy; None if the selector does not match it."""
     dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None or not _is_selected(dataplane, selector):
         return None
@@ -70,12 +79,16 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     inbounds = [inbound for inbound in networking.inbound if inbound.state != "Ignored"]
     gateway = networking.gateway
     closed = closed_ports(ctx, *dataplane.key)
-    serving = [each for each in inbounds if takes_traffic(each, closed) and selector.is_for(each.tags or {})]
+    serving = [
+        candidate
+        for candidate in inbounds
+        if takes_traffic(candidate, closed) and selector.is_for(candidate.tags or {})
+    ]
     ready = not closed.all if gateway is not None else _serves(serving, ports)
     tagged = [gateway] if gateway is not None else inbounds
-    services = {(each.tags or {}).get(SERVICE_TAG, "") for each in tagged} - {""}
+    services = {(section.tags or {}).get(SERVICE_TAG, "") for section in tagged} - {""}
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
-    # With a SPIFFE ID, it may still have a certificate of that CA.
+    # A proxy with a SPIFFE ID may still have a certificate from the mesh's CA.
     if (spiffe_ids or is_pod(dataplane)) and not services and has_mesh_ca(ctx, mesh):
         services = set(services_of(dataplane))
     online = is_online(ctx, mesh, name)
@@ -120,6 +133,6 @@ def wanted_workload(ctx: Context, mesh: str, name: str) -> WorkloadStatus | None
     keys = ctx.lookup("dataplane_by_workload", mesh, name)
     if not keys:
         return None
-    counts = [each.counts for key in keys if (each := one_behind(ctx, mesh, key.name, Selector(), ()))]
+    counts = [proxy.counts for key in keys if (proxy := one_behind(ctx, mesh, key.name, Selector(), ()))]
     count = Count(*map(sum, zip(*counts, strict=True)))
     return WorkloadStatus(dataplane_proxies=WorkloadProxies(**count._asdict()))

@@ -1,10 +1,10 @@
-"""MeshServices of the services that Dataplanes name: in the tags of their inbounds, or, without such tags, in their
-label `kuma.io/workload`.
+"""Derives MeshServices from the inbound tags of Dataplanes or, without such tags, from the label `kuma.io/workload`.
 
-All Dataplanes of a service should agree on its ports; if they differ, the first reachable one by name decides, and
-an unreachable one before it keeps its other ports. A MeshService that a user created is not changed.
-One that selects a workload goes on doing so until it is
-deleted, or all Dataplanes of that workload name it in their tags: tags of other proxies do not displace its owner.
+All Dataplanes of a service should agree on its ports. If they differ, the first reachable one by name decides, and an
+unreachable one before it keeps its other ports. A MeshService that a user created is not changed.
+
+A MeshService that selects by workload keeps that selector until it is deleted, or all Dataplanes of the workload carry
+its service tag. Other proxies therefore cannot take it over with their tags.
 """
 
 from __future__ import annotations
@@ -33,7 +33,11 @@ MANAGER = "meshservice-generator"
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What one Dataplane contributes to a service. ready: at least one of its inbounds is ready."""
+    """The ports and identities that one Dataplane contributes to a service.
+
+    Attributes:
+        ready: Whether at least one of its inbounds is ready.
+    """
 
     ports: tuple[Port, ...]
     ready: bool
@@ -54,12 +58,12 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
         identities = identities if has_mesh_ca(ctx, mesh) else []
         labelled = ctx.lookup("dataplane_by_workload", mesh, service)
         found = [offer(ctx, key.name, mesh, "") or offer(ctx, key.name, mesh, service) for key in labelled]
-    offers = [each for each in found if each is not None]
+    offers = [offered for offered in found if offered is not None]
     if not offers:
         return None
-    spiffe_ids = sorted({value for each in offers for value in each.spiffe_ids})
+    spiffe_ids = sorted({value for offered in offers for value in offered.spiffe_ids})
     return MeshService(
-        state="Available" if any(each.ready for each in offers) else "Unavailable",
+        state="Available" if any(offered.ready for offered in offers) else "Unavailable",
         selector=selector,
         ports=_ports_of(offers),
         identities=(*(Identity(type="SpiffeID", value=value) for value in spiffe_ids), *identities) or None,
@@ -67,7 +71,7 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
 
 
 def without_pods(service: MeshService) -> MeshService:
-    """Return a generated service for a zone on Kubernetes, where a pod of any namespace may have its workload label."""
+    """Exclude pods from a generated service's label selector: a pod in any namespace may have the workload label."""
     if service.selector.dataplane_labels is None:
         return service
     labels = {**(service.selector.dataplane_labels.match_labels or {}), ENV: "universal"}
@@ -75,8 +79,8 @@ def without_pods(service: MeshService) -> MeshService:
 
 
 def _ports_of(offers: list[Offer]) -> tuple[Port, ...]:
-    """A service's ports. An unreachable proxy keeps its ports, but its successor decides the protocols and names."""
-    heard = next((each.ports for each in offers if not each.unreachable), offers[0].ports)
+    """Merge the ports of a service's first proxy and its first reachable proxy, whose protocols and names win."""
+    heard = next((offered.ports for offered in offers if not offered.unreachable), offers[0].ports)
     if heard is offers[0].ports:
         return heard
     names = {port.name for port in heard}
@@ -109,8 +113,11 @@ def generates(ctx: Context, mesh: str) -> bool:
 
 @derivation
 def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
-    """Return the contribution of a Dataplane to a service; None without an inbound of that service. service: "" for the
-    inbounds of a Dataplane that names no services in tags."""
+    """Return a Dataplane's ports, readiness and identities for a service; None if it has no inbound for it.
+
+    Args:
+        service: The service tag; "" for the inbounds of a Dataplane without service tags.
+    """
     dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None:
         return None
@@ -122,7 +129,7 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
         return None
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
     closed = closed_ports(ctx, *dataplane.key)
-    ready = any(takes_traffic(each, closed) for each in inbounds)
+    ready = any(takes_traffic(candidate, closed) for candidate in inbounds)
     return Offer(tuple(ports.values()), ready, spiffe_ids, is_unreachable(ctx, *dataplane.key))
 
 
@@ -130,7 +137,7 @@ def _inbounds(dataplane: Resource[Dataplane], service: str) -> list[Inbound]:
     networking = dataplane.spec.networking
     inbounds = networking.inbound if networking is not None else ()
     spend(len(inbounds))
-    return [each for each in inbounds if each.state != "Ignored" and each.service == service]
+    return [inbound for inbound in inbounds if inbound.state != "Ignored" and inbound.service == service]
 
 
 def _port(inbound: Inbound) -> Port:

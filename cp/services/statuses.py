@@ -32,8 +32,13 @@ from xds.model.inputs.facts import mesh_facts
 
 
 class Found(msgspec.Struct, frozen=True):
-    """The contents of a status, except for the address. members: of a MeshMultiZoneService. has_mtls: whether the
-    proxies of the mesh get certificates; certified: whether those of the service have them."""
+    """The derived status of a destination, except for its virtual IP.
+
+    Attributes:
+        members: The MeshServices that a MeshMultiZoneService selects.
+        has_mtls: Whether the mesh issues certificates to its proxies.
+        certified: Whether the service's proxies have their certificates.
+    """
 
     addresses: tuple[Address, ...]
     generators: tuple[HostnameGeneratorStatus, ...]
@@ -54,18 +59,18 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
             return Found(names.addresses, names.generators, has_mtls=has_mtls, certified=has_mtls)
         proxies = proxies_behind(ctx, mesh, selector, target_ports(ctx, mesh, name))
         if selector.service:
-            proxies = _with_both_sides(ctx, mesh, name, proxies)
+            proxies = _with_switching_identities(ctx, mesh, name, proxies)
         certified = has_mtls and certified_behind(ctx, mesh, selector, "")
         return Found(names.addresses, names.generators, proxies, has_mtls=has_mtls, certified=certified)
     if kind == "MeshMultiZoneService":
-        members = [member(ctx, mesh, each) for each in multi_zone_members(ctx, mesh, name)]
-        members.sort(key=lambda each: (each.name, each.namespace, each.zone))
+        members = [member(ctx, mesh, service) for service in multi_zone_members(ctx, mesh, name)]
+        members.sort(key=lambda service: (service.name, service.namespace, service.zone))
         return Found(names.addresses, names.generators, members=tuple(members))
     return Found(names.addresses, names.generators)
 
 
-def _with_both_sides(ctx: Context, mesh: str, name: str, proxies: Behind) -> Behind:
-    """Add the identities of the pods between which a Kubernetes Service switches: callers need them beforehand."""
+def _with_switching_identities(ctx: Context, mesh: str, name: str, proxies: Behind) -> Behind:
+    """Add the identities of the pod sets between which a Service's selector switches; clients need them in advance."""
     details = SERVICE_DETAILS.get(ctx, name)
     for labels in details.switching if details is not None and details.mesh == mesh else ():
         side = proxies_behind(ctx, mesh, Selector(labels=labels))
@@ -78,14 +83,14 @@ def _with_both_sides(ctx: Context, mesh: str, name: str, proxies: Behind) -> Beh
 
 @derivation
 def target_ports(ctx: Context, mesh: str, name: str) -> tuple[int | str, ...]:
-    """Return the ports of its proxies that a MeshService names."""
+    """Return the target ports of a MeshService, as numbers or inbound names."""
     service = MESH_SERVICE.get(ctx, mesh, name)
     ports = service.spec.ports if service is not None else ()
     return tuple(port.target_port or port.port for port in ports)
 
 
 def observe_service(service: MeshService, proxies: Behind) -> MeshService:
-    """The spec of a MeshService that a user created, with what its proxies say: its state, and its identities."""
+    """Return the spec of a user-created MeshService, with the state and identities derived from its proxies."""
     identities = (
         *(Identity(type="SpiffeID", value=value) for value in proxies.spiffe_ids),
         *(Identity(type="ServiceTag", value=value) for value in proxies.services),
