@@ -72,10 +72,15 @@ REDIRECTION_FEATURE = "feature-transparent-proxy-in-dataplane-metadata"
 
 
 class Bootstrap(NamedTuple):
-    """The control plane's response. config: Envoy's bootstrap (JSON or YAML). address: the proxy's, as others reach it.
+    """The control plane's bootstrap response.
 
-    applications: those whose metrics `Mesh.metrics` publishes, as the fields of dp.metrics.applications.Application.
-    networking: the part of the Dataplane's that concerns redirection; None from Kuma and earlier releases.
+    Attributes:
+        config: Envoy's bootstrap, as JSON or YAML.
+        address: The address at which other hosts reach the proxy.
+        applications: The applications whose metrics `Mesh.metrics` publishes, as the fields of
+            dp.metrics.applications.Application.
+        networking: The part of the Dataplane's `networking` that concerns redirection; None from Kuma and earlier
+            releases.
     """
 
     config: bytes
@@ -193,7 +198,7 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
 
 
 def redirection_of(options: Options) -> dict[str, Any]:
-    """Where this host's redirected traffic arrives: Envoy listens there."""
+    """Return the bootstrap request's `dataplaneConfig`: the ports at which redirected traffic arrives."""
     settings = options.redirection
     assert settings is not None
     redirect = settings.redirect
@@ -231,7 +236,7 @@ def _tls_context(ca_cert: bytes | None, skip_verify: bool) -> ssl.SSLContext:
 
 
 async def fetch_bootstrap(options: Options, envoy_version: str, clock: Callable[[], float]) -> Bootstrap:
-    """Tries all addresses, with back-off, until the timeout.
+    """Request the bootstrap from each control plane in turn, with back-off, until the timeout.
 
     Raises BootstrapRefused if a control plane returned a final error, BadInput if the certificate of none can be
     verified, NoControlPlane otherwise.
@@ -280,17 +285,17 @@ async def _from_any(
                 return await ask(context, address)
             except (Failed, _Retry, _WrongPort) as error:
                 errors[address] = error
-        reasons = [f"{address}: {each or type(each).__name__}" for address, each in errors.items()]
+        reasons = [f"{address}: {failure or type(failure).__name__}" for address, failure in errors.items()]
         is_unverified = all(
-            isinstance(each.__cause__, ssl.SSLCertVerificationError) for each in errors.values()
+            isinstance(failure.__cause__, ssl.SSLCertVerificationError) for failure in errors.values()
         )
         if is_unverified and not options.ca_file:  # which may be about to change
             raise BadInput(_unverified(errors, options))
-        if all(isinstance(each, _WrongPort) or _speaks_no_tls(each) for each in errors.values()):
+        if all(isinstance(failure, _WrongPort) or _speaks_no_tls(failure) for failure in errors.values()):
             raise BadInput(
                 f"--cp-address: {', '.join(errors)} is not the port for proxies; use dpServer.port (5678 by default)"
             )
-        refused = any(isinstance(each, _TokenRefused) for each in errors.values())
+        refused = any(isinstance(failure, _TokenRefused) for failure in errors.values())
         if refused and clock() - started >= options.refusals_s:
             raise BootstrapRefused("; ".join(reasons))
         pause_s = backoff.failed()
@@ -309,9 +314,11 @@ async def _from_any(
 
 
 async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstrap) -> Bootstrap | None:
-    """Asks all control planes at once, and once: the first bootstrap; `cached` if none answers within PATIENCE_S.
+    """Request the bootstrap once from all control planes in parallel, and fall back to the cached one.
 
-    None if one answered with a refusal, which `fetch_bootstrap` confirms or outlasts.
+    Returns:
+        The first bootstrap to arrive within PATIENCE_S. Without one, None if a control plane rejected the request,
+        which `fetch_bootstrap` then retries; otherwise the cached bootstrap.
     """
     context, is_refused = tls_context(options), False
     asked = [
@@ -399,7 +406,7 @@ async def post_json(
 async def _post(
     context: ssl.SSLContext, address: str, path: str, body: Mapping[str, Any], headers: Mapping[str, str]
 ) -> Response:
-    """Raises Failed, _WrongPort."""
+    """Post JSON to a data-plane port. Raises Failed, or _WrongPort if the API server responds instead."""
     response = await post_json(context, address, path, body, headers)
     if 400 <= response.status < 500 and response.headers.get_content_type() == "application/json":
         raise _WrongPort(" ".join(response.text.split())[:200] or f"status {response.status}")

@@ -35,8 +35,10 @@ Receiver = Callable[[bytes], None]
 
 
 class DynamicConfig:
-    """Requests each document when it has changed. If there is none, or Envoy is away, the last one stays valid;
-    but `/otel` and `/opa` become empty, so that no collector gets metrics and no OPA runs after the policy was deleted.
+    """Polls Envoy for the runner's configuration documents, and passes changed ones to their receivers.
+
+    If a document is missing or Envoy is down, the last one stays valid. Only `/otel` and `/opa` become empty, so that
+    no collector gets metrics and no OPA runs after the policy was deleted.
     """
 
     def __init__(self, socket_path: str, receivers: Mapping[str, Receiver]) -> None:

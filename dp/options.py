@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 DATAPLANE_FILE_BYTES_MAX = 1 << 20
 TOKEN_FILE_BYTES_MAX = 64 << 10
 
-# Of a ZoneIngress that names none; Kuma's documentation promises it.
+# The default port of a ZoneIngress, as Kuma documents it.
 INGRESS_PORT = 10001
 DNS_PORT = 15053
-# In a pod: below a volume of the sidecar alone.
+# The work directory in a pod, on a volume that only the sidecar mounts.
 POD_WORK_DIR = "/var/lib/raftmesh/dp"
 _TOKEN = re.compile(r"[!-~][ -~]*")
 _VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
@@ -53,32 +53,42 @@ class Replicas(Protocol):
 class Options:
     """The options of the runner; raftmesh/cli/processes/dp.py makes them from the command line.
 
-    drain_time_set: whether the user set a drain time. refusals_s: how long the runner retries with a refused token.
-    keep_envoy: whether Envoy goes on if the runner is killed, for the next runner.
-    cache_dir: for the last configuration (dp/cache), None to keep none. cache_key_file: None for one in it.
-    redirection: how the host redirects its traffic, None if it does not. dns_port: 0 without a DNS server. Both are
-    by the command line alone until dp/transparent_proxy/resolution.py has completed them. It reads what the user set:
-    redirection_documents (files), redirection_variables and given_dns_port. overrides_dataplane: whether the control
-    plane is to use the ports of `redirection` instead of the Dataplane's.
-    token: as it was given. token_file, join_token_file: absolute paths, or "". state_dir: for the renewed token.
-    join_token: one that is in no regular file; "" if the proxy enrolled earlier and has none at hand.
-    replicas: those learned from `cp_addresses`, which change while the runner runs; None without discovery.
-    issuer_file: keeps the control plane's addresses and CA for the next start; None if flags name them.
-    access_log_dir: absolute path of the directory in which policies may write logs; "" to leave it to the settings.
-    access_log_bytes: the limit of each file of access logs, 0 for none.
-    opa_path: "" for `opa` in PATH, if there is one.
-    probe_port: of the application probe proxy, 0 for none.
-    admin_port: of Envoy's admin listener; None for a free one, 0 for none.
-    features: those to announce to the control plane (True) or to withhold (False), whatever the defaults are.
-    ipv6: whether the host has it; None to find out. system_ca_path: "" for that of the distribution.
-    heap_bytes_max: the memory at which Envoy sheds load, 0 for no limit.
-    readiness_port: None for the usual one, or a free one if that is taken; 0 for none.
-    in_pod: whether this is a container of a Kubernetes pod (dp/pod.py). ca_file: there, a file that takes the place of
-    `ca_cert` while it has certificates. probes: the only paths that the probe proxy serves; None for all.
-    pod_address: there, the address that the pod has now.
-    proxyless_dir: for the files of a proxyless workload (dp/proxyless); None to run an Envoy.
-    follows_address: whether the proxy takes the host's new address if the host loses that of `resource`.
-    yields_name: whether `name` is from an earlier host name, and is given up if another machine turns out to have it.
+    `redirection` and `dns_port` reflect only the command line until dp/transparent_proxy/resolution.py has completed
+    them from `redirection_documents` (files), `redirection_variables` and `given_dns_port`.
+
+    Attributes:
+        token: The token as the user supplied it.
+        token_file: An absolute path, or "".
+        join_token_file: An absolute path, or "".
+        join_token: A join token that is not in a regular file; "" if the proxy enrolled earlier and has none now.
+        replicas: The replicas discovered through `cp_addresses`, which change over time; None without discovery.
+        issuer_file: Keeps the control plane's addresses and CA for the next start; None if flags specify them.
+        state_dir: The directory for the renewed token.
+        access_log_dir: The absolute directory in which policies may write logs; "" to leave it to the settings.
+        opa_path: The OPA binary; "" for `opa` in PATH, if there is one.
+        admin_port: Envoy's admin port; None for a free one, 0 for none.
+        drain_time_set: Whether the user set a drain time.
+        refusals_s: How long the runner retries with a rejected token.
+        keep_envoy: Whether Envoy keeps running if the runner is killed, so that the next runner adopts it.
+        cache_dir: The directory for the last configuration (dp/cache); None to keep none.
+        cache_key_file: The cache's key file; None for one in the cache directory.
+        redirection: The host's transparent proxy settings; None if it does not redirect its traffic.
+        dns_port: The DNS server's port; 0 for no server.
+        overrides_dataplane: Whether the control plane must use the ports of `redirection` instead of the Dataplane's.
+        readiness_port: None for the default port, or a free one if that is taken; 0 for none.
+        access_log_bytes: The size limit of each access log file; 0 for none.
+        probe_port: The port of the application probe proxy; 0 for none.
+        features: The features to announce to the control plane (True) or to withhold (False), despite the defaults.
+        ipv6: Whether the host has IPv6; None to detect it.
+        system_ca_path: The bundle of public CAs; "" for the distribution's.
+        heap_bytes_max: The heap size at which Envoy sheds load; 0 for no limit.
+        in_pod: Whether the runner is a container in a Kubernetes pod (dp/pod.py).
+        pod_address: The pod's current address.
+        ca_file: In a pod, a file that replaces `ca_cert` while it contains certificates.
+        probes: The only paths that the probe proxy serves; None for all.
+        proxyless_dir: The directory for a proxyless workload's files (dp/proxyless); None to run an Envoy.
+        follows_address: Whether the proxy moves to the host's new address if the host loses that of `resource`.
+        yields_name: Whether `name` is from an earlier host name, and is given up if another host turns out to have it.
     """
 
     cp_addresses: tuple[str, ...]
@@ -154,7 +164,7 @@ class Options:
 
     @property
     def may_resolve_names(self) -> bool:
-        """Whether the proxy is redirected, or its stored Dataplane may say so at any time."""
+        """Whether the proxy may need a DNS server: it is redirected, or its stored Dataplane may enable that."""
         is_stored = self.resource is None and self.proxy_type == SIDECAR
         return self.redirection is not None or (is_stored and bool(self.dns_port))
 
@@ -196,7 +206,11 @@ def is_token(text: str) -> bool:
 
 
 def token_in_file(path: str, what: str, *, may_be_pipe: bool = False) -> str:
-    """Return the token in a file. what: the option that names it. Raises BadInput."""
+    """Return the token in a file. Raises BadInput.
+
+    Args:
+        what: The option that names the file, for error messages.
+    """
     if not may_be_pipe and not os.path.isfile(path):
         raise BadInput(f"{what} {path}: is not a regular file")
     token = read_limited(path, TOKEN_FILE_BYTES_MAX, what).decode(errors="replace").strip()
@@ -265,7 +279,7 @@ def load_resource(text: str, variables: Mapping[str, str], proxy_type: str) -> d
 
 
 def check_resource(document: Mapping[str, Any]) -> None:
-    """Apply the rules of the control plane. Raises BadInput with all errors.
+    """Validate a resource as the control plane would. Raises BadInput with all errors.
 
     This imports all kinds, which takes longer than all else that a runner does until Envoy starts.
     """

@@ -1,4 +1,4 @@
-"""What a runner does in addition as the sidecar of a Kubernetes pod (ADR 111).
+"""The runner's additional endpoints and CA handling as the sidecar of a Kubernetes pod (ADR 111).
 
     GET /ready    as on a host, but at the pod's address
     GET /live     whether a restart of the container could help
@@ -48,8 +48,12 @@ SECRET_TYPE: Final = "type.googleapis.com/envoy.extensions.transport_sockets.tls
 
 @dataclass(slots=True)
 class Departure:
-    """is_announced: the sidecar was told that its pod terminates. recorded_s: when a control plane had taken it out of
-    the endpoints, by the monotonic clock."""
+    """The progress of a pod's termination.
+
+    Attributes:
+        is_announced: Whether the sidecar was told that its pod is terminating.
+        recorded_s: The monotonic time at which a control plane had removed it from the endpoints.
+    """
 
     is_announced: bool = False
     recorded_s: float = math.inf
@@ -57,7 +61,7 @@ class Departure:
 
 @dataclass(slots=True)
 class Wait:
-    """One call of `/drained`. Pure."""
+    """Decides when one `/drained` request, from a preStop hook, may return. Pure."""
 
     started_s: float
     timeout_s: float
@@ -65,9 +69,13 @@ class Wait:
     _arrived_s: float = -math.inf
 
     def observe(self, count: int, open_count: int, departure: Departure, now_s: float) -> bool | None:
-        """Return whether the callers have left, or None to wait longer. count: of `arrivals`, since Envoy's start.
+        """Return True once the callers have left, False at the timeout, and None to wait longer.
 
-        Silence means little while callers may still have the endpoint: they may only call rarely.
+        A lack of traffic means little while callers may still have the endpoint: they may call rarely.
+
+        Args:
+            count: The result of `arrivals`, which counts from Envoy's start.
+            open_count: The number of requests in progress.
         """
         if count != self._count:
             self._count, self._arrived_s = count, now_s
@@ -112,7 +120,10 @@ class Hooks:
 
 
 def _liveness(envoy: Address | None) -> ServerResponse:
-    """Only an Envoy that hangs is worth a restart: one that the control plane refuses may still serve requests."""
+    """Respond to the liveness probe, which fails only if Envoy does not respond.
+
+    An Envoy that the control plane rejects may still serve requests.
+    """
     try:
         if envoy is not None:
             request(envoy, "GET", "/ready", timeout_s=ADMIN_TIMEOUT_S)

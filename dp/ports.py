@@ -25,7 +25,7 @@ _next = int.from_bytes(os.urandom(4))
 
 
 def free_ports(count: int) -> list[int]:
-    """`count` different ports without a listener, after those of the last call, which may not have one yet.
+    """Return distinct free ports. The search continues after those of the last call, which may still be unbound.
 
     Raises OSError if there are fewer.
     """
@@ -63,10 +63,12 @@ def free_port() -> int:
 
 @contextlib.contextmanager
 def reserved_port(unless: Container[int] = ()) -> Iterator[int]:
-    """A port that the kernel gives to nobody else meanwhile. Raises OSError.
+    """Reserve a free port inside the block. Raises OSError.
 
-    A listener that names it and sets SO_REUSEADDR, as Envoy does, can open it, because the reservation does not listen.
-    unless: ports that others will open later.
+    A listener that sets SO_REUSEADDR, as Envoy does, can still bind it, because the reservation does not listen.
+
+    Args:
+        unless: Ports to avoid, because other listeners will open them later.
     """
     while True:
         with socket.socket() as reservation:

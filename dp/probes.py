@@ -50,7 +50,7 @@ UNHEALTHY: Final = ServerResponse(503, "UNHEALTHY\n")
 UNKNOWN: Final = ServerResponse(503, "UNKNOWN\n")
 UNDECLARED: Final = ServerResponse(403, "the pod declares no such probe\n")
 _SETTINGS: Final = "x-kuma-probes-"
-# Of the connection to this proxy, not of the request.
+# These headers describe the connection to the probe proxy, and are not forwarded.
 _OWN_HEADERS: Final = frozenset(
     {"host", "connection", "accept-encoding", "content-length", "transfer-encoding"}
 )
@@ -58,9 +58,12 @@ _OWN_HEADERS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class ProbeProxy:
-    """host: the proxy's own address, at which the application listens.
+    """Forwards probes, lifecycle hooks and scrapes to the application.
 
-    declared: the only paths to serve, with their queries and headers, since these requests bypass mTLS; None for all.
+    Attributes:
+        host: The proxy's own address, at which the application listens.
+        declared: The only paths to serve, with their queries and headers, since these requests bypass mTLS; None for
+            all.
     """
 
     host: str
@@ -68,7 +71,7 @@ class ProbeProxy:
     _scrapes: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(SCRAPES_AT_ONCE))
 
     def respond(self, asked: Request) -> ServerResponse:
-        """Return the state of the application that a path names."""
+        """Run the requested probe or scrape, if it is allowed, and return its result."""
         if any("\r" in value or "\n" in value for value in asked.headers.values()):
             return ServerResponse(400, "a header must not span several lines\n")
         if self.declared is None:
@@ -155,7 +158,10 @@ class ProbeProxy:
         return HEALTHY if 200 <= response.status < 400 else ServerResponse(response.status, UNHEALTHY.body)
 
     def _scrape(self, declared: str, headers: Mapping[str, str]) -> ServerResponse:
-        """A scrape counts until it is sent, because its body stays in memory while a client reads slowly."""
+        """Forward a scrape, within the concurrency limit.
+
+        It counts until its response is sent, because the body stays in memory while a client reads slowly.
+        """
         self._scrapes.acquire()
         try:
             return self._metrics(declared, headers)._replace(release=self._scrapes.release)

@@ -20,11 +20,15 @@ PENDING = "pending"
 
 @dataclass(slots=True)
 class Readiness:
-    """envoy: its admin interface, None before it is started. awaits: what is missing, "" if nothing is.
+    """The state behind the runner's readiness endpoint.
 
-    refusal: why the control planes refuse the proxy, "" if they do not. problem: why Envoy gets no traffic although
-    it is live, "" if it does; None until that is known. awaits_opa: whether a MeshOPA applies, and OPA is starting.
-    handover: the value of HANDOVER_HEADER, "" for none.
+    Attributes:
+        awaits: Returns the missing prerequisite; "" if there is none.
+        envoy: Envoy's admin address; None before it is started.
+        refusal: Why the control planes reject the proxy; "" if they do not.
+        problem: Why Envoy gets no traffic although it is live; "" if it does, None until that is known.
+        awaits_opa: Returns whether a MeshOPA applies, and OPA is starting.
+        handover: The value of HANDOVER_HEADER; "" for none.
     """
 
     awaits: Callable[[], str] = lambda: ""
@@ -50,7 +54,7 @@ class Readiness:
             return False
 
     def respond(self, asked: Request) -> ServerResponse:
-        """Envoy's own state, unless the runner knows better."""
+        """Respond with Envoy's own readiness, or with 503 if the runner knows a reason why the proxy is not ready."""
         if asked.path.partition("?")[0] != "/ready":
             return ServerResponse(404, "only /ready exists\n", headers=HEADERS)
         if self.is_stopping:

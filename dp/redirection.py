@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftmesh.dp")
 
 CHECK_S: Final = 0.5
-# While something is wrong. Listing the sockets of a busy host takes long.
+# The interval of checks while a problem persists. Listing the sockets of a busy host is slow.
 DIAGNOSE_S: Final = 3.0
 _REMOVED: Final = (
     f"the rules were removed, so traffic bypasses the proxy and mTLS; run {INSTALL} again, or stop the proxy"
@@ -51,10 +51,13 @@ def _check_capability() -> None:
 
 
 class Redirection:
-    """options: the given ones with the resolved redirection. names: None until the proxy is known to be redirected.
+    """Tracks the host's redirection rules, and runs the DNS server that they need.
 
-    problem: what breaks traffic on this host, with the remedy; "" if nothing does.
-    is_removed: whether rules that this runner has seen were uninstalled.
+    Attributes:
+        options: The runner's options, with the resolved redirection settings.
+        names: The DNS service; None until the proxy is known to be redirected.
+        problem: The problem that breaks traffic on this host, with its remedy; "" if there is none.
+        is_removed: Whether rules that this runner has seen were uninstalled.
     """
 
     def __init__(self, given: Options, directory: Path, readiness: Readiness) -> None:
@@ -86,7 +89,11 @@ class Redirection:
             self.names.close()
 
     def declare(self, networking: Mapping[str, Any] | None) -> Options:
-        """Return the options for a Dataplane with this `networking`; None: as before. Raises BadInput."""
+        """Resolve and return the options for a Dataplane. Raises BadInput.
+
+        Args:
+            networking: The Dataplane's `networking`; None to keep the previous one.
+        """
         self._networking = self._networking if networking is None else networking
         self.options = resolve(self._given, self._networking, record.read(), os.geteuid())
         return self.options
@@ -174,12 +181,15 @@ class Redirection:
                     log.error("redirection: %s", message)
 
     def _diagnose(self, installed: record.Installed) -> list[str] | None:
-        """None while Envoy starts or stops, and so does not listen."""
+        """Return the mismatches between the proxy and the rules.
+
+        The result is None while Envoy starts or stops, and so does not listen.
+        """
         from dp.transparent_proxy.checks import list_listening
 
         if not self._readiness.is_live():
             return None
-        ports = {each.port for each in list_listening()}
+        ports = {listener.port for listener in list_listening()}
         return list(disagreements(self.options, self._networking, installed, ports, os.geteuid()))
 
     def _dns_problems(self, installed: record.Installed | None) -> list[str]:

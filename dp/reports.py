@@ -1,4 +1,4 @@
-"""What the runner tells the control planes itself: its deregistration, its instance's status and its host's problems.
+"""The runner's reports to the control planes: deregistration, instance status and host conditions.
 
 The response says whether the proxy gets traffic. cp/proxies/server/runner_reports.py has the protocol.
 """
@@ -64,12 +64,15 @@ REFRESH_S: Final = 30.0
 
 
 def run_id_of(secret: str) -> str:
-    """Return the public name of one Envoy process, from the secret of its runner."""
+    """Return the run ID, which publicly identifies one Envoy process, from its runner's secret."""
     return hashlib.sha256(secret.encode()).hexdigest()[:32]
 
 
 def with_new_run_id(bootstrap: Mapping[str, Any], directory: Path) -> dict[str, Any]:
-    """The bootstrap of a new Envoy. The secret stays in the directory, for a runner that takes that Envoy over."""
+    """Return the bootstrap with a new run ID.
+
+    Its secret is saved in the directory, for a runner that adopts that Envoy.
+    """
     secret = secrets.token_hex(32)
     try:
         write_private(directory / SECRET_FILE, secret.encode())
@@ -94,7 +97,7 @@ def current_run_id(directory: Path) -> str:
 
 
 class Recorded(NamedTuple):
-    """What the log has about this Envoy (mesh/proxies/serving.py).
+    """This Envoy's serving state, as the control plane has recorded it (mesh/proxies/serving.py).
 
     Attributes:
         applications: Those that the runner should watch; None from release 0.4.0, which ignores statuses and drains.
@@ -120,11 +123,12 @@ class NotRecorded(Exception):
 
 
 class Reports:
-    """The reports of one runner.
+    """Sends one runner's reports to the control planes.
 
-    conditions: returns the message of each host condition; one that is empty does not hold.
-    omitted_sni: returns, by zone, a server name that a proxyless application does not send to endpoints there.
-    instance: has the status of the applications and the redirection; None if the runner does not watch these.
+    Args:
+        conditions: Returns the message of each host condition; an empty one does not hold.
+        omitted_sni: Returns, by zone, a server name that a proxyless application does not send to endpoints there.
+        instance: Has the status of the applications and the redirection; None if the runner does not watch these.
     """
 
     def __init__(
@@ -162,10 +166,11 @@ class Reports:
     async def watch(
         self, admin: Admin, on_problem: Callable[[str], None], *, is_adopted: bool = False
     ) -> None:
-        """Report on the instance and its host, and ask what Envoy's rejections mean for its traffic, until cancelled.
+        """Report on the instance and its host, and query whether Envoy's NACKs affect its traffic, until cancelled.
 
-        on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
-        is_adopted: whether an earlier runner started this Envoy, and so may have reported conditions for it.
+        Args:
+            on_problem: Called with the reason why the proxy is not ready, or with "", once that is known.
+            is_adopted: Whether an earlier runner started this Envoy, and so may have reported conditions for it.
         """
         await self._explain_start(admin)
         watches = [self._watch_host(admin, on_problem, is_adopted=is_adopted)]
@@ -300,7 +305,7 @@ class Reports:
         )
 
     async def _report(self, *, deregisters: bool, drain: Mapping[str, Any] | None = None) -> Recorded:
-        """Ask one control plane after the other, without waiting long for any. Raises NotRecorded."""
+        """Send one report, with hedged requests to the control planes. Raises NotRecorded."""
         options = self._options
         try:
             secret = (options.work_dir / SECRET_FILE).read_text()

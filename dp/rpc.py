@@ -42,7 +42,11 @@ _closing: set[asyncio.Task[None]] = set()
 
 
 class RpcError(Exception):
-    """A call ended with a status other than OK. code: its name; UNAVAILABLE if the connection failed."""
+    """A gRPC call failed with a status other than OK.
+
+    Attributes:
+        code: The status name; UNAVAILABLE if the connection failed.
+    """
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(f"{code}: {detail}")

@@ -64,7 +64,11 @@ BACKOFF_MAX_S = 5.0
 
 
 class Signals:
-    """What the runner was told. stopping: its result are the seconds that open connections have."""
+    """The shutdown and drain signals that the runner has received.
+
+    Attributes:
+        stopping: Resolves to the drain time in seconds when the runner must stop.
+    """
 
     def __init__(self, options: Options) -> None:
         loop = asyncio.get_running_loop()
@@ -274,7 +278,10 @@ async def _drain_when_told(admin: Admin, signals: Signals, deregister: Deregiste
 
 
 def probed_socket(options: Options) -> socket.socket | None:
-    """For /ready. Several proxies of one host can only have the usual port once."""
+    """Return the listening socket for /ready; None if it is disabled.
+
+    On a host, a free port is used if another proxy has the default one.
+    """
     wanted = options.readiness_port
     if wanted == 0:
         return None
@@ -298,7 +305,9 @@ async def supervise(
 ) -> None:
     """Keep one Envoy running until `stopping` is done; its result is the drain time in seconds.
 
-    access_log_bytes: the limit of each file of access logs; 0 for none. host: is told of starts and exits.
+    Args:
+        access_log_bytes: The size limit of each access log file; 0 for none.
+        host: Is notified of Envoy's starts and exits.
     """
     host = host or HostMonitor()
     policy = RestartPolicy()

@@ -1,4 +1,4 @@
-"""What runs beside Envoy: names, access logs and metrics.
+"""The runner's services beside Envoy: DNS, access logs and metrics.
 
     application --DNS------> DnsServer --other names--> the host's name servers
     Envoy -------pipe------> Collectors --> access logs over TCP
@@ -59,7 +59,7 @@ async def services(
     redirection: Redirection,
     readiness: Readiness,
 ) -> AsyncIterator[Callable[[], str]]:
-    """Run them inside the block. Yields a function that returns the problem of OPA, or ""."""
+    """Run the services beside Envoy inside the block. Yields a function that returns OPA's problem, or ""."""
     stem = f"{options.name}-{options.mesh}"
     async with contextlib.AsyncExitStack() as stack:
         collectors = Collectors()
@@ -75,7 +75,7 @@ async def services(
 
             return Metrics(admin, bootstrap, redirection, collectors)
 
-        metrics = _WhenNeeded(make)
+        metrics = _LazyMetrics(make)
         listening = unix_socket(socket_in(directory, f"kuma-mh-{stem}"))
         stack.enter_context(serve_http(listening, lambda asked: metrics.get().respond(asked)))
         receivers: dict[str, Receiver] = {METRICS_PATH: lambda body: metrics.get().publish(body)}
@@ -112,8 +112,8 @@ def _opa(
     return lambda: agent.problem
 
 
-class _WhenNeeded:
-    """The metrics, from the first document about them or the first scrape on, which is in another thread."""
+class _LazyMetrics:
+    """Creates the metrics service lazily, for the first MeshMetric document or scrape. Scrapes run in other threads."""
 
     def __init__(self, make: Callable[[], Metrics]) -> None:
         self._make = make

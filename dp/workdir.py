@@ -46,7 +46,11 @@ def work_dir(path: Path) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def locked_dir(path: Path, option: str) -> Iterator[Path]:
-    """The same for a directory without sockets. option: the one that names it."""
+    """Create a private directory if it does not exist, and hold its lock. Raises BadInput, Busy.
+
+    Args:
+        option: The flag that names the directory, for error messages.
+    """
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with contextlib.suppress(FileExistsError):

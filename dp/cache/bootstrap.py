@@ -1,4 +1,4 @@
-"""Changes a bootstrap so that Envoy's streams go to the runner, and reads where they would have gone. Pure."""
+"""Points a bootstrap's xDS streams at the runner's relay, and extracts the control-plane addresses. Pure."""
 
 from __future__ import annotations
 
@@ -28,14 +28,23 @@ _HTTP: Final = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 
 class ControlPlanes(NamedTuple):
-    """addresses: (host, port). ca: by which they are verified (PEM)."""
+    """The control planes in a bootstrap.
+
+    Attributes:
+        addresses: Their hosts and ports.
+        ca: The CA (PEM) that verifies them.
+    """
 
     addresses: list[tuple[str, int]]
     ca: str
 
 
 def control_planes_in(bootstrap: Mapping[str, Any], urls: Sequence[str]) -> ControlPlanes:
-    """Return those of the bootstrap; all of `urls` if it only names some of these. Raises BadInput."""
+    """Return the bootstrap's control planes. Raises BadInput.
+
+    Args:
+        urls: The configured URLs. All of them are returned if the bootstrap names a subset.
+    """
     try:
         ads, static = bootstrap["dynamicResources"]["adsConfig"], bootstrap["staticResources"]
         if ads["apiType"] != "DELTA_GRPC":
@@ -45,10 +54,12 @@ def control_planes_in(bootstrap: Mapping[str, Any], urls: Sequence[str]) -> Cont
             addresses = [host_and_port(f"//{google['targetUri']}")]
             ca = google["channelCredentials"]["sslCredentials"]["rootCerts"]
         else:
-            cluster = {each["name"]: each for each in static["clusters"]}[service["envoyGrpc"]["clusterName"]]
+            cluster = {candidate["name"]: candidate for candidate in static["clusters"]}[
+                service["envoyGrpc"]["clusterName"]
+            ]
             endpoints = cluster["loadAssignment"]["endpoints"][0]["lbEndpoints"]
-            sockets = [each["endpoint"]["address"]["socketAddress"] for each in endpoints]
-            addresses = [(each["address"], each["portValue"]) for each in sockets]
+            sockets = [endpoint["endpoint"]["address"]["socketAddress"] for endpoint in endpoints]
+            addresses = [(socket["address"], socket["portValue"]) for socket in sockets]
             ca = static["secrets"][0]["validationContext"]["trustedCa"]
         pem = base64.b64decode(ca["inlineBytes"]).decode()
     except LookupError as error:
@@ -70,16 +81,20 @@ def point_at_relay(
 ) -> dict[str, Any]:
     """Return the bootstrap with streams to a Unix socket.
 
-    outlives_runner: while nothing listens there, they go to the control planes, which would remove the proxy otherwise.
-    That needs a cluster for them, and no runtime from xDS, which Envoy awaits before it uses an aggregate cluster.
+    Args:
+        outlives_runner: Whether Envoy connects directly to the control planes while nothing listens on the socket; they
+            would remove the proxy otherwise. That needs a cluster for them, and no runtime from xDS, which Envoy awaits
+            before it uses an aggregate cluster.
     """
     edited = copy.deepcopy(dict(bootstrap))
     ads, static = edited["dynamicResources"]["adsConfig"], edited["staticResources"]
-    clusters = {each["name"]: each for each in static.get("clusters", ())} | {CLUSTER: _runner(socket)}
+    clusters = {cluster["name"]: cluster for cluster in static.get("clusters", ())} | {
+        CLUSTER: _runner(socket)
+    }
     service: dict[str, Any] = {"envoyGrpc": {"clusterName": CLUSTER, "retryPolicy": _RETRIES}}
     direct = ads["grpcServices"][0].get("envoyGrpc", {}).get("clusterName")
     layers = edited.get("layeredRuntime", {}).get("layers", ())
-    has_runtime = any("rtdsLayer" in each and each["name"] != TAP for each in layers)
+    has_runtime = any("rtdsLayer" in layer and layer["name"] != TAP for layer in layers)
     if (
         tap := tap_source(edited)
     ) is not None:  # it is never cached or awaited, and its cluster has the token
@@ -110,8 +125,10 @@ def point_at_relay(
 
 def report_headers(bootstrap: Mapping[str, Any]) -> dict[str, str]:
     """Return the headers that name the proxy in its reports, without its token."""
-    headers = (each for sink in report_sinks(bootstrap) for each in sink["grpcService"]["initialMetadata"])
-    return {each["key"]: each["value"] for each in headers if each["key"] != "authorization"}
+    headers = (
+        header for sink in report_sinks(bootstrap) for header in sink["grpcService"]["initialMetadata"]
+    )
+    return {header["key"]: header["value"] for header in headers if header["key"] != "authorization"}
 
 
 def _runner(socket: str) -> dict[str, Any]:

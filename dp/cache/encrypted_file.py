@@ -64,7 +64,12 @@ def write(path: Path, key: bytes, chunks: Iterable[bytes]) -> None:
 
 
 def read(path: Path, key: bytes) -> Iterator[bytes]:
-    """The chunks. Raises OSError; ValueError, at the latest after the last chunk, unless they are all as written."""
+    """Yield the decrypted chunks.
+
+    Raises:
+        OSError: The file cannot be read.
+        ValueError: The file is not as it was written. This may only be detected after the last chunk.
+    """
     with open(path, "rb") as file, contextlib.suppress(InvalidTag):
         if file.read(len(FORMAT)) != FORMAT:
             raise ValueError("is corrupt, or was written by a different release")

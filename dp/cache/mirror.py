@@ -27,7 +27,7 @@ _LISTENER: Final = "type.googleapis.com/envoy.config.listener.v3.Listener"
 _PART_TYPES: Final = (".TypedExtensionConfig", ".RouteConfiguration")
 # No resource has this version, so that the control plane sends it again, or removes it.
 UNKNOWN_VERSION: Final = "unknown"
-# What follows it in the version of a filter says whom its open connections may be from (xds/ecds/stream.py).
+# In a filter's version, the text after it tells which clients may have open connections (xds/ecds/stream.py).
 _STATE_MARK: Final = "~"
 # With this error, Envoy has applied all resources that it does not name.
 _PARTLY_REJECTED: Final = "Error adding/updating"
@@ -42,13 +42,18 @@ def name_of(resource: bytes) -> str:
 
 
 def epoch_note(resources: Resources) -> bytes:
-    """What to append to the first request of a new Envoy: the restore epochs and watermarks of these resources, as
-    metadata of its node. A control plane that is behind them lets it start from the cache (docs/adr/0070)."""
+    """Return node metadata with the cache's restore epochs and watermarks, to append to a new Envoy's first request.
+
+    A control plane that is behind them lets Envoy start from the cache (docs/adr/0070).
+    """
     clusters = (
-        each for url, found in resources.items() if url.endswith(".Cluster") for each in found.values()
+        resource
+        for url, found in resources.items()
+        if url.endswith(".Cluster")
+        for resource in found.values()
     )
     epochs = " ".join(
-        sorted({Resource.FromString(each).version.partition("@")[2] for each in clusters} - {""})
+        sorted({Resource.FromString(cluster).version.partition("@")[2] for cluster in clusters} - {""})
     )
     note = Request()
     if epochs:
@@ -119,9 +124,10 @@ class _WarmingListeners:
 
 
 class Mirror:
-    """Follows one stream between Envoy and a control plane, and changes `resources` to what Envoy accepts.
+    """Observes one delta xDS stream, and keeps the cached resources equal to those that Envoy has accepted.
 
-    changes: how many it has made.
+    Attributes:
+        changes: The number of changes made to the cached resources.
     """
 
     def __init__(self, resources: Resources) -> None:
@@ -134,8 +140,11 @@ class Mirror:
         self._warming = _WarmingListeners(resources)
 
     def request(self, message: bytes) -> bytes:
-        """Take a message of Envoy; returns what the control plane gets. That differs if Envoy has resources that are
-        missing here, because a runner was killed before it saved them: they are asked for again."""
+        """Record a request from Envoy, and return the request to forward to the control plane.
+
+        The two differ if Envoy has resources that are missing from the cache, because a runner was killed before it
+        saved them. Those are requested again.
+        """
         asked = Request.FromString(message)
         have, in_use = self._resources.setdefault(asked.type_url, {}), self._in_use[asked.type_url]
         changes = self._unanswered.pop((asked.type_url, asked.response_nonce), {})
@@ -168,16 +177,19 @@ class Mirror:
         return message + bytes(Request(initial_resource_versions=outdated).SerializeToString())
 
     def response(self, message: bytes) -> None:
-        """Take a message of the control plane. It counts when Envoy has answered it."""
+        """Record a control-plane response. Its resources are cached once Envoy has accepted them."""
         response = Response.FromString(message)
         type_url = response.type_url
-        sent = {name_of(each): each for each in response.resources}
+        sent = {name_of(resource): resource for resource in response.resources}
         self._unanswered[type_url, response.nonce] = dict.fromkeys(response.removed_resources) | sent
         self._in_use[type_url].update(sent)
         self._known_types.add(type_url)
 
     def prune(self) -> None:
-        """Drop what only a former Envoy had. Not before this one is initialized: until then, it may need them."""
+        """Drop the resources that only a former Envoy used.
+
+        Wait until this Envoy is initialized: until then, it may need them.
+        """
         for type_url in self._known_types & self._resources.keys():
             for name in self._resources[type_url].keys() - self._in_use[type_url]:
                 del self._resources[type_url][name]

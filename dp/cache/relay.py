@@ -53,14 +53,19 @@ PATIENCE_S: Final = 3.0
 # If the cache does not initialize Envoy within this time, control planes get another, equally long chance.
 REPLAY_S: Final = 30.0
 POLL_S: Final = 0.2
-# With all other statuses, a control plane is there and refuses the proxy.
+# The gRPC statuses of an unavailable control plane. Any other status means that it rejects the proxy.
 _ABSENT: Final = (UNAVAILABLE, "RESOURCE_EXHAUSTED", "CANCELLED")
 
 Connect = Callable[[str], contextlib.AbstractAsyncContextManager[Stream]]
 
 
 class Relay:
-    """connect: see Upstream.stream. is_initialized: see Admin.is_initialized."""
+    """Forwards Envoy's streams to a control plane, or serves ADS from the cache.
+
+    Args:
+        connect: Opens a stream to a control plane; see Upstream.stream.
+        is_initialized: Returns whether Envoy has its first configuration; see Admin.is_initialized.
+    """
 
     def __init__(self, cache: Cache, connect: Connect, is_initialized: Callable[[], Awaitable[bool]]) -> None:
         self._cache = cache
@@ -94,7 +99,7 @@ class Relay:
             await race(_copy(envoy, control_plane), _copy(control_plane, envoy), is_reinstated())
 
     async def configuration(self, envoy: Stream) -> None:
-        """Serve a stream of ADS. Raises RpcError."""
+        """Forward an ADS stream, or replay the cache to a new Envoy that reached no control plane. Raises RpcError."""
         try:
             is_new = not await self._is_initialized()
             self._cache.stream_opened()
@@ -106,7 +111,7 @@ class Relay:
             raise RpcError(UNAVAILABLE, f"Envoy's admin interface: {error}") from None
 
     async def reports(self, method: str, envoy: Stream) -> None:
-        """Serve a stream of REPORTS. Raises RpcError."""
+        """Forward a health (HDS) or load-report (LRS) stream to a control plane. Raises RpcError."""
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         try:
@@ -210,8 +215,8 @@ async def run_relay(
     cache.bootstrap = bootstrap
     relay = Relay(cache, upstream.stream, launcher.is_initialized)
     methods: dict[str, Method] = {ADS: partial(relay.dispatch, launcher.is_outgoing)}
-    methods |= {each: partial(relay.reports, each) for each in REPORTS}
-    methods |= {each: partial(upstream.call, each, report_headers(config)) for each in CALLS}
+    methods |= {method: partial(relay.reports, method) for method in REPORTS}
+    methods |= {method: partial(upstream.call, method, report_headers(config)) for method in CALLS}
     with contextlib.closing(upstream):
         async with serve_grpc(socket, methods):
             yield point_at_relay(config, socket, outlives_runner=options.keep_envoy)
@@ -234,7 +239,10 @@ class Upstream:
         self._channel: Channel | None = None
 
     async def call(self, method: str, headers: Mapping[str, str], envoy: Stream) -> None:
-        """Pass one of CALLS on. All go to one control plane, on one connection, until one fails. Raises RpcError."""
+        """Forward a unary call.
+
+        All calls share one connection to one control plane until one fails. Raises RpcError.
+        """
         request = await envoy.recv_message() or b""
         if self._channel is None:
             addresses = self._rotation("calls")
@@ -285,7 +293,7 @@ class Upstream:
         return self._next.setdefault(purpose, deque(self._addresses))
 
     def _credentials(self) -> Any:
-        """In a pod and with discovery, the CA of the control planes can change while the proxy runs."""
+        """Return TLS credentials with the current CA, which can change in a pod and with replica discovery."""
         current = self._options.current_ca() if self._options.ca_file or self._replicas else None
         return tls(current or self._bootstrap_ca)
 

@@ -32,10 +32,15 @@ RESOURCES_PER_CHUNK: Final = 64
 
 
 class Cache:
-    """proxy: the settings that the configuration was made for; a file for others is not used.
+    """A proxy's cached bootstrap and xDS resources.
 
-    bootstrap: None if nothing is known. changed_s: when the resources last changed (Unix seconds).
-    error: why the last write failed; "" if it did not.
+    Args:
+        proxy: Identifies the proxy's settings. A file that was written for other settings is ignored.
+
+    Attributes:
+        bootstrap: None until one is loaded or received.
+        changed_s: When the resources last changed, in Unix seconds.
+        error: Why the last write failed; "" if it succeeded.
     """
 
     def __init__(self, path: Path, key: bytes, proxy: str) -> None:
@@ -59,7 +64,7 @@ class Cache:
                 )
             for chunk in map(Response.FromString, chunks):
                 self.resources.setdefault(chunk.type_url, {}).update(
-                    (name_of(each), each) for each in chunk.resources
+                    (name_of(resource), resource) for resource in chunk.resources
                 )
         except FileNotFoundError:
             return
@@ -75,20 +80,24 @@ class Cache:
     # --- the stream of Envoy ----------------------------------------------------------------------
 
     def stream_opened(self) -> None:
-        """Envoy has a new stream. It may be a new Envoy, so nothing is saved until `initialized`."""
+        """Start mirroring a new stream. It may be from a new Envoy, so nothing is saved until `initialized`."""
         if self._complete.is_set() and self._unsaved.is_set():
             self._mirror.prune()
         self._mirror = Mirror(self.resources)
         self._complete.clear()
 
     def initialized(self, *, is_new: bool = False) -> None:
-        """Envoy has a whole configuration. is_new: it got that on this stream, so it may have less than is here."""
+        """Allow saving, now that Envoy has a complete configuration.
+
+        Args:
+            is_new: Whether Envoy received it on this stream, so that the cache may hold resources to prune.
+        """
         self._complete.set()
         if is_new:
             self._changed()
 
     def request(self, message: bytes) -> bytes:
-        """See Mirror.request."""
+        """Record a request from Envoy, and return the request to forward. See Mirror.request."""
         before = self._mirror.changes
         forwarded = self._mirror.request(message)
         if self._mirror.changes != before:
@@ -96,7 +105,7 @@ class Cache:
         return forwarded
 
     def response(self, message: bytes) -> None:
-        """See Mirror.response."""
+        """Record a control-plane response. See Mirror.response."""
         self._mirror.response(message)
 
     def _changed(self) -> None:
@@ -116,7 +125,7 @@ class Cache:
             await asyncio.sleep(PAUSE_S)
 
     async def save(self) -> None:
-        """Write the file, if there is a whole configuration that it lacks. A failure is reported in the log."""
+        """Write the file if the configuration is complete and has unsaved changes. A failure is logged."""
         if self.bootstrap is None or not (self._unsaved.is_set() and self._complete.is_set()):
             return
         self._unsaved.clear()
@@ -165,7 +174,10 @@ async def open_cache(options: Options) -> AsyncIterator[Cache]:
 
 
 def _proxy(options: Options) -> str:
-    """Neither the token nor the versions of runner and Envoy count: they may change during an outage."""
+    """Return, as JSON, the settings for which a cache file is valid.
+
+    The token and the runner and Envoy versions are excluded, because they may change during an outage.
+    """
     who = [options.proxy_type, options.mesh, options.name, options.resource]
     if options.pod_address:
         # A reboot of the node keeps the pod's volume, but not the address at which it listens and is probed.

@@ -43,10 +43,14 @@ EXPIRED: Final = "the token has expired"
 
 
 class Credential:
-    """The token of one proxy. renew: see Renewer.renew. clock: Unix seconds.
+    """Obtains, renews and persists one proxy's token.
+
+    Args:
+        renew: Requests a renewal; see Renewer.renew.
+        clock: Returns Unix seconds.
 
     Attributes:
-        write_error: Why the token is not written for Envoy or for the next runner; "" if it is.
+        write_error: Why the token could not be written for Envoy or for the next runner; "" if it was.
     """
 
     def __init__(
@@ -102,7 +106,7 @@ class Credential:
         )
 
     async def obtain(self) -> str:
-        """Return the token to start with: the kept one if it descends from the given one. Raises RunnerError."""
+        """Return the token to start with, preferring a saved renewal of the configured one. Raises RunnerError."""
         self._state = self._kept = self._file.load()
         if not self._options.enrolls:
             self._state = self._newest_of(self._options.token)
@@ -134,7 +138,10 @@ class Credential:
         return [label for label in lacking if not label.startswith(("kuma.io/", "raftmesh.io/"))]
 
     async def _check_kept_token(self) -> TokenResponse | None:
-        """Ask about the kept token if a join token is at hand. A proxy with a cache does not wait long."""
+        """Validate the saved token with a renewal request, if a join token is available.
+
+        A proxy with a cache waits at most PATIENCE_S.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE_S if self._options.cache_dir else None):
                 return await self._renew(self._state.token) if self._given() else None
@@ -154,7 +161,10 @@ class Credential:
             log.warning("%s; continuing with the proxy's own token", error)
 
     def _can_enroll_after(self, response: TokenResponse) -> bool:
-        """Another join token may mend any refusal; the one that was used only an expiry."""
+        """Return whether enrolling again may resolve a rejection.
+
+        A new join token may resolve any; the one that was already used, only an expiry.
+        """
         if response.outcome is not Outcome.REFUSED or not self._options.enrolls:
             return False
         return bool(self._given() if EXPIRED in response.text else self._replacement())
@@ -200,11 +210,11 @@ class Credential:
                 return
 
     def _newest_of(self, given: str) -> State:
-        """The kept token if it descends from the given one, otherwise that."""
+        """Return the saved state if its token was renewed from the given token; otherwise a state with the latter."""
         return self._kept if self._kept.source == _digest(given) else State(_digest(given), given)
 
     def _replacement(self) -> str:
-        """The token in the given file if ours does not descend from it; otherwise ""."""
+        """Return the configured token or join token if it is not the origin of the current token; otherwise ""."""
         token = self._given()
         return "" if _digest(token) == self._state.source else token
 
@@ -241,7 +251,10 @@ class Credential:
         log.info("token: %r has joined mesh %r, and has a token of its own", options.name, options.mesh)
 
     def _save(self) -> None:
-        """A given token is not saved: if it was a mistake, the former file can be put back."""
+        """Persist the state for the next runner. Raises Unwritable.
+
+        A token that the user supplied is not saved: if it was a mistake, the former token file can be put back.
+        """
         if self._state.source == _digest(self._state.token):
             return
         self._kept = self._state
@@ -270,7 +283,7 @@ class Credential:
     # --- renewal ----------------------------------------------------------------------------------
 
     async def _attempt(self) -> float:
-        """Ask once. Returns the seconds until the next attempt."""
+        """Make one renewal request, and return the seconds until the next attempt."""
         response = await self._renew(self._state.token)
         self._report(response)
         if response.outcome is Outcome.VALID:
@@ -304,7 +317,7 @@ class Credential:
         return PAUSE_S_MIN
 
     def _report(self, response: TokenResponse) -> None:
-        """Log each kind of failure once. An outage is no news about a token that cannot be renewed anyway."""
+        """Log each kind of renewal failure once. An outage is not logged if renewal is already failing."""
         outcome, before = response.outcome, self._reported
         if outcome is before or (outcome is Outcome.UNREACHABLE and before not in (None, Outcome.VALID)):
             return

@@ -44,7 +44,7 @@ def load_issuer(path: Path) -> Issuer | None:
 
 
 def save_issuer(options: Options) -> None:
-    """Keep the control plane that has just issued a token, unless flags name it. Raises Unwritable."""
+    """Save the addresses and CA of the token's issuer, unless flags specify them. Raises Unwritable."""
     if options.issuer_file is None:
         return
     issuer = Issuer(

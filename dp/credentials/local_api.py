@@ -1,4 +1,4 @@
-"""Checks who serves a plain API on this machine, before a runner takes a control plane and its CA from there.
+"""Checks which user serves a local plain-HTTP API, before a runner trusts it for control-plane addresses and a CA.
 
 Any user can listen on a free port, and whoever configures Envoy can act as the user that runs it.
 """

@@ -19,7 +19,7 @@ HEDGE_S: Final = 1.0
 
 
 class Outcome(IntEnum):
-    """If control planes answer differently, the first of these counts."""
+    """The outcome of a token renewal. If control planes disagree, the lowest value wins."""
 
     VALID = 0
     IMPOSSIBLE = 1
@@ -29,7 +29,13 @@ class Outcome(IntEnum):
 
 
 class TokenResponse(NamedTuple):
-    """text: the token if it is VALID, otherwise the reason. The times are seconds from now."""
+    """The result of a token renewal request.
+
+    Attributes:
+        text: The token if the outcome is VALID; otherwise the reason for the failure.
+        renew_in_s: The seconds until the next renewal is due.
+        expires_in_s: The seconds until the token expires.
+    """
 
     outcome: Outcome
     text: str
@@ -38,7 +44,7 @@ class TokenResponse(NamedTuple):
 
 
 class Renewer:
-    """A client of all control planes."""
+    """Sends hedged token renewal requests to the control planes."""
 
     def __init__(self, options: Options) -> None:
         self._options = options

@@ -29,9 +29,12 @@ _MOUNTS = Path("/proc/self/mounts")
 
 @dataclass(frozen=True, slots=True, repr=False)
 class State:
-    """source: the SHA-256 of the token or join token from which `token` descends.
+    """The token state that survives a runner's restart.
 
-    secret: identifies this machine's enrollment, so that it can be repeated. saved_s: Unix seconds.
+    Attributes:
+        source: The SHA-256 of the token or join token from which the current token was obtained.
+        secret: Identifies this host's enrollment, so that it can be repeated.
+        saved_s: The time of saving, in Unix seconds.
     """
 
     source: str = ""
@@ -41,14 +44,22 @@ class State:
 
 
 class Place(NamedTuple):
-    """key: encrypts the file; None for plain text."""
+    """A possible location of a state file.
+
+    Attributes:
+        key: The file's encryption key; None for plain text.
+    """
 
     path: Path
     key: bytes | None = None
 
 
 class StateFile:
-    """places: in the order of preference. volatile: the directory that may be gone after a reboot.
+    """Loads and saves the token state.
+
+    Args:
+        places: The possible locations, in order of preference.
+        volatile: The directory that may be gone after a reboot.
 
     Attributes:
         ephemeral_dir: The directory of the newest state, if a reboot or a new container may lose it; otherwise None.
@@ -67,7 +78,7 @@ class StateFile:
         for place in self._places:
             try:
                 kept = json.loads(read_own_file(place))
-                source, token, secret = (str(kept[each]) for each in ("source", "token", "secret"))
+                source, token, secret = (str(kept[field]) for field in ("source", "token", "secret"))
                 state = State(source, token, secret, float(kept["saved_s"]))
                 if state.saved_s > newest.saved_s:
                     newest = state
@@ -120,7 +131,11 @@ class StateFile:
 
 
 def is_ephemeral(directory: Path, mounts: str) -> bool:
-    """Return whether a directory is in memory, or in a container's own file system. mounts: as in fstab(5)."""
+    """Return whether a directory is in memory, or in a container's own file system.
+
+    Args:
+        mounts: The mount table, in the format of fstab(5).
+    """
     types = {}
     for line in mounts.splitlines():
         _, mount_point, file_system, *_ = line.split(" ")
@@ -145,7 +160,7 @@ def read_own_file(place: Place) -> bytes:
 
 
 def file_name(options: Options) -> str:
-    """Several proxies may share a directory."""
+    """Return the state file's name. It includes the proxy's name, because proxies may share a directory."""
     return quote(f"{options.mesh or options.proxy_type}.{options.name}", safe="")[:200] + ".credential"
 
 
@@ -154,7 +169,11 @@ def _is_mounted_read_only(directory: Path) -> bool:
 
 
 def state_file(options: Options, cache_key: bytes | None = None) -> StateFile:
-    """Return the one of a runner. cache_key: if it has a cache. Raises BadInput if `--state-dir` cannot be written."""
+    """Return a runner's token state file. Raises BadInput if `--state-dir` cannot be written.
+
+    Args:
+        cache_key: The cache's encryption key, if the runner has a cache.
+    """
     name, places = file_name(options), []
     if options.state_dir is not None:
         with contextlib.suppress(OSError):

@@ -1,4 +1,4 @@
-"""What the DNS server has done, for metrics and for the diagnosis."""
+"""The DNS server's query statistics, for metrics and diagnostics."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from typing import Final
 from dp.dns.message import AAAA, A
 
 TYPES: Final = {A: "A", AAAA: "AAAA"}
-# Seconds. Kuma's runner has the same.
+# Histogram bucket bounds in seconds, as in kuma-dp.
 REQUEST_BOUNDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 READY_BOUNDS: Final = (0.1, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
-# Lookups of a name keep failing if they have for REPEATED_S, without a pause of FORGOTTEN_S.
+# A mesh name is reported once its lookups have failed for REPEATED_S, without a pause of FORGOTTEN_S.
 REPEATED_S, FORGOTTEN_S, MISSES_MAX = 5.0, 30.0, 32
 # The same for all other names. A single lookup, with the retries of its client, takes up to 10 s.
 RESOLVER_FAILING_S, RESOLVER_FORGOTTEN_S = 12.0, 90.0
@@ -20,7 +20,11 @@ _OF_MESH: Final = (b"\4mesh\0", b"\4mesh\5local\0")
 
 
 class Durations:
-    """How many took how long. counts: up to each bound, and those above the last."""
+    """A histogram of durations in seconds.
+
+    Attributes:
+        counts: The non-cumulative count of each bucket. The last one is for values above all bounds.
+    """
 
     def __init__(self, bounds: tuple[float, ...]) -> None:
         self.bounds = bounds
@@ -33,8 +37,14 @@ class Durations:
 
 
 class Counts:
-    """queries: by type and source (local or upstream). codes: answers by response code. failed: queries that no name
-    server answered. ready: from the start until the control plane's first table."""
+    """The DNS server's counters and histograms.
+
+    Attributes:
+        queries: The number of queries by type and source (local or upstream).
+        codes: The number of responses by response code.
+        failed: The number of queries that no name server answered.
+        ready: The time from the start until the control plane's first table arrived.
+    """
 
     def __init__(self) -> None:
         self.queries: Counter[tuple[str, str]] = Counter()
@@ -62,7 +72,7 @@ class Misses:
     def add(self, name: bytes, now: float) -> None:
         """Note a lookup that failed."""
         if name.endswith(_OF_MESH):
-            self._times = {each: at for each, at in self._times.items() if now - at[1] < FORGOTTEN_S}
+            self._times = {missed: at for missed, at in self._times.items() if now - at[1] < FORGOTTEN_S}
             if name in self._times or len(self._times) < MISSES_MAX:
                 self._times[name] = self._times.get(name, (now, now))[0], now
 
@@ -82,7 +92,11 @@ class ResolverHealth:
         self._first = self._last = 0.0
 
     def add(self, name: bytes, error: str, now: float) -> None:
-        """Note the result of a forwarded lookup. `error` is "" for any answer about the name, including a denial."""
+        """Record the result of a forwarded lookup.
+
+        Args:
+            error: The reason for a failure; "" for any answer about the name, including NXDOMAIN.
+        """
         if name.endswith(_OF_MESH):
             return  # no name server needs to know these
         if not (error and self._error) or now - self._last >= RESOLVER_FORGOTTEN_S:

@@ -22,21 +22,25 @@ _FORGET: Final = b"FDSTOREREMOVE=1\nFDNAME=dns"
 
 
 class KeptSockets:
-    """sockets: one for UDP and one for TCP at each address; at first those of the runner before."""
+    """The DNS server's listening sockets, with copies in systemd's file descriptor store.
+
+    Attributes:
+        sockets: A UDP and a TCP socket for each address; initially those inherited from the previous runner.
+    """
 
     def __init__(self) -> None:
         self.sockets = list(_inherited())
 
     def bind(self, wanted: Set[tuple[str, int]]) -> None:
         """Have sockets at exactly these addresses and ports. Raises Busy after it has bound all that it can."""
-        needless = [each for each in self.sockets if each.getsockname()[:2] not in wanted]
-        self.sockets = [each for each in self.sockets if each not in needless]
+        needless = [bound for bound in self.sockets if bound.getsockname()[:2] not in wanted]
+        self.sockets = [bound for bound in self.sockets if bound not in needless]
         for sock in needless:
             sock.close()
         if needless:
             notify(_FORGET, ())
         unkept, errors = list(self.sockets) if needless else [], []
-        for address, port in sorted(wanted - {each.getsockname()[:2] for each in self.sockets}):
+        for address, port in sorted(wanted - {bound.getsockname()[:2] for bound in self.sockets}):
             try:
                 sockets = listening_sockets([address], port)
             except Busy as error:

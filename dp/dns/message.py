@@ -1,4 +1,4 @@
-"""DNS messages with one question (RFC 1035, RFC 6891), as far as a server needs them that forwards all else unchanged.
+"""Parses and builds single-question DNS messages (RFC 1035, RFC 6891), as far as a forwarding server needs to.
 
 Names stay as they are on the wire, so a query is answered in microseconds.
 """
@@ -30,7 +30,13 @@ _DNSSEC_OK: Final = 0x80
 
 
 class Question(NamedTuple):
-    """name: as on the wire, in lower case. type: type and class. end: where the question ends."""
+    """The question section of a DNS query.
+
+    Attributes:
+        name: The name in wire format, in lower case.
+        type: The four bytes of QTYPE and QCLASS.
+        end: The offset of the first byte after the question.
+    """
 
     name: bytes
     type: bytes
@@ -41,7 +47,7 @@ class Question(NamedTuple):
 
 
 class Invalid(ValueError):
-    """Not a query."""
+    """The message is not a valid DNS query."""
 
 
 def wire(name: str) -> bytes:
@@ -54,12 +60,12 @@ def wire(name: str) -> bytes:
 
 
 def text(name: bytes) -> str:
-    """Return a name from the wire, for people."""
+    """Convert a name from wire format to printable, dotted text."""
     labels = []
     while length := name[0]:
         labels.append(name[1 : 1 + length].decode("ascii", "backslashreplace"))
         name = name[1 + length :]
-    return "".join(each if each.isprintable() else "?" for each in ".".join(labels))
+    return "".join(character if character.isprintable() else "?" for character in ".".join(labels))
 
 
 def question_of(message: bytes) -> Question:
@@ -79,12 +85,16 @@ def question_of(message: bytes) -> Question:
 
 
 def is_lookup(message: bytes) -> bool:
-    """Return whether it asks for records, and not for a change of the zone, for example."""
+    """Return whether the message is a standard query, and not another operation such as a zone update."""
     return not message[2] & _OPERATION
 
 
 def record(address: bytes, ttl_s: int) -> bytes:
-    """Return an answer that refers to the name of the question. address: 4 or 16 bytes."""
+    """Return an A or AAAA record for the question's name.
+
+    Args:
+        address: A packed IP address of 4 or 16 bytes.
+    """
     kind = A if len(address) == 4 else AAAA
     return _QUESTION_NAME + kind + ttl_s.to_bytes(4, "big") + len(address).to_bytes(2, "big") + address
 
@@ -92,8 +102,10 @@ def record(address: bytes, ttl_s: int) -> bytes:
 def response(
     query: bytes, question: Question, records: bytes = b"", code: int = 0, *, by_tcp: bool = False
 ) -> bytes:
-    """An answer with address records of one type. By UDP, one that exceeds what the client can take is cut, and marked,
-    so that the client asks by TCP."""
+    """Build a response with address records of one type.
+
+    Over UDP, one that exceeds the client's size limit is truncated and flagged, so that the client retries over TCP.
+    """
     room, extension = _extension(query, question.end)
     size = _RECORD_BYTES + records[_ADDRESS_BYTES] if records else 1
     flags = _RESPONSE | query[2] & (_OPERATION | _DESIRED) | (0 if code else _AUTHORITATIVE)
@@ -125,14 +137,17 @@ def _extension(query: bytes, end: int) -> tuple[int, bytes]:
 
 
 def refusal(message: bytes) -> bytes | None:
-    """Return the answer to what is no valid query; None for responses, which could go back and forth."""
+    """Return a FORMERR response to an invalid query; None for a message that is too short, or itself a response.
+
+    Answering responses could cause a loop.
+    """
     if len(message) < HEADER_BYTES or message[2] & _RESPONSE:
         return None
     return message[:2] + bytes((_RESPONSE | message[2] & _OPERATION, FORMAT_ERROR)) + bytes(8)
 
 
 def truncate_for_udp(query: bytes, question: Question, answer: bytes) -> bytes:
-    """Return a server's answer for a client by UDP: one that is too long becomes a request to ask by TCP."""
+    """Return an upstream response for a UDP client; if it is too long, an empty one with the TC flag."""
     end = question.end
     if len(answer) <= UDP_BYTES or len(answer) <= int.from_bytes(_announced(query, end), "big"):
         return answer

@@ -26,7 +26,13 @@ _NAME: Final = re.compile(r"[a-z0-9_.-]{1,253}")
 
 
 class NameRequests:
-    """socket: where Envoy serves the table. table: returns the present one. receive: takes a new document."""
+    """Requests unknown mesh names from the control plane, and holds their DNS queries meanwhile.
+
+    Args:
+        socket: The Unix socket at which Envoy serves the name table.
+        table: Returns the current table.
+        receive: Called with each new table document.
+    """
 
     def __init__(self, socket: str, table: Callable[[], Table], receive: Callable[[bytes], None]) -> None:
         self._address, self._table, self._receive = Address(path=socket), table, receive
@@ -37,8 +43,11 @@ class NameRequests:
         self._tag = ""
 
     def ask(self, name: bytes, then: Callable[[], None]) -> bool:
-        """Call `then` when the table tells whether a name exists, or after WAIT_S. Returns False, and does not call it,
-        if there is nothing to ask, or no room."""
+        """Request a name. Returns False, without a callback, if no request is needed or a limit is reached.
+
+        Args:
+            then: Called once the table tells whether the name exists, or after WAIT_S.
+        """
         has_room = len(self._waiting) < WAITING_MAX and (
             name in self._unanswered or len(self._unanswered) < UNANSWERED_MAX
         )
@@ -75,7 +84,10 @@ class NameRequests:
                 pause_s = min(1.5 * pause_s, PAUSE_S_MAX)
 
     async def _get(self, path: str, headers: dict[str, str]) -> bytes:
-        """On a new connection: an open one would stay with the former version of the listener."""
+        """Return a document from Envoy; empty unless the status is 200.
+
+        Each request uses a new connection, because an open one would stay with the former version of the listener.
+        """
         response = await request_async(
             self._address, "GET", path, headers=headers, timeout_s=TIMEOUT_S, limit_bytes=DOCUMENT_BYTES_MAX
         )

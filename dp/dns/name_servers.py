@@ -19,7 +19,8 @@ _SEARCH = re.compile(r"^\s*(?:search|domain)\s+([^\n#;]+)", re.MULTILINE)
 class NameServers:
     """The name servers of resolv.conf, which is read again when it has changed.
 
-    search: the domains that clients append to names, as of the last call of `listed`.
+    Attributes:
+        search: The domains that clients append to names, as of the last call of `listed`.
     """
 
     PATH: Final = "/etc/resolv.conf"
@@ -67,7 +68,7 @@ class NameServers:
                     text = self._path.read_text(errors="replace")
                     self._servers = list(filter(_is_address, _SERVER.findall(text)))[:SERVERS_MAX]
                     self.search = [
-                        each.strip(".") for each in " ".join(_SEARCH.findall(text)).lower().split()
+                        domain.strip(".") for domain in " ".join(_SEARCH.findall(text)).lower().split()
                     ]
                     self._seen = (state.st_mtime_ns, state.st_ino)
             except OSError:

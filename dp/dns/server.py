@@ -48,7 +48,12 @@ _PROBE: Final = Table(Document([Entry(PROBE_NAME, [PROBE_ADDRESS])], ttl=0))
 
 
 class DnsServer:
-    """table: replaced as a whole when the names change. ask: see NameRequests.ask."""
+    """Answers queries for mesh names, and forwards all others.
+
+    Attributes:
+        table: The mesh names. It is replaced as a whole when they change.
+        ask: Requests an unknown name from the control plane; see NameRequests.ask.
+    """
 
     def __init__(self, upstream: Upstream, table: Table | None = None) -> None:
         self.table = table or Table()
@@ -120,7 +125,7 @@ class DnsServer:
     def _ask_upstream(
         self, query: bytes, question: Question, reply: Callable[[bytes], None], *, by_tcp: bool
     ) -> None:
-        """Call `reply` with the answer of the host's name servers. A name of the mesh exists, whatever they say."""
+        """Forward a query to the host's name servers. For a known mesh name, an error becomes an empty answer."""
 
         def done(answer: bytes, reason: str) -> None:
             if not answer:
@@ -181,7 +186,7 @@ class DnsServer:
     # --- TCP ---------------------------------------------------------------------------------------
 
     async def _serve_client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Queries by TCP: each has its length before it."""
+        """Serve the length-prefixed queries of one TCP connection."""
         if self._clients >= CLIENTS_MAX:
             writer.close()
             return
@@ -215,7 +220,10 @@ class DnsServer:
 
 
 def _report_destinations(listening: socket.socket) -> None:
-    """A socket for all addresses must answer from the one that was asked: redirection is undone only for that."""
+    """Enable packet info on a wildcard socket, so that it can respond from the address that was queried.
+
+    The kernel reverses the redirection only for that address.
+    """
     address = listening.getsockname()[0]
     if address == "0.0.0.0":
         listening.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
@@ -226,9 +234,10 @@ def _report_destinations(listening: socket.socket) -> None:
 def _send(
     listening: socket.socket, client: Any, received: list[tuple[int, int, bytes]], answer: bytes
 ) -> None:
-    """Send an answer; one for which there is no room is lost, and the client asks again.
+    """Send a UDP response. If the socket's buffer is full, it is dropped, and the client retries.
 
-    received: the query's in_pktinfo or in6_pktinfo, whose address is used, and whose interface is left to routing.
+    Args:
+        received: The query's in_pktinfo or in6_pktinfo. Its address is used, and the interface is left to routing.
     """
     source = [
         (level, kind, bytes(4) + info[4:] if level == socket.IPPROTO_IP else info[:16] + bytes(4))

@@ -30,7 +30,11 @@ NAMES_S: Final = 15.0
 
 
 class NameService:
-    """Answers at first with the names that were known when the runner stopped. directory: the work directory."""
+    """Runs the DNS server, which starts with the names that the previous runner saved.
+
+    Args:
+        directory: The work directory.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._name_servers = NameServers()
@@ -55,7 +59,7 @@ class NameService:
             )
 
     async def listen(self, settings: Settings, installed: Installed | None) -> None:
-        """Listen as the settings say, and also wherever the rules lead: else the host would lose all names.
+        """Listen on the configured port and on that of the installed rules, without which the host has no DNS.
 
         Does nothing if it listens there already. Raises Busy if a port is in use; the others are served.
         """
@@ -69,7 +73,7 @@ class NameService:
             path = rules["dns"]["resolvConfigPath"] if path == NameServers.PATH else path
         self._name_servers.use(path, (installed.name_servers or ()) if installed else ())
         addresses = ["0.0.0.0", "::"] if networks else ["127.0.0.1", "::1"]
-        wanted = {(each, port) for each in addresses[: 1 + (ipv6 and self._has_ipv6)] for port in ports}
+        wanted = {(address, port) for address in addresses[: 1 + (ipv6 and self._has_ipv6)] for port in ports}
         if wanted == self._listening:
             return
         self._listening = set()
@@ -78,7 +82,7 @@ class NameService:
             self._sockets.bind(wanted)
             self._listening = wanted
         finally:
-            await self.server.start([each.dup() for each in self._sockets.sockets])
+            await self.server.start([sock.dup() for sock in self._sockets.sockets])
 
     def close(self) -> None:
         """Stop serving."""
@@ -87,17 +91,17 @@ class NameService:
         self._sockets.close()
 
     def awaited(self) -> str:
-        """Return what the proxy lacks to be ready; "" if nothing."""
+        """Return the reason why DNS delays the proxy's readiness; "" if it does not."""
         is_early = time.monotonic() < self._started_s + NAMES_S
         return (
             "the names of the mesh" if is_early and not (self._has_received or len(self.server.table)) else ""
         )
 
     def unknown_name(self) -> str:
-        """Return a name of the mesh whose lookups keep failing; "" if there is none, or clients may have guessed it."""
+        """Return a mesh name whose lookups keep failing; "" if there is none, or it ends in a search domain."""
         name = self.server.misses.repeated(time.monotonic())
         is_guessed = (
-            any(text(name).endswith(f".{each}") for each in self._name_servers.search) if name else True
+            any(text(name).endswith(f".{domain}") for domain in self._name_servers.search) if name else True
         )
         return "" if is_guessed or name in self.server.table or not self._has_received else text(name)
 

@@ -27,7 +27,12 @@ class Entry(msgspec.Struct):
 
 
 class OnDemand(msgspec.Struct):
-    """domains: in which the records are incomplete. asked: names in them that have a record if they exist."""
+    """The state of on-demand name loading.
+
+    Attributes:
+        domains: The domains whose records are incomplete.
+        asked: The names in them that were already requested, and so have a record if they exist.
+    """
 
     domains: list[str] = []
     asked: list[str] = []
@@ -50,7 +55,7 @@ class Document(msgspec.Struct, rename="camel"):
 
 
 class Table:
-    """Answers by name and type, ready to be sent. Raises ValueError for what is no name or address.
+    """Encoded DNS records by name and type. Raises ValueError for an invalid name or address.
 
     Attributes:
         routable_addresses: The virtual IPs outside the reserved ranges, such as the cluster IPs of Kubernetes.
@@ -87,8 +92,7 @@ class Table:
         return is_unknown and text(name) not in self._asked
 
     def find(self, name: bytes, kind: bytes) -> bytes | None:
-        """The address records for a name and type; empty if it has no address of this type, None if somebody else has
-        to be asked."""
+        """Return the encoded address records; empty if the name has none of this type, None to forward the query."""
         records = self._records.get(name)
         if records is None:
             return None

@@ -35,19 +35,19 @@ WAITING_MAX: Final = 500
 _ASK_ANOTHER: Final = frozenset({SERVER_FAILURE, NOT_IMPLEMENTED, REFUSED})
 
 
-# Takes an answer; or none, and the reason.
+# Called with a response; or with empty bytes and the reason for the failure.
 Done = Callable[[bytes, str], None]
 
 
 class Way(NamedTuple):
-    """How a server is asked."""
+    """A name server, and the transport over which it is queried."""
 
     server: str
     by_tcp: bool
 
 
 class Upstream:
-    """Asks the servers; at most WAITING_MAX queries at once."""
+    """Queries the host's name servers, with at most WAITING_MAX concurrent queries."""
 
     def __init__(self, servers: NameServers, port: int = PORT) -> None:
         self._servers = servers
@@ -56,7 +56,7 @@ class Upstream:
         # The event loop takes 20 us to add a socket and remove it, which is most of the work for a query.
         self._waiting: select.epoll | None = None
         self._readers: dict[int, Callable[[], None]] = {}
-        # How often in a row a way led to no answer, and when it did last.
+        # By server and transport: the number of consecutive unanswered queries, and the time of the last.
         self._missed: dict[Way, tuple[int, float]] = {}
 
     def ask(self, query: bytes, question: Question, done: Done, *, by_tcp: bool = False) -> None:
@@ -101,7 +101,7 @@ class Upstream:
 
     def has_sent(self, query: bytes, client: tuple[Any, ...]) -> bool:
         """Return whether a query is one of ours, which the host redirected back to us."""
-        return any(each.query == query and each.is_at(client) for each in self._attempts)
+        return any(attempt.query == query and attempt.is_at(client) for attempt in self._attempts)
 
     def _ways(self, servers: Iterable[str], *, by_tcp: bool) -> list[Way]:
         ways = [Way(server, kind) for kind in ((True,) if by_tcp else (False, True)) for server in servers]
@@ -114,7 +114,7 @@ class Upstream:
         return count >= MISSES and time.monotonic() - last_s < AVOID_S
 
     def ended(self, attempt: _Attempt, answered: Way | None, missed: Iterable[Way]) -> None:
-        """Note which ways led to an answer, and which did not."""
+        """Record a finished query, and which servers and transports did or did not respond."""
         self._attempts.discard(attempt)
         for way in missed:
             if len(self._missed) > 2 * SERVERS_MAX:
@@ -145,7 +145,7 @@ class Upstream:
 
 
 class _Attempt:
-    """One query: the next way is tried when the ones before have not led to an answer yet."""
+    """One forwarded query, which tries further servers and transports while it has no response."""
 
     def __init__(
         self, upstream: Upstream, query: bytes, question: Question, ways: list[Way], done: Done
@@ -162,15 +162,15 @@ class _Attempt:
         self._timer: asyncio.TimerHandle | None = None
         self._missed: list[Way] = []
         self._reason = ""
-        # A server's answer that it cannot help, for the case that no other can.
+        # A server's error response, which is returned if no other server does better.
         self._failure = b""
 
     def is_at(self, client: tuple[Any, ...]) -> bool:
-        """Return whether it waits at this address and port."""
-        return any(each.getsockname()[:2] == client[:2] for each in self._sockets.values())
+        """Return whether one of this query's UDP sockets has this local address and port."""
+        return any(sock.getsockname()[:2] == client[:2] for sock in self._sockets.values())
 
     def next(self) -> None:
-        """Try the next way, and arrange for the one after it."""
+        """Query the next server or transport, and set the timer for the one after it."""
         if self._timer is not None:
             self._timer.cancel()
         while self._ways:
@@ -239,13 +239,13 @@ class _Attempt:
     def _take(self, way: Way, message: bytes) -> None:
         if code_of(message) in _ASK_ANOTHER:
             self._failure = message
-            self._ways = [each for each in self._ways if each.server != way.server]
+            self._ways = [other for other in self._ways if other.server != way.server]
             self.next()
         else:
             self._end(way, message)
 
     def _end(self, way: Way | None, message: bytes) -> None:
-        self._upstream.ended(self, way, (each for each in self._missed if each != way))
+        self._upstream.ended(self, way, (missed for missed in self._missed if missed != way))
         self.close()
         self._done(message, self._reason)
 

@@ -53,13 +53,16 @@ def admin_address(bootstrap: bytes) -> Address:
 
 
 class Admin:
-    """Opens a connection per request: requests are rare, and Envoy may have exited in between."""
+    """An Envoy admin client.
+
+    It opens a connection per request: requests are rare, and Envoy may have exited in between.
+    """
 
     def __init__(self, address: Address) -> None:
         self._address = address
 
     async def request(self, method: str, path: str) -> tuple[int, str]:
-        """(status, body). Raises Failed if Envoy does not respond."""
+        """Send a request, and return its status and body. Raises Failed if Envoy does not respond."""
         response = await request_async(self._address, method, path, timeout_s=REQUEST_TIMEOUT_S)
         return response.status, response.text
 

@@ -28,7 +28,11 @@ STOP_GRACE_S = 1.5
 
 @dataclass(frozen=True)
 class Running:
-    """See the module. started: when the process started, in ticks of the kernel, as process IDs are reused."""
+    """The record of a running Envoy in envoy.json.
+
+    Attributes:
+        started: The process's start time in kernel ticks, because process IDs are reused.
+    """
 
     pid: int
     started: int
@@ -44,7 +48,7 @@ class Running:
 
 
 def request_id(request: Mapping[str, Any]) -> str:
-    """Identifies a bootstrap request. Ports that were free at the time do not count, nor does the token."""
+    """Return a digest of a bootstrap request, without the token and the ports that may be chosen at each start."""
     left_out = ("adminPort", "readinessPort", "dnsPort", "dataplaneToken", "dataplaneTokenPath")
     text = json.dumps({key: value for key, value in request.items() if key not in left_out}, sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()
@@ -94,7 +98,7 @@ class Adopted:
         self._exited.set()
 
     async def wait(self) -> int:
-        """Wait for its end. Only the process that started it knows its status."""
+        """Wait for the process to exit, and return 0: only its parent can know the real status."""
         await self._exited.wait()
         return 0
 

@@ -1,4 +1,4 @@
-"""How an Envoy stops without breaking requests: others learn of it, then it refuses new ones and ends the open ones."""
+"""Stops Envoy gracefully: deregisters it, closes its listeners, and waits for its open connections."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from mesh.tasks.concurrency import race
 log = logging.getLogger("raftmesh.dp")
 
 DRAIN_POLL_S: Final = 0.2
-# After this time Envoy's check of itself has a new result; and the proxies that use it know the result after this time.
+# The time until Envoy's own health check has a new result, and the time until its callers know that result.
 CHECKED_S: Final = 1.5
 TOLD_S: Final = 0.5
-# For the deregistration, if half of the drain time is less: longer than an election.
+# The minimum timeout of a deregistration, which otherwise gets half of the drain time. It outlasts an election.
 DEREGISTRATION_TIMEOUT_S: Final = 3.0
 # After the deregistration, Envoy serves until nothing has arrived for this long.
 QUIET_S: Final = 1.5
@@ -143,13 +143,15 @@ async def _callers_have_left(admin: Admin) -> bool:
 def arrivals(statistics: str, listeners: str) -> int:
     """Return a number that grows with each connection and response of a listener for other proxies and clients.
 
-    statistics, listeners: in Envoy's text formats.
+    Args:
+        statistics: Envoy's `/stats`, as text.
+        listeners: Envoy's `/listeners`, as text.
     """
     return sum(_for_callers(statistics, listeners).values())
 
 
 def open_requests(statistics: str, listeners: str) -> int:
-    """Return the number of HTTP requests in progress at the listeners of `arrivals`."""
+    """Return the number of HTTP requests in progress at the listeners for other proxies and clients."""
     prefixes = (
         name.partition(".http.")[2].rpartition(".")[0] for name in _for_callers(statistics, listeners)
     )

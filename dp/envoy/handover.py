@@ -109,7 +109,7 @@ class Handovers:
         old = Generation(self._directory, old_state)
         new = Generation(self._directory, State(envoy.pid, started_at(envoy.pid), admin_path))
         log.info("envoy: starting process %d to take over from process %d", envoy.pid, running.pid)
-        complaints = _Complaints(self._directory, envoy.pid)
+        complaints = _LoggedErrors(self._directory, envoy.pid)
         try:
             await self._prepare(old)
             self._configure(new, envoy, bootstrap, config, [run_id, *self.draining_run_ids()])
@@ -170,7 +170,7 @@ class Handovers:
         envoy.configure(with_new_run_id(with_metadata(config, {PREDECESSORS: predecessors}), new.folder))
 
     async def _retire(self, old: Generation) -> None:
-        """Take the new connections from a replaced Envoy, and begin its drain."""
+        """Steer new connections away from a replaced Envoy, and begin its drain."""
         deadline = old.state.deadline
         if deadline is None:
             deadline = time.monotonic()
@@ -225,7 +225,7 @@ async def _steer(pid: int, numbers: range) -> str:
     return ""
 
 
-async def _verdict(envoy: Envoy, admin: Admin, complaints: _Complaints, timeout_s: float) -> str:
+async def _verdict(envoy: Envoy, admin: Admin, complaints: _LoggedErrors, timeout_s: float) -> str:
     """Return why the new Envoy cannot take over, or "" as soon as it can."""
     deadline = time.monotonic() + timeout_s
     live_since = math.inf
@@ -243,7 +243,7 @@ async def _verdict(envoy: Envoy, admin: Admin, complaints: _Complaints, timeout_
     return f"did not get its configuration within {timeout_s:g} s"
 
 
-class _Complaints:
+class _LoggedErrors:
     """The warnings and errors that one Envoy writes to the shared log from now on."""
 
     def __init__(self, work_dir: Path, pid: int) -> None:
@@ -252,7 +252,7 @@ class _Complaints:
         self._lines: list[str] = []
 
     def last_with(self, text: str) -> str:
-        """Return the last one that contains a text, or ""."""
+        """Return the last warning or error that contains a text, or ""."""
         self._lines += self._pattern.findall(self._tail.read())
         return next((line[:500] for line in reversed(self._lines) if text in line), "")
 

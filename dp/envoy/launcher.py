@@ -37,7 +37,7 @@ from raftmesh_api.version import installed_version
 log = logging.getLogger("raftmesh.dp")
 
 
-# A control plane that responds later has a problem, and the Dataplane may have one, too.
+# Without a bootstrap after this time, the runner validates the Dataplane itself, since it may be invalid.
 PROMPT_S = 1.0
 # How long a runner asks for a new bootstrap while an Envoy serves without its metrics and access logs.
 REPLACEMENT_S = 10.0
@@ -46,7 +46,7 @@ Declare = Callable[[Mapping[str, Any] | None], Options]
 
 
 def _overrides(options: Options) -> object:
-    """What a bootstrap request says about the ports for redirected traffic."""
+    """Return the redirection settings with which a bootstrap request overrides the Dataplane's, or None."""
     return redirection_of(options) if options.redirection and options.overrides_dataplane else None
 
 
@@ -118,9 +118,11 @@ class Launcher:
             await stop_agents(self._directory)
 
     async def bootstrap(self, declare: Declare, cached: Bootstrap | None = None) -> Bootstrap:
-        """Return the bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError.
+        """Return a new bootstrap, or that of the adopted Envoy. Raises RunnerError.
 
-        declare: returns the options for a Dataplane's networking. cached: for the case that no control plane answers.
+        Args:
+            declare: Returns the options for a Dataplane's `networking`.
+            cached: The fallback if no control plane responds.
         """
         running = left_running(self._directory)
         known = running or cached
@@ -248,7 +250,7 @@ class Launcher:
             self._request = request_id(request | relayed | command | flags)
 
     async def _fetched(self, timeout_s: float) -> Bootstrap:
-        """The control plane's response. If there is none, the error may be in the Dataplane: BadInput names it."""
+        """Fetch the bootstrap. If it is late or denied, validate the Dataplane locally, which may raise BadInput."""
         options = replace(self._options, bootstrap_timeout_s=timeout_s)
         fetching = asyncio.ensure_future(fetch_bootstrap(options, self._version, time.monotonic))
         try:
@@ -261,7 +263,11 @@ class Launcher:
             fetching.cancel()
 
     async def start(self, config: Mapping[str, Any]) -> Process:
-        """Start Envoy, except the first time if it runs. config: its bootstrap. Raises EnvoyFailed."""
+        """Start Envoy; the first call returns the one that already serves, if any. Raises EnvoyFailed.
+
+        Args:
+            config: Envoy's bootstrap.
+        """
         assert self._bootstrap is not None
         self._crashes.report()
         if self._serving is not None:

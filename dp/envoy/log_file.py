@@ -15,7 +15,7 @@ BYTES_MAX = 10 << 20
 CHECK_S = 10.0
 LAST_LINES = 5
 TAIL_BYTES_MAX = 1 << 20
-# Also of access logs. With Envoy's 10 s, a refused stream would be noticed late.
+# Envoy's flush interval, also for access logs. With the default of 10 s, a rejected stream would be noticed late.
 FLUSH_MS = 1000
 
 
@@ -26,7 +26,7 @@ def arguments(path: Path) -> list[str]:
 
 
 async def bound(path: Path, limit_bytes: int = BYTES_MAX) -> None:
-    """Move what exceeds the limit to one older file, until cancelled. Envoy goes on writing to the same file."""
+    """Rotate the log by copying and truncating it whenever it exceeds the limit, until cancelled."""
     while True:
         if path.exists() and path.stat().st_size > limit_bytes:
             import shutil  # rarely needed
@@ -76,7 +76,7 @@ async def show(tail: Tail) -> None:
 
 
 def last_lines(path: Path) -> str:
-    """Return what Envoy said last."""
+    """Return the last LAST_LINES lines of Envoy's log; "" if it cannot be read."""
     try:
         with open(path, "rb") as file:
             file.seek(max(0, path.stat().st_size - (16 << 10)))

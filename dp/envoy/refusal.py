@@ -35,7 +35,11 @@ _OF_TOKEN = re.compile("token|signing key", re.IGNORECASE)
 
 @dataclass(slots=True)
 class Refusals:
-    """The refusals since Envoy was last connected. reason: of the last one, while they last; otherwise ""."""
+    """The rejected xDS streams since Envoy was last connected.
+
+    Attributes:
+        reason: The reason for the last rejection, while rejections persist; otherwise "".
+    """
 
     reason: str = ""
     first_s: float = 0.0
@@ -45,7 +49,12 @@ class Refusals:
     _interrupted_s: float = 0.0
 
     def observe(self, reasons: Sequence[str], is_connected: bool, now_s: float) -> None:
-        """reasons: of the streams that were refused since the last call. is_connected: whether one is open now."""
+        """Update the state with the result of one check.
+
+        Args:
+            reasons: The reason for each stream that was rejected since the last call.
+            is_connected: Whether a stream is open now.
+        """
         if reasons:
             self.first_s = self.first_s if self.count else now_s
             self.count, self._last = self.count + len(reasons), reasons[-1]
@@ -68,11 +77,17 @@ async def watch_refusals(
     *,
     yields_name: bool = False,
 ) -> str:
-    """Log a lasting refusal, and call `report` with its reason, and with "" when it is over.
+    """Watch Envoy's log for persistent rejections of its xDS stream, and log them.
 
-    remedy: for a refused token. Returns the reason once an Envoy without any configuration has been refused for
-    PATIENCE_S; one that has a configuration goes on serving, and this never returns.
-    yields_name: return at once if such an Envoy is refused because another machine has its name.
+    Args:
+        remedy: The advice for a rejected token.
+        report: Called with the reason for a persistent rejection, and with "" when it is over.
+        yields_name: Whether to return immediately if an unconfigured Envoy is rejected because another host has its
+            name.
+
+    Returns:
+        The reason, once an Envoy without any configuration has been rejected for PATIENCE_S. One that has a
+        configuration keeps serving, and then this never returns.
     """
     clock, tail, refusals, has_served = asyncio.get_running_loop().time, Tail(log_path), Refusals(), False
     while True:

@@ -19,7 +19,7 @@ FASTER: Final[Mapping[str, str]] = {
 
 
 def faster(bootstrap: bytes) -> bytes:
-    """Return the bootstrap with equivalent patterns."""
+    """Return the bootstrap with its slow stats tag patterns replaced by faster, equivalent ones."""
     for slow, fast in FASTER.items():
         bootstrap = bootstrap.replace(f"regex: {slow}\n".encode(), f"regex: {fast}\n".encode())
     return bootstrap

@@ -36,12 +36,12 @@ function envoy_on_response(response) end
 
 
 def can_read_token(envoy_version: str) -> bool:
-    """Return whether an Envoy of this version, such as "1.40.0", takes the filter."""
+    """Return whether an Envoy of this version, such as "1.40.0", supports the filter that reads the token file."""
     return release_of(envoy_version) >= ENVOY_MIN
 
 
 def can_poll_token(envoy_version: str) -> bool:
-    """Return whether an Envoy of this version takes the `secret_path` of `reading_token`."""
+    """Return whether an Envoy of this version can poll the token as a file-based SDS secret."""
     return release_of(envoy_version) >= _POLLING_ENVOY_MIN
 
 
@@ -71,14 +71,16 @@ def reading_token(
         edited.get("clusterManager", {}).get("loadStatsConfig"),
         tap_source(edited),
     )
-    services = [each for source in filter(None, sources) for each in source["grpcServices"]]
+    services = [grpc_service for source in filter(None, sources) for grpc_service in source["grpcServices"]]
     names = set()
     for service in (*services, *(sink["grpcService"] for sink in report_sinks(edited))):
         if "envoyGrpc" in service:
             names.add(service["envoyGrpc"]["clusterName"])
             if not keep_header:
                 others = [
-                    each for each in service.pop("initialMetadata", ()) if each["key"] != "authorization"
+                    header
+                    for header in service.pop("initialMetadata", ())
+                    if header["key"] != "authorization"
                 ]
                 service |= {"initialMetadata": others} if others else {}
     for cluster in edited.get("staticResources", {}).get("clusters", ()):
@@ -87,7 +89,9 @@ def reading_token(
             naming = options["httpFilters"][0]
             added = naming["typedConfig"]["mutations"]["requestMutations"]
             added[:] = [
-                each for each in added if keep_header or each["append"]["header"]["key"] != "authorization"
+                mutation
+                for mutation in added
+                if keep_header or mutation["append"]["header"]["key"] != "authorization"
             ]
             options["httpFilters"] = [naming, *token_filters(path, secret_path)]
         elif cluster["name"] in names:
@@ -103,13 +107,15 @@ def reading_token(
 def report_sinks(bootstrap: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return the configurations of the sinks that send the statistics of traffic to the control plane, to be edited."""
     configs = (sink.get("typedConfig", {}) for sink in bootstrap.get("statsSinks", ()))
-    return [each for each in configs if "x-raftmesh-node" in str(each.get("grpcService"))]
+    return [config for config in configs if "x-raftmesh-node" in str(config.get("grpcService"))]
 
 
 def tap_source(bootstrap: Mapping[str, Any]) -> dict[str, Any] | None:
     """Return the ApiConfigSource of the runtime layer TAP, to be edited."""
-    layers = (each for each in bootstrap.get("layeredRuntime", {}).get("layers", ()) if each["name"] == TAP)
-    return next((each["rtdsLayer"]["rtdsConfig"]["apiConfigSource"] for each in layers), None)
+    layers = (
+        layer for layer in bootstrap.get("layeredRuntime", {}).get("layers", ()) if layer["name"] == TAP
+    )
+    return next((layer["rtdsLayer"]["rtdsConfig"]["apiConfigSource"] for layer in layers), None)
 
 
 def token_filters(path: str, secret_path: str = "") -> list[dict[str, Any]]:

@@ -1,4 +1,4 @@
-"""What can be wrong with an installation, found before anything is installed."""
+"""Preflight checks, which run before a proxy is installed on a host."""
 
 from __future__ import annotations
 
@@ -30,14 +30,19 @@ _IPV6_PREFER_SRC_PUBLIC: Final = 2
 
 
 class Route(NamedTuple):
-    """The way to a control plane. own: this host's address on it. is_here: whether it is on this host."""
+    """The network route to a control plane.
+
+    Attributes:
+        own: This host's source address on the route.
+        is_here: Whether the control plane runs on this host.
+    """
 
     own: str
     is_here: bool
 
 
 def route_to(cp_address: str) -> Route:
-    """Raises BadInput if there is none."""
+    """Return the network route to a control plane's URL. Raises BadInput if there is none."""
     host, _, port = cp_address.removeprefix("https://").rpartition(":")
     try:
         addresses = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_DGRAM)
@@ -103,7 +108,7 @@ def check_owned_by_root(program: str) -> None:
         for name in ("cp", "dp", "mesh", "observe", "raftmesh", "raftmesh_api", "raftstore", "xds")
     ]
     trees += [Path(sys.prefix)] if sys.prefix != sys.base_prefix else []
-    searched = [Path(each) for each in sys.path if each and os.path.exists(each)]
+    searched = [Path(entry) for entry in sys.path if entry and os.path.exists(entry)]
     if writable := writable_by_others([Path(program), Path(sys.executable), *searched], trees):
         raise BadInput(
             f"{writable}: a user other than root can change it, and systemd would run raftmesh as root at each start; "
@@ -113,7 +118,7 @@ def check_owned_by_root(program: str) -> None:
 
 def writable_by_others(paths: Iterable[Path], trees: Iterable[Path] = ()) -> Path | None:
     """The first file or directory by which another user than root can change a path, or anything inside a tree."""
-    waiting = [each.absolute() for each in paths]
+    waiting = [given.absolute() for given in paths]
     for tree in trees:
         waiting += (Path(folder, name) for folder, _, names in os.walk(tree) for name in (".", *names))
     seen: set[Path] = set()

@@ -59,7 +59,7 @@ def _chains(hook: str, interface: str, ports: list[tuple[str, int]]) -> Iterator
 
 
 class FirewallTable:
-    """Keeps the table in place."""
+    """Keeps installed the nftables table that shows original destinations to the host's firewall."""
 
     def __init__(self) -> None:
         self._wanted = ""

@@ -20,7 +20,10 @@ _LOCK = threading.Lock()
 
 
 class OwnedTable:
-    """Uses libnftables, because the owner is a netlink socket, which the command `nft` would close."""
+    """A process-owned nftables table.
+
+    It uses libnftables, because the owner is a netlink socket, which the command `nft` would close.
+    """
 
     def __init__(self) -> None:
         # A ruleset that was saved with this table must still load at the next boot, so the name is never reused.

@@ -234,7 +234,7 @@ class Reconciler:
             self.obstacles.append(names.UNRESOLVED)
 
     def _observe(self, settings: Settings) -> object:
-        """Return a value that changes with anything that the full comparison reads. It runs far fewer programs."""
+        """Return a cheap snapshot of the host's redirection. While it stays equal, the full comparison is skipped."""
         dns = settings.redirect.dns
         recorded = record.read()
         return (
@@ -304,7 +304,10 @@ def _recorded_settings() -> Settings | None:
 
 
 def _close_bypassing(settings: Settings) -> None:
-    """Free the application's sockets. The rules drop their packets already, so a failure opens nothing."""
+    """Reset the connections that bypass the proxy, to free the application's sockets.
+
+    The rules already drop their packets, so a failure opens nothing.
+    """
     ports = declared_ports(settings)
     excluded = list(settings.redirect.inbound.exclude_ports_for_ips)
     if settings.ip_family_mode == "ipv4":
@@ -317,7 +320,7 @@ def _close_bypassing(settings: Settings) -> None:
 
 
 def _update_owned_table(owned_table: OwnedTable, settings: Settings) -> None:
-    """Keep the rules that bridge the moment until lost ones are installed again."""
+    """Update the fallback rules, which protect the host until lost rules are installed again."""
     host = Host(int(settings.kuma_dp_user), hardened=True)
     families = FAMILIES[settings.ip_family_mode]
     try:

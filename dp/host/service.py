@@ -44,9 +44,11 @@ START_S: Final = 120.0
 
 @dataclass(frozen=True)
 class Installation:
-    """What `raftmesh dp install` was asked for.
+    """The options of `raftmesh dp install`.
 
-    dataplane: the document of the Dataplane. root: the directory below which everything is written; tests change it.
+    Attributes:
+        dataplane: The Dataplane document.
+        root: The directory below which all files are written; tests change it.
     """
 
     program: str
@@ -129,7 +131,7 @@ def check_other(wanted: Installation) -> bool:
 
 
 def create_user() -> None:
-    """The user whose traffic is not redirected: nothing else may run as this user."""
+    """Create the proxy's user if it is missing. Its traffic is not redirected, so nothing else may run as it."""
     with contextlib.suppress(KeyError):
         pwd.getpwnam(DEFAULT_USER)
         return
@@ -153,7 +155,7 @@ def create_user() -> None:
 
 
 def write_files(wanted: Installation) -> None:
-    """Everything but the user. Files with the token can only be read by the proxy's user."""
+    """Write the proxy's configuration files and systemd units. Only the proxy's user can read the token."""
     directory = create_directory(wanted)
     settings = msgspec.structs.replace(wanted.redirection, kuma_dp_user=DEFAULT_USER)
     settings_path = f"{DIRECTORY}/transparent-proxy.yaml"
@@ -198,7 +200,10 @@ def _format_settings(settings: Settings) -> str:
 
 
 def _prepare_cache(wanted: Installation) -> list[str]:
-    """The runner's flags. Without its key, a cache of an earlier installation cannot be read any more."""
+    """Create or delete the cache's key, and return the runner's cache flags.
+
+    Without its key, the cache of an earlier installation can no longer be read.
+    """
     key = wanted.path(DIRECTORY) / "cache.key"
     if not wanted.has_cache:
         key.unlink(missing_ok=True)
@@ -304,7 +309,7 @@ def is_booted() -> bool:
 
 
 def systemctl_path() -> str:
-    """Raises CannotInstall if systemd does not manage this host."""
+    """Return the path of systemctl. Raises CannotInstall if systemd does not manage this host."""
     systemctl = find("systemctl")
     if systemctl is None or not is_booted():
         raise CannotInstall(

@@ -50,7 +50,7 @@ _FIREWALLS: Final = (
     "firewalld.service"
 )
 
-# Otherwise, systemd ends the runner with SIGTERM, and Envoy is drained.
+# On a restart, this kills only the runner. Otherwise, systemd stops the runner with SIGTERM, and Envoy is drained.
 _STOP: Final = (
     f"+/bin/sh -c 'if systemctl list-jobs --no-legend {PROXY}.service | grep -qw restart; "
     "then kill -KILL ${MAINPID}; fi'"
@@ -70,7 +70,7 @@ def proxy(
     *,
     preserves_client_address: bool = False,
 ) -> str:
-    """Return the service. program: its absolute path. run: its arguments that run the proxy."""
+    """Return the proxy's systemd unit, which runs a program (an absolute path) with the given arguments."""
     capabilities = "CAP_NET_BIND_SERVICE"
     if preserves_client_address:
         capabilities += " CAP_NET_ADMIN" if marks_need_net_admin() else " CAP_NET_RAW"

@@ -26,9 +26,12 @@ CONNECT_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Where a server listens: `path` of a Unix socket, or `host` and `port`.
+    """A server's address: a Unix socket, or a host and port.
 
-    context: for TLS. source: the address to connect from.
+    Attributes:
+        path: The path of the Unix socket; "" for TCP.
+        context: The TLS context; None for plain text.
+        source: The local address to connect from.
     """
 
     path: str = ""
@@ -39,12 +42,12 @@ class Address:
 
 
 def pass_address(host: str) -> str:
-    """Return the address from which to reach an application at `host`: a transparent proxy lets it through."""
+    """Return the source address whose connections to a local application are exempt from redirection."""
     return "::6" if ":" in host else "127.0.0.6"
 
 
 class Response(NamedTuple):
-    """headers: without regard to upper and lower case."""
+    """An HTTP response. Its header names are case-insensitive."""
 
     status: int
     headers: Message
@@ -56,7 +59,7 @@ class Response(NamedTuple):
 
 
 class Failed(OSError):
-    """There is no response. The cause is the error of the connection."""
+    """An HTTP request got no complete response. Its cause is the connection's error."""
 
 
 class UnixConnection(HTTPConnection):
@@ -105,9 +108,12 @@ def request(
     limit_bytes: int = BODY_BYTES_MAX,
     is_total: bool = False,
 ) -> Response:
-    """Make one request. A longer body is cut after limit_bytes + 1. Raises Failed, also for an incomplete body.
+    """Make one blocking request. Raises Failed, also for an incomplete body.
 
-    timeout_s: for each step; with is_total, for all steps after the connection together.
+    Args:
+        timeout_s: The timeout of each step.
+        limit_bytes: A longer body is truncated to this size plus one byte.
+        is_total: Whether the timeout also limits the whole time to receive the response.
     """
     try:
         with contextlib.closing(_connection(address, timeout_s)) as connection:
@@ -124,7 +130,7 @@ def request(
 
 @contextlib.contextmanager
 def _cut_after(connected: socket.socket, timeout_s: float) -> Iterator[None]:
-    """Raises TimeoutError if the block takes longer: a server may send one byte at a time."""
+    """Shut the socket down and raise TimeoutError if the block is too slow: a server may send one byte at a time."""
     is_cut = threading.Event()
 
     def cut() -> None:
@@ -153,7 +159,7 @@ async def request_async(
     timeout_s: float,
     limit_bytes: int = BODY_BYTES_MAX,
 ) -> Response:
-    """The same without holding up others. Raises Failed, also if everything together takes longer than timeout_s.
+    """Make one request in a thread. Raises Failed, also if the request as a whole exceeds the timeout.
 
     The thread is a daemon: the runner can end although a control plane does not answer.
     """

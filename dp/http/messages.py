@@ -1,4 +1,4 @@
-"""What HTTP servers of the runner get and send."""
+"""The request and response types of the runner's HTTP servers."""
 
 from __future__ import annotations
 
@@ -7,14 +7,23 @@ from typing import NamedTuple
 
 
 class Request(NamedTuple):
-    """path: with the query. headers: the names in lower case."""
+    """An incoming GET request.
+
+    Attributes:
+        path: The path, including the query.
+        headers: The headers, by lower-case name.
+    """
 
     path: str
     headers: Mapping[str, str]
 
 
 class ServerResponse(NamedTuple):
-    """What is sent back. release: called once, when the response has been sent or its client has failed."""
+    """A handler's HTTP response.
+
+    Attributes:
+        release: Called once, when the response has been sent or its client has failed.
+    """
 
     status: int = 200
     body: str | bytes = ""

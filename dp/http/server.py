@@ -40,7 +40,11 @@ def serve_http(listening: socket.socket, handle: Handler) -> Iterator[None]:
 
 
 def tcp_socket(address: str, port: int, option: str) -> socket.socket:
-    """Return a listening socket. option: what the user changes if the port is in use. Raises Busy."""
+    """Return a listening socket. Raises Busy.
+
+    Args:
+        option: The flag that the error recommends if the port is in use.
+    """
     listening = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

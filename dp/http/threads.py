@@ -17,10 +17,10 @@ from dp.http.messages import NO_RESPONSE, Handler, Request, ServerResponse
 log = logging.getLogger("raftmesh.dp")
 
 IDLE_S = 30.0
-# Of one address, so that no single client can keep out the probes of an orchestrator; and of all.
+# Connection limits: per address, so that no single client can lock out an orchestrator's probes, and in total.
 CLIENTS_MAX = 32
 ALL_CLIENTS_MAX = 256
-# Until files may be free again.
+# The pause after `accept` has failed for lack of file descriptors or memory.
 SCARCE_S = 0.5
 
 

@@ -41,7 +41,7 @@ class Application(NamedTuple):
 
 
 def parse_applications(listed: Iterable[Mapping[str, Any]], *, is_redirected: bool) -> list[Application]:
-    """Read the list of cp/proxies/lifecycle/instance_reports.py."""
+    """Parse the applications that the control plane lists (cp/proxies/lifecycle/instance_reports.py)."""
     address_key = "redirectedAddress" if is_redirected else "address"
     return [Application(entry["inboundPort"], entry[address_key], entry["port"]) for entry in listed]
 

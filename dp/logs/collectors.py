@@ -26,7 +26,11 @@ BATCH_BYTES: Final = 256 << 10
 
 
 class Collectors:
-    """dropped: entries that no collector got."""
+    """Buffers access log entries, and sends them to their TCP collectors.
+
+    Attributes:
+        dropped: The number of entries that were not delivered.
+    """
 
     def __init__(self, limit_bytes: int = BYTES_MAX) -> None:
         self.dropped = 0
@@ -40,7 +44,7 @@ class Collectors:
             self.dropped += 1
             return
         while self._left_bytes < len(entry.message):
-            fullest = max(self._by_address.values(), key=lambda each: each.waiting_bytes)
+            fullest = max(self._by_address.values(), key=lambda candidate: candidate.waiting_bytes)
             if not fullest.waiting:
                 self.dropped += 1
                 return
@@ -49,9 +53,9 @@ class Collectors:
         collector.add(entry.message)
 
     def _new(self, address: str) -> _Collector | None:
-        """A collector, in place of one that no policy may name any more; None if all have entries."""
+        """Add a collector. At the limit, evict an idle one, which may be obsolete; return None if none is idle."""
         if len(self._by_address) >= COLLECTORS_MAX:
-            idle = next((name for name, each in self._by_address.items() if each.is_idle), None)
+            idle = next((name for name, collector in self._by_address.items() if collector.is_idle), None)
             if idle is None:
                 return None
             self._by_address.pop(idle).task.cancel()
@@ -59,18 +63,20 @@ class Collectors:
         return self._by_address[address]
 
     def take(self, count: int) -> None:
-        """Count the bytes that wait; a negative count gives them back."""
+        """Reserve bytes of the shared buffer; a negative count releases them."""
         self._left_bytes -= count
 
     async def close(self, timeout_s: float) -> None:
-        """Send what waits, up to timeout_s, and stop."""
+        """Flush the buffered entries until the timeout, and stop."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await asyncio.gather(*(collector.flushed() for collector in self._by_address.values()))
         for collector in self._by_address.values():
             self.dropped += len(collector.waiting)
             collector.task.cancel()
-        await asyncio.gather(*(each.task for each in self._by_address.values()), return_exceptions=True)
+        await asyncio.gather(
+            *(cancelled.task for cancelled in self._by_address.values()), return_exceptions=True
+        )
 
 
 class _Collector:
@@ -146,8 +152,10 @@ class _Collector:
             writer.transport.abort() if self._has_some.is_set() else writer.close()
 
     async def _send_batch(self, writer: asyncio.StreamWriter) -> None:
-        """If it fails, nobody knows how much of the batch has arrived: it counts as dropped, as sending it again could
-        double entries."""
+        """Send one batch of entries.
+
+        After a failure it counts as dropped: some of it may have arrived, so sending it again could duplicate entries.
+        """
         batch, size = [], 0
         while self.waiting and size < BATCH_BYTES:
             batch.append(self._next())

@@ -30,9 +30,9 @@ def appended_files(pid: int) -> Iterator[Path]:
     descriptors = list(Path(f"/proc/{pid}/fd").iterdir())
     standard = {
         (found.st_dev, found.st_ino)
-        for each in descriptors
-        if each.name in _STANDARD
-        for found in _stats(each)
+        for link in descriptors
+        if link.name in _STANDARD
+        for found in _stats(link)
     }
     for descriptor in descriptors:
         with contextlib.suppress(OSError, StopIteration):  # it may have been closed

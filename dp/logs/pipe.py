@@ -21,7 +21,7 @@ _ESCAPES: Final = {"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"}
 
 
 class Entry(NamedTuple):
-    """An entry, as the collector gets it, and the address of that: `10.0.0.9:5000`."""
+    """An access log entry, and its collector's address, such as `10.0.0.9:5000`."""
 
     address: str
     message: bytes
@@ -43,7 +43,7 @@ def entry_of(line: bytes) -> Entry | None:
 
 
 class Lines:
-    """Splits what is read into lines. One that never ends is dropped."""
+    """Splits a byte stream into lines. An incomplete line is dropped once it exceeds LINE_BYTES_MAX."""
 
     def __init__(self) -> None:
         self._rest = b""
@@ -60,7 +60,12 @@ class Lines:
 def read_entries(
     path: str, receive: Callable[[Entry], None], reject: Callable[[bytes], None]
 ) -> Iterator[None]:
-    """Give each entry to `receive` inside the block, and lines that are none to `reject`. Needs an event loop."""
+    """Read access log entries from the pipe inside the block. Needs an event loop.
+
+    Args:
+        receive: Called with each entry.
+        reject: Called with each line that is not a valid entry.
+    """
     descriptor = open_pipe(path, os.O_NONBLOCK)
     lines = Lines()
 

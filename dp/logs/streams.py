@@ -19,13 +19,13 @@ from dp.logs.pipe import READ_BYTES, Lines, open_pipe
 
 NAMES: Final = ("stdout.pipe", "stderr.pipe")
 PIPE_BYTES: Final = 1 << 20
-# Then lines are dropped, until the output takes some again: else they would fill Envoy's memory.
+# Once the output has blocked for this long, lines are dropped until it recovers, or they would fill Envoy's memory.
 STALLED_S: Final = 5.0
 LAST_LINES_S: Final = 2.0
 
 
 class _Output:
-    """One of the runner's own streams."""
+    """The runner's standard output or standard error."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -78,10 +78,10 @@ def forward_output(directory: Path, targets: tuple[int, int] = (1, 2)) -> Iterat
 
 
 def _copy(outputs: Mapping[int, _Output], stop: int) -> None:
-    """Until `stop` is readable and the pipes are empty."""
+    """Copy the pipes to their outputs, until a stop is signalled and the pipes are empty."""
     readable = select.poll()
     for descriptor in (*outputs, stop):
         readable.register(descriptor, select.POLLIN)
-    while pipes := [each for each, _ in readable.poll() if each != stop]:
+    while pipes := [ready for ready, _ in readable.poll() if ready != stop]:
         for descriptor in pipes:
             outputs[descriptor].feed(os.read(descriptor, READ_BYTES))

@@ -31,7 +31,11 @@ _TIME_MS_MAX: Final = 2**63 // 10**6  # OTLP has nanoseconds
 
 
 class Application(msgspec.Struct):
-    """An application with metrics. address: "" for the proxy's own."""
+    """An application's metrics endpoint.
+
+    Attributes:
+        address: Its address; "" for the proxy's own.
+    """
 
     port: int
     path: str = "/metrics"
@@ -40,16 +44,19 @@ class Application(msgspec.Struct):
 
     @property
     def title(self) -> str:
-        """Its name, or else where it is."""
+        """The application's name; without one, its address, port and path."""
         return self.name or f"{self.address}:{self.port}{self.path}"
 
 
 def scrape(
     application: Application, host: str, headers: Mapping[str, str], deadline_s: float, *, is_redirected: bool
 ) -> dict[str, Family]:
-    """Return its metrics by name, in a form that every scraper accepts. Raises Failed with the reason.
+    """Return an application's metrics by name, in a form that every scraper accepts. Raises Failed with the reason.
 
-    host: the proxy's address. deadline_s: by time.monotonic. is_redirected: whether this host's traffic is.
+    Args:
+        host: The proxy's address.
+        deadline_s: The deadline on the monotonic clock.
+        is_redirected: Whether this host redirects its traffic.
     """
     address = Address(host=application.address or host, port=application.port)
     path = f"/{application.path.lstrip('/')}"
@@ -70,7 +77,10 @@ def scrape(
 
 
 def _source(host: str) -> str:
-    """The address to connect from. Only this host's own addresses need the pass address, and can be reached from it."""
+    """Return the source address for a scrape; "" for the default.
+
+    Only this host's own addresses need the source that is exempt from redirection, and can be reached from it.
+    """
     with contextlib.suppress(OSError, UnicodeError):
         family, kind, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)[0]
         if host not in _LOOPBACK:
@@ -112,7 +122,7 @@ def _text(response: Response) -> bytes:
             raise Failed(f"invalid gzip: {error}") from None
     # Flask and Express call any text HTML, unless the application says otherwise.
     is_mislabelled = "html" in content_type and body.lstrip().startswith((b"# HELP ", b"# TYPE "))
-    if any(each in content_type for each in _NOT_TEXT) and not is_mislabelled:
+    if any(subtype in content_type for subtype in _NOT_TEXT) and not is_mislabelled:
         raise Failed(f"the response is {content_type[:100]}, not Prometheus' text format or OpenMetrics")
     for count, limit, unit in (
         (len(body), BODY_BYTES_MAX, "bytes"),
@@ -125,7 +135,7 @@ def _text(response: Response) -> bytes:
 
 
 def _grouped(families: Iterable[Family]) -> dict[str, Family]:
-    """Each family once, and each series once. Samples for which a scraper would refuse everything are left out."""
+    """Group samples by family, without duplicate series or samples that would make a scraper reject everything."""
     grouped: dict[str, Family] = {}
     series: set[int] = set()
     for family in families:
@@ -137,7 +147,7 @@ def _grouped(families: Iterable[Family]) -> dict[str, Family]:
             else:
                 continue
             labels = {sys.intern(label): sys.intern(text) for label, text in sample.labels.items()}
-            key = hash((sample.name, frozenset(each for each in labels.items() if each[1])))
+            key = hash((sample.name, frozenset(pair for pair in labels.items() if pair[1])))
             target = grouped.get(name) or grouped.setdefault(name, Family(name, kind, family.help))
             if key in series or "__name__" in labels or target.type != kind:
                 continue

@@ -1,4 +1,4 @@
-"""What Prometheus gets from a proxy: the metrics of Envoy, of the applications behind it, and of the runner, as one.
+"""Serves the metrics of Envoy, its applications and the runner to Prometheus, in one response.
 
     Prometheus --> Envoy's listener --> the runner's socket --+--> Envoy's admin interface
                                                               +--> each application
@@ -46,7 +46,7 @@ _NOT_IN_LABELS: Final = re.compile(r"[^a-zA-Z0-9_]")
 
 
 class Published(msgspec.Struct, rename="camel"):
-    """What a MeshMetric publishes."""
+    """The MeshMetric settings that apply to this proxy."""
 
     applications: list[Application] | None = None
     sidecar: Sidecar | None = None
@@ -63,7 +63,7 @@ class _Document(msgspec.Struct):
 
 
 def parse_published(body: bytes) -> Published:
-    """Return what the control plane's document asks for. Raises ValueError."""
+    """Parse the MeshMetric settings in the control plane's document. Raises ValueError."""
     try:
         return msgspec.json.decode(body, type=_Document).observability.metrics
     except msgspec.MsgspecError as error:
@@ -72,10 +72,14 @@ def parse_published(body: bytes) -> Published:
 
 @dataclass(slots=True)
 class Endpoint:
-    """envoy: its admin interface. host: the proxy's own address. is_redirected: whether this host redirects its
-    traffic.
+    """A proxy's Prometheus scrape endpoint.
 
-    aggregated: the applications of `Mesh.metrics`. own: the metrics of the runner.
+    Attributes:
+        envoy: Envoy's admin address.
+        host: The proxy's own address.
+        is_redirected: Returns whether this host redirects its traffic.
+        aggregated: The applications of `Mesh.metrics`.
+        own: Returns the runner's own metrics.
     """
 
     envoy: Address
@@ -88,17 +92,22 @@ class Endpoint:
     _shared: dict[str, set[str]] = field(default_factory=dict)
 
     def respond(self, asked: Request) -> ServerResponse:
-        """All sources at once, in the text format. One that fails or is late is left out: the others are of use."""
+        """Scrape all sources in parallel, and respond in the text format.
+
+        A source that fails or is late is omitted, because the others are still useful.
+        """
         path, _, query = asked.path.partition("?")
         timeout_s = _timeout_s(asked.headers)
         headers = {name: text for name, text in asked.headers.items() if name == "user-agent"}
         if path == METRICS_PATH:
             label = partial(_published_labels, self._extra_labels(), self.version)
-            families: Iterable[Family] = (relabel_family(each, label) for each in self.collected(timeout_s))
+            families: Iterable[Family] = (
+                relabel_family(family, label) for family in self.collected(timeout_s)
+            )
         else:
             envoy, scraped = self._fetched(f"&{query}" if query else "", self.aggregated, headers, timeout_s)
             families = self._joined("aggregated", merge_families(parse(envoy)), scraped)
-        body = b"".join(write([each]).encode() for each in families)
+        body = b"".join(write([family]).encode() for family in families)
         if _GZIP.search(asked.headers.get("accept-encoding", "")):
             return ServerResponse(
                 200, gzip.compress(body, compresslevel=1), TEXT, {"Content-Encoding": "gzip"}
@@ -106,14 +115,17 @@ class Endpoint:
         return ServerResponse(200, body, TEXT)
 
     def collected(self, timeout_s: float = TIMEOUT_S) -> Iterator[Family]:
-        """Yield the metrics that the MeshMetric publishes, without its labels, but with room for them."""
+        """Yield the metrics that the MeshMetric publishes, without its extra labels.
+
+        Application labels that would clash with those are renamed.
+        """
         wanted = self.published
         sidecar = wanted.sidecar or Sidecar()
         query = "" if sidecar.include_unused else "&usedonly"
         envoy, scraped = self._fetched(query, wanted.applications or (), {}, timeout_s)
         room = partial(making_room, labels={*wanted.extra_labels, *self._extra_labels()})
         scraped = [
-            Scraped(title, {name: relabel_family(each, room) for name, each in families.items()})
+            Scraped(title, {name: relabel_family(family, room) for name, family in families.items()})
             for title, families in scraped
         ]
         own = chain(select_families(parse(envoy), sidecar.profiles), self.own())
@@ -139,11 +151,13 @@ class Endpoint:
         headers = {**headers, _TIMEOUT: f"{timeout_s * SOURCES_SHARE:g}"}
         threads = ThreadPoolExecutor(SOURCES_AT_ONCE)
         pending = [
-            threads.submit(scrape, each, self.host, headers, deadline_s, is_redirected=self.is_redirected())
-            for each in applications
+            threads.submit(
+                scrape, application, self.host, headers, deadline_s, is_redirected=self.is_redirected()
+            )
+            for application in applications
         ]
         envoy, scraped = self._of_envoy(query, timeout_s), []
-        titles = [each.title for each in applications]
+        titles = [application.title for application in applications]
         for position, (title, future) in enumerate(zip(titles, pending, strict=True)):
             try:
                 families = future.result(max(deadline_s - time.monotonic(), 0))
@@ -181,6 +195,6 @@ def _timeout_s(headers: Mapping[str, str]) -> float:
 
 
 def _published_labels(extra: Labels, version: str, own: Labels) -> Labels:
-    """Metrics of libraries that name their scope keep it."""
+    """Return a sample's labels with the extra ones, and with the default OpenTelemetry scope unless it has one."""
     scope = {} if "otel_scope_name" in own else {"otel_scope_name": "kuma", "otel_scope_version": version}
     return own | extra | scope

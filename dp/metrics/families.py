@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Final, NamedTuple
 
 Labels = dict[str, str]
-# No repetition gives anything back, so the time is linear, whatever an application sends.
+# These patterns never backtrack, so matching takes linear time, whatever an application sends.
 _NAME, _TEXT = r"[a-zA-Z_]\w*+", r'(?>(?:[^"\\]++|\\.)*)'
 _LABEL: Final = re.compile(rf'({_NAME})\s*+=\s*+"({_TEXT})"', re.ASCII)
 _LABELS: Final = rf'\{{((?>(?:\s*+{_NAME}\s*+=\s*+"{_TEXT}"\s*+,?)*))\s*+\}}'
@@ -24,7 +24,7 @@ _SAMPLE: Final = re.compile(
 )
 LINE_BYTES_MAX: Final = 64 << 10
 _ESCAPED: Final = re.compile(r"\\(.)")
-# What the names of samples may have after the name of their family.
+# By metric type: the suffixes that sample names may add to the family's name.
 _SUFFIXES: Final = {
     "histogram": ("_bucket", "_sum", "_count", "_created"),
     "summary": ("_sum", "_count", "_created"),
@@ -40,7 +40,12 @@ _TYPES: Final = {"info": "gauge", "stateset": "gauge", "gaugehistogram": "untype
 
 
 class Sample(NamedTuple):
-    """time_ms: as the source gave it, mostly "". Its name may have an ending that the family's lacks, such as _sum."""
+    """One sample of a metric.
+
+    Attributes:
+        name: The family's name, possibly with a suffix such as _sum.
+        time_ms: The timestamp as the source gave it; usually "".
+    """
 
     name: str
     labels: Labels
@@ -50,7 +55,11 @@ class Sample(NamedTuple):
 
 @dataclass(slots=True)
 class Family:
-    """All samples of one metric. type: counter, gauge, histogram, summary, untyped; "" if the source gives none."""
+    """All samples of one metric.
+
+    Attributes:
+        type: One of counter, gauge, histogram, summary and untyped; "" if the source gives none.
+    """
 
     name: str
     type: str = ""
@@ -63,7 +72,7 @@ class Family:
         suffixes = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count")}.get(
             self.type, ()
         )
-        return [self.name, *(self.name + each for each in suffixes)]
+        return [self.name, *(self.name + suffix for suffix in suffixes)]
 
     def has(self, sample: str) -> bool:
         """Return whether a sample of this name belongs to the family."""
@@ -83,8 +92,11 @@ def parse(text: str | bytes) -> Iterator[Family]:
 
 
 def _as_text_format(families: Iterable[Family]) -> Iterator[Family]:
-    """Times in milliseconds instead of seconds, and the names of samples as names of families. When a series was
-    created is left out, as by Prometheus."""
+    """Convert OpenMetrics families to those of Prometheus' text format.
+
+    Timestamps change from seconds to milliseconds, and sample names become family names. Creation times are dropped, as
+    Prometheus does.
+    """
     for family in families:
         own: dict[str, Family] = {}
         for sample in family.samples:
@@ -99,7 +111,7 @@ def _as_text_format(families: Iterable[Family]) -> Iterator[Family]:
 
 
 def _parse(lines: Iterable[str]) -> Iterator[Family]:
-    """A family whose lines do not stand together is yielded in several parts."""
+    """Yield the families in these lines. One whose lines are not adjacent is yielded in several parts."""
     declared: dict[str, Family] = {}
     family: Family | None = None
     for line in lines:

@@ -23,7 +23,7 @@ class Scraped(NamedTuple):
 
 def shared_names(applications: Sequence[Scraped], before: Container[str]) -> set[str]:
     """The families that several applications have, or had: a series keeps its labels while another one is down."""
-    counts = Counter(name for each in applications for name in each.families)
+    counts = Counter(name for application in applications for name in application.families)
     return {name for name, count in counts.items() if count > 1 or name in before}
 
 
@@ -35,8 +35,9 @@ def join_families(
 ) -> Iterator[Family]:
     """Yield the proxy's own families, then the others. Samples of a shared family get the label `application`.
 
-    on_clash: called with the title of an application and a family that is left out, because a histogram or summary of
-    another source needs that name.
+    Args:
+        on_clash: Called with an application's title and the name of a family that is omitted, because a histogram or
+            summary of another source needs that name.
     """
     pending: dict[str, list[tuple[str, Family]]] = {}
     for title, families in applications:
@@ -78,7 +79,7 @@ def relabel_family(family: Family, change: Callable[[Labels], Labels]) -> Family
 
 
 def making_room(own: Labels, labels: Collection[str]) -> Labels:
-    """`own`, with other names for those that are among `labels`."""
+    """Return a sample's labels, with the prefix `exported_` on those that clash with the labels to be added."""
     for name in own.keys() & labels:
         free = EXPORTED + name
         while free in own or free in labels:

@@ -31,7 +31,7 @@ _HASH = re.compile(r"-[0-9a-f]{16}$")
 
 
 def merge_families(families: Iterable[Family]) -> Iterator[Family]:
-    """Yield the families with the sums."""
+    """Yield the families, with the series of each service's clusters summed, and with mesh traffic labelled."""
     for family in families:
         yield Family(family.name, family.type, family.help, list(_merged(family.samples)))
 

@@ -17,7 +17,7 @@ _SCOPE_FIELDS: Final = ("name", "version", "schema_url")
 
 
 class Scope(NamedTuple):
-    """What made the metrics: the proxy, or a library in an application."""
+    """An OpenTelemetry instrumentation scope: the proxy, or a library in an application."""
 
     name: str
     version: str
@@ -26,7 +26,11 @@ class Scope(NamedTuple):
 
 
 class Point(NamedTuple):
-    """A number with its attributes. time_ns: 0 for the time of the request."""
+    """A data point of a gauge or counter.
+
+    Attributes:
+        time_ns: Unix nanoseconds; 0 for the time of the export.
+    """
 
     attributes: tuple[tuple[str, str], ...]
     value: float
@@ -35,7 +39,11 @@ class Point(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """counts: of each bucket alone, the last for everything above the last bound."""
+    """A data point of a histogram.
+
+    Attributes:
+        counts: The non-cumulative count of each bucket. The last one is for values above all bounds.
+    """
 
     attributes: tuple[tuple[str, str], ...]
     count: int
@@ -47,7 +55,7 @@ class Distribution:
 
 @dataclass(slots=True)
 class Metric:
-    """type: gauge, counter or histogram."""
+    """An OpenTelemetry gauge, counter or histogram, with its data points."""
 
     name: str
     type: str
@@ -59,7 +67,12 @@ class Metric:
 def convert_families(
     families: Iterable[Family], own: Scope, extra: Mapping[str, str]
 ) -> dict[Scope, list[Metric]]:
-    """Return the metrics by scope. own: the scope of those that name none. extra: attributes for all."""
+    """Convert Prometheus families to OpenTelemetry metrics, grouped by scope.
+
+    Args:
+        own: The scope of the samples that name none.
+        extra: Attributes to add to all data points.
+    """
     by_scope: dict[Scope, dict[str, Metric]] = {}
     for family in families:
         for scope, samples in _by_scope(family.samples, own).items():
@@ -69,7 +82,7 @@ def convert_families(
 
 
 def batches(families: Iterable[Family], samples: int) -> Iterator[list[Family]]:
-    """Whole families, in lists that end as soon as they have so many samples."""
+    """Yield batches of whole families. A batch is complete once it has at least the given number of samples."""
     batch, count = [], 0
     for family in families:
         batch.append(family)
@@ -113,7 +126,7 @@ def _metrics(family: Family, samples: list[Sample], extra: Mapping[str, str]) ->
 
 
 def _totals(name: str, samples: list[Sample], extra: Mapping[str, str]) -> list[Point]:
-    """One for each series of a summary, 0 if its source leaves it out."""
+    """Return the count or sum of each series of a summary; 0 if the source omits it."""
     points: dict[tuple[tuple[str, str], ...], Point] = {}
     for sample in samples:
         labels = {label: text for label, text in sample.labels.items() if label != "quantile"}

@@ -15,7 +15,11 @@ _CUMULATIVE = metrics_pb2.AGGREGATION_TEMPORALITY_CUMULATIVE
 def encode_request(
     metrics: Mapping[Scope, Iterable[Metric]], now_ns: int, resource: Mapping[str, str]
 ) -> bytes:
-    """Return an ExportMetricsServiceRequest. resource: the attributes that say whose metrics they are."""
+    """Return a serialized ExportMetricsServiceRequest.
+
+    Args:
+        resource: The resource attributes, which identify the source of the metrics.
+    """
     request = metrics_pb2.MetricsData()  # it has the same fields
     of_resource = request.resource_metrics.add()
     _add_attributes(of_resource.resource, resource.items())

@@ -30,20 +30,27 @@ _searcher: Final = lru_cache(maxsize=2_048)(searcher)
 
 
 class Selector(msgspec.Struct):
-    """type: Prefix, Regex, Exact or Contains."""
+    """Matches metric names.
+
+    Attributes:
+        type: Prefix, Regex, Exact or Contains.
+    """
 
     type: str
     match: str
 
 
 class Profile(msgspec.Struct):
-    """name: All, Basic or None."""
+    """A predefined set of Envoy metrics: All, Basic or None."""
 
     name: str
 
 
 class Profiles(msgspec.Struct, rename="camel"):
-    """As in a MeshMetric, whose own module would load all kinds into the runner."""
+    """A MeshMetric's `sidecar.profiles`.
+
+    It is declared again here, because the MeshMetric module would load all kinds into the runner.
+    """
 
     append_profiles: list[Profile] | None = None
     exclude: list[Selector] | None = None
@@ -74,7 +81,10 @@ def select_families(families: Iterable[Family], profiles: Profiles | None) -> It
             continue
         if is_basic:
             family = Family(
-                family.name, family.type, family.help, [each for each in family.samples if not _is_own(each)]
+                family.name,
+                family.type,
+                family.help,
+                [sample for sample in family.samples if not _is_own(sample)],
             )
         if family.samples:
             yield family

@@ -23,13 +23,17 @@ log = logging.getLogger("raftmesh.dp")
 
 EXPORT_S: Final = 30.0
 LAST_EXPORT_S: Final = 1.0
-# Of one request: collectors take 4 MiB, and the runner holds only one in memory.
+# The samples per export request: collectors accept 4 MiB, and the runner holds only one request in memory.
 SAMPLES: Final = 500
 INTERVAL_S: Final = 60.0
 
 
 class Collector(NamedTuple):
-    """socket: its path."""
+    """An OpenTelemetry collector to which metrics are pushed.
+
+    Attributes:
+        socket: The path of the Unix socket that leads to it.
+    """
 
     name: str
     socket: str
@@ -49,14 +53,14 @@ def collectors_of(published: Published) -> set[Collector]:
 
 
 class Pushes:
-    """One task for each collector."""
+    """Pushes metrics periodically, with one task for each collector."""
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._endpoint = endpoint
         self._tasks: dict[Collector, asyncio.Task[None]] = {}
 
     def update(self, wanted: set[Collector]) -> None:
-        """Start and stop pushing."""
+        """Start pushing to new collectors, and stop pushing to those that are no longer wanted."""
         for collector in self._tasks.keys() - wanted:
             self._tasks.pop(collector).cancel()
         for collector in wanted - self._tasks.keys():
@@ -95,7 +99,7 @@ class Pushes:
                 raise
 
     def _requests(self) -> Iterator[bytes]:
-        """The first takes as long as the slowest application."""
+        """Yield the OTLP requests of one export. The first one waits for the slowest application."""
         labels, scope = self._endpoint.published.extra_labels, Scope("kuma", self._endpoint.version)
         resource = resource_attributes(os.environ, labels.get("kuma.workload") or labels.get("service", ""))
         now_ns = time.time_ns()

@@ -1,4 +1,4 @@
-"""The metrics of a proxy: what is published, to whom, and those of the runner itself."""
+"""Connects a proxy's scrape endpoint, its OpenTelemetry pushes and the runner's own metrics."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ from raftmesh_api.version import installed_version
 
 
 class Metrics:
-    """envoy: its admin interface."""
+    """Serves and pushes a proxy's metrics.
+
+    Args:
+        envoy: Envoy's admin address.
+    """
 
     def __init__(
         self, envoy: Address, bootstrap: Bootstrap, redirection: Redirection, collectors: Collectors
@@ -42,7 +46,7 @@ class Metrics:
         return self._endpoint.respond(asked)
 
     def publish(self, body: bytes) -> None:
-        """Take the control plane's document. Raises ValueError."""
+        """Apply the control plane's MeshMetric document. Raises ValueError."""
         published = parse_published(body)
         self._pushes.update(collectors_of(published))
         self._endpoint.published = published

@@ -70,7 +70,7 @@ class Agent:
         self._changed.set()
 
     def is_starting(self) -> bool:
-        """Return whether Envoy would ask OPA, which has neither started nor failed to. For any thread."""
+        """Return whether Envoy is configured to call OPA, and OPA has neither started nor failed. Thread-safe."""
         if self._process is not None or self.problem:
             return False
         with socket.socket(socket.AF_UNIX) as probe:
@@ -98,7 +98,10 @@ class Agent:
                     await asyncio.wait_for(self._changed.wait(), backoff.failed())
 
     async def _apply(self, text: bytes) -> None:
-        """Raises OSError if no OPA runs afterwards."""
+        """Run OPA with a document's policies, or stop it if the document is empty.
+
+        Raises OSError if it cannot start.
+        """
         document, problem = json.loads(text), ""
         shutil.rmtree(self._files, ignore_errors=True)
         if not document:
@@ -201,7 +204,7 @@ async def _responds(path: str) -> bool:
 
 
 async def _stop(process: asyncio.subprocess.Process) -> None:
-    """Let it finish its decisions, but not for long."""
+    """Terminate OPA, and kill it if it has not finished its pending decisions within STOP_GRACE_S."""
     try:
         with contextlib.suppress(ProcessLookupError, TimeoutError):
             process.terminate()

@@ -1,4 +1,4 @@
-"""Modules of Rego as one bundle with one decision. Only OPA itself reads them (ADR 126)."""
+"""Compiles Rego modules into one OPA bundle with a single decision. Only OPA itself parses them (ADR 126)."""
 
 from __future__ import annotations
 
@@ -180,16 +180,21 @@ def _write_offline_capabilities(opa: str, directory: Path, deadline: float, in_s
 def _finish(
     directory: Path, decision: str, packages: Sequence[tuple[str, ...]], versions: dict[str, int]
 ) -> None:
-    """The bundle only owns its packages, so that the bundles of the configuration can have all other paths."""
+    """Write a bundle's decision module and manifest.
+
+    The bundle owns only its packages, so that the bundles in OPA's configuration can have all other paths.
+    """
     owned = {(PACKAGE,), *packages}
-    roots = [each for each in owned if not any(each[:length] in owned for length in range(len(each)))]
+    roots = [
+        package for package in owned if not any(package[:length] in owned for length in range(len(package)))
+    ]
     manifest = {"roots": sorted(map("/".join, roots)), "rego_version": 1, "file_rego_versions": versions}
     (directory / "decision.rego").write_text(decision, encoding="utf-8")
     (directory / ".manifest").write_text(json.dumps(manifest))
 
 
 def _parse(opa: str, module: Module, file: Path, deadline: float) -> tuple[int, tuple[str, ...]]:
-    """The version of a module's syntax, and its package. The old one comes first: it has more built-in functions."""
+    """Return a module's Rego version and package. Version 0 is tried first, as it has more built-in functions."""
     errors = []
     for version, flags in enumerate((["--v0-compatible"], [])):
         parsed = _run(opa, ["parse", "--format=json", *flags, str(file)], deadline)

@@ -47,7 +47,7 @@ def variables_in(environ: Mapping[str, str]) -> tuple[Variables, list[str]]:
     warnings = []
     for variable in sorted(name for name in environ if name.startswith(PREFIX) and environ[name].strip()):
         rest, value = variable.removeprefix(PREFIX), environ[variable].strip()
-        layer = next((each for each in SIGNALS if rest.startswith(f"{each.upper()}_")), SHARED)
+        layer = next((signal for signal in SIGNALS if rest.startswith(f"{signal.upper()}_")), SHARED)
         setting = _SETTINGS.get(rest if layer == SHARED else rest.partition("_")[2])
         if setting is None:
             warnings.append(f"{variable}: has no effect: `raftmesh dp run` does not have this setting")
@@ -70,13 +70,17 @@ def inventory(variables: Variables) -> dict[str, Any]:
 
 
 def pairs(text: str) -> dict[str, str]:
-    """Return the value of a variable with the form `a=1,b=x%20y`."""
-    parts = (each.partition("=") for each in text.split(","))
+    """Parse a variable of the form `a=1,b=x%20y` into its names and unescaped values."""
+    parts = (pair.partition("=") for pair in text.split(","))
     return {name.strip(): unquote(value).strip() for name, has_value, value in parts if has_value}
 
 
 def resource_attributes(environ: Mapping[str, str], service: str) -> dict[str, str]:
-    """Whose metrics the runner pushes. service: by the control plane; collectors take it for the job."""
+    """Return the OpenTelemetry resource attributes of the pushed metrics.
+
+    Args:
+        service: The default service name, from the control plane. Collectors use it as the job.
+    """
     attributes = {"service.name": service} if service else {}
     attributes |= pairs(environ.get("OTEL_RESOURCE_ATTRIBUTES", ""))
     if name := environ.get("OTEL_SERVICE_NAME"):

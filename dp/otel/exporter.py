@@ -21,7 +21,7 @@ _GZIP: Final = 16 + zlib.MAX_WBITS
 
 
 class Exporter:
-    """The constructor raises ValueError if a certificate or key of the target cannot be read."""
+    """An OTLP client for one signal. Raises ValueError if the target's certificate or key cannot be read."""
 
     def __init__(self, target: Target, signal: str) -> None:
         self._target = target

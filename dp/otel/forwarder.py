@@ -27,7 +27,7 @@ WAITING_MAX: Final = 16
 
 
 class _Route:
-    """One signal of one backend."""
+    """Forwards one signal (traces, logs or metrics) to one backend."""
 
     def __init__(self, backend: Backend, signal: str, variables: Variables) -> None:
         self._name = f"MeshOpenTelemetryBackend {backend.name}: {signal}"
@@ -61,7 +61,11 @@ class _Route:
 
 
 class Forwarder:
-    """push_to: is told the sockets to which the runner's metrics must go."""
+    """Serves OTLP on a Unix socket for each backend, and forwards the requests to its collector.
+
+    Args:
+        push_to: Called with the sockets to which the runner must push its metrics.
+    """
 
     def __init__(self, variables: Variables, push_to: Callable[[set[Collector]], None]) -> None:
         self._variables = variables
@@ -70,9 +74,9 @@ class Forwarder:
         self._servers: dict[str, asyncio.Task[None]] = {}
 
     def update(self, body: bytes) -> None:
-        """Take the control plane's document. Raises ValueError."""
+        """Apply the control plane's `/otel` document. Raises ValueError."""
         backends = backends_in(body)
-        pushed = {_collector(each) for each in backends if each.metrics.enabled}
+        pushed = {_collector(backend) for backend in backends if backend.metrics.enabled}
         self._reconcile(backends)
         self._push_to(pushed)
 
@@ -83,7 +87,7 @@ class Forwarder:
         for key in [key for key, route in self._routes.items() if route.backend not in backends]:
             if exporter := self._routes.pop(key).exporter:
                 exporter.close()
-        for path in self._servers.keys() - {each.socket_path for each in backends}:
+        for path in self._servers.keys() - {wanted.socket_path for wanted in backends}:
             self._servers.pop(path).cancel()
         for backend in backends:
             path = backend.socket_path

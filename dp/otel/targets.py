@@ -16,7 +16,7 @@ _PORTS: Final = {"http": 80, "https": 443}
 
 
 class Plan(msgspec.Struct, rename="camel", frozen=True):
-    """What the control plane decided for one signal."""
+    """The control plane's export settings for one signal: traces, logs or metrics."""
 
     enabled: bool = False
     blocked_reasons: tuple[str, ...] = ()
@@ -31,7 +31,12 @@ class EnvPolicy(msgspec.Struct, rename="camel", frozen=True):
 
 
 class Backend(msgspec.Struct, rename="camel", frozen=True):
-    """A MeshOpenTelemetryBackend. socket_path: where Envoy sends to. endpoint: `host:port`; the host may be empty."""
+    """A MeshOpenTelemetryBackend.
+
+    Attributes:
+        socket_path: The Unix socket to which Envoy sends telemetry.
+        endpoint: The collector's `host:port`; the host may be empty.
+    """
 
     socket_path: str
     name: str = ""
@@ -46,7 +51,7 @@ class Backend(msgspec.Struct, rename="camel", frozen=True):
 
     @property
     def plans(self) -> dict[str, Plan]:
-        """Of the signals that policies send to it."""
+        """The export settings of each signal that policies send to this backend."""
         return {signal: plan for signal in SIGNALS if (plan := getattr(self, signal)).enabled}
 
 
@@ -64,7 +69,14 @@ def backends_in(body: bytes) -> list[Backend]:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A collector, for one signal. path: for OTLP over HTTP; "" for gRPC. ca, certificate, key: paths, or ""."""
+    """The connection settings of a collector, for one signal.
+
+    Attributes:
+        path: The URL path for OTLP over HTTP; "" for gRPC.
+        ca: The path of the CA file, or "".
+        certificate: The path of the client certificate, or "".
+        key: The path of the client key, or "".
+    """
 
     host: str
     port: int
@@ -79,7 +91,11 @@ class Target:
 
 
 def target_of(backend: Backend, signal: str, variables: Variables, own_host: str = "127.0.0.1") -> Target:
-    """own_host: for a backend without a host. Raises ValueError if the signal must not or cannot be sent."""
+    """Return a signal's connection settings. Raises ValueError if the signal must not or cannot be sent.
+
+    Args:
+        own_host: The host to use if the endpoint names none.
+    """
     reasons = set(backend.plans[signal].blocked_reasons)
     if "RequiredEnvMissing" in reasons:
         raise ValueError("its env.mode is Required; set OTEL_EXPORTER_OTLP_* for this signal")

@@ -37,8 +37,13 @@ _NO_SERVERS_ON_NODE: Final = (
 
 @dataclass(slots=True)
 class _Watch:
-    """One type on one stream. sent: the versions in the last response. error: why the client rejected that one.
-    removals: how many responses have left out a resource of the one before."""
+    """A client's subscription to one resource type.
+
+    Attributes:
+        sent: The resource versions in the last response.
+        error: Why the client rejected that response.
+        removals: The number of responses that omitted a resource of the preceding one.
+    """
 
     names: frozenset[str] = frozenset()
     sent: dict[str, str] = field(default_factory=dict)
@@ -51,8 +56,13 @@ class _Watch:
 
 @dataclass(slots=True, eq=False)
 class Client:
-    """One stream of an application. agent: the name of its implementation of gRPC. refusal: why it does not get
-    something that it has asked for. id: differs between streams, also those of former runners."""
+    """One xDS stream from an application.
+
+    Attributes:
+        id: Unique among streams, including those of former runners.
+        agent: The name of its gRPC implementation.
+        refusal: Why a resource that it subscribed to is withheld.
+    """
 
     id: str = ""
     agent: str = ""
@@ -69,12 +79,16 @@ class Client:
 
 
 class Cache:
-    """resources: type URL -> name -> Resource; None if the control plane has said that it does not exist."""
+    """The xDS resources and subscriptions of a proxyless workload.
+
+    Attributes:
+        resources: Each Resource by type URL and name; None if the control plane reported that it does not exist.
+    """
 
     def __init__(self) -> None:
         self.clients: set[Client] = set()
-        self.resources: dict[str, dict[str, Any]] = {each: {} for each in (*TYPES, SECRET)}
-        self._wanted: dict[str, set[str]] = {each: set() for each in TYPES}
+        self.resources: dict[str, dict[str, Any]] = {type_url: {} for type_url in (*TYPES, SECRET)}
+        self._wanted: dict[str, set[str]] = {type_url: set() for type_url in TYPES}
         self._wanted[CLUSTER].add(EPOCH_CLUSTER)
         self._removed_clusters: set[str] = set()  # those that stay in `resources`
         self._subscribed: dict[str, set[str]] = {}
@@ -88,10 +102,12 @@ class Cache:
             raise ValueError(f"type_url: {type_url[:100]!r} is not served to applications")
         suffix = FOR_CORE if type_url == ROUTE and "C-core" in client.agent else ""
         names = frozenset(name + suffix for name in request.resource_names if name != "*")
-        if client.is_node and (servers := {each for each in names if each.startswith(SERVER_LISTENER % "")}):
+        if client.is_node and (
+            servers := {listener for listener in names if listener.startswith(SERVER_LISTENER % "")}
+        ):
             names, client.refusal = names - servers, _NO_SERVERS_ON_NODE
-        others = (each.watches.get(type_url) for each in self.clients if each is not client)
-        in_use = set(names).union(*(each.names for each in others if each is not None))
+        others = (peer.watches.get(type_url) for peer in self.clients if peer is not client)
+        in_use = set(names).union(*(other.names for other in others if other is not None))
         if len(in_use) > NAMES_MAX or any(len(name) > NAME_CHARS_MAX for name in names):
             raise ValueError(
                 f"resource_names: at most {NAMES_MAX} names of {NAME_CHARS_MAX} characters are served"
@@ -110,13 +126,13 @@ class Cache:
 
     def responses(self, client: Client) -> Iterator[bytes]:
         """Yield the responses that are due on a stream, and record them as sent."""
-        for type_url in (each for each in TYPES if each in client.watches):
+        for type_url in (url for url in TYPES if url in client.watches):
             watch, known = client.watches[type_url], self.resources[type_url]
             # After a restart of the runner, the client has resources that are not known here yet.
             if not watch.is_answered or (type_url in _COMPLETE and not watch.names <= known.keys()):
                 continue
             present = {name: known[name] for name in sorted(watch.names) if known.get(name) is not None}
-            versions = {name: each.version for name, each in present.items()}
+            versions = {name: entry.version for name, entry in present.items()}
             if versions == watch.sent and not (watch.is_owed and type_url in _COMPLETE and watch.names):
                 continue
             watch.removals += bool(watch.sent.keys() - versions.keys())
@@ -126,9 +142,9 @@ class Cache:
                 False,
                 False,
             )
-            resources = [each.resource for each in present.values()]
+            resources = [entry.resource for entry in present.values()]
             if client.is_node and type_url == LISTENER:
-                resources = [_marked(each, f"{client.id}-{watch.removals}") for each in resources]
+                resources = [_marked(listener, f"{client.id}-{watch.removals}") for listener in resources]
             if client.is_java and type_url == CLUSTER:
                 resources = list(map(_without_idle_detection, resources))
             nonce = str(watch.nonce)
@@ -137,8 +153,10 @@ class Cache:
             ).SerializeToString()
 
     def is_settled(self, type_url: str) -> bool:
-        """Return whether all applications have answered what they were sent of a type."""
-        return all(each.watches[type_url].is_answered for each in self.clients if type_url in each.watches)
+        """Return whether all applications have sent an ACK or NACK for their last response of this type."""
+        return all(
+            client.watches[type_url].is_answered for client in self.clients if type_url in client.watches
+        )
 
     # --- the control plane ---
 
@@ -147,7 +165,7 @@ class Cache:
         self._subscribed = {}
 
     def subscriptions(self) -> Iterator[Any]:
-        """Yield the requests by which the control plane learns what is wanted now.
+        """Yield the delta requests that bring the subscriptions at the control plane up to date.
 
         A restored control plane relies on their order (ADR 138). The first is for clusters, and shows the epoch. The
         last is for all secrets, and shows that the runner has presented everything that it has.
@@ -174,7 +192,7 @@ class Cache:
 
     def update(self, response: Any) -> None:
         """Record a response of the control plane."""
-        changes = dict.fromkeys(response.removed_resources) | {each.name: each for each in response.resources}
+        changes = dict.fromkeys(response.removed_resources) | {sent.name: sent for sent in response.resources}
         if response.type_url == CLUSTER:
             self._removed_clusters.update(response.removed_resources)
             self._removed_clusters.difference_update(resource.name for resource in response.resources)
@@ -191,7 +209,7 @@ class Cache:
         """Return the ACK of a response; a NACK if an application rejects one of its resources."""
         ack, names = (
             DeltaRequest(type_url=response.type_url, response_nonce=response.nonce),
-            {each.name for each in response.resources},
+            {resource.name for resource in response.resources},
         )
         for client in self.clients:
             if (watch := client.watches.get(response.type_url)) and watch.error and names & watch.names:
@@ -212,7 +230,7 @@ def _without_idle_detection(resource: Any) -> Any:
 
 
 def _marked(listener: Any, mark: str) -> Any:
-    """A listener with a mark in an unused field. Node ignores one that returns as it was when removed."""
+    """Return a listener with a mark in an unused field: grpc-js ignores one that is removed and returns unchanged."""
     return {
         "type_url": listener.type_url,
         "value": listener.value + Listener(stat_prefix=mark).SerializeToString(),

@@ -26,7 +26,7 @@ from dp.proxyless.messages import (
 from mesh.proxies.types import PROBE_CATEGORY
 
 INTERVAL_S: Final = 5
-# After a successful call or probe. It is longer than the usual time between two load reports.
+# The pause in probing after a successful call or probe. It exceeds the usual interval of load reports.
 TRUSTED_S: Final = 20.0
 TIMEOUT_S: Final = 3.0
 # These limit one round.
@@ -105,7 +105,7 @@ class Prober:
             self._report(stats.SerializeToString())
 
     async def _failures(self, name: str) -> dict[Endpoint, str]:
-        """Return why each of some endpoints fails; nothing if one works, because gRPC then uses that one."""
+        """Probe a sample of endpoints, and return their errors; empty if one works, because gRPC then uses that one."""
         cluster = self._cache.resources[CLUSTER].get(name)
         endpoints = self._sample_endpoints(name)
         if cluster is None or self._cache.resources[ENDPOINT].get(name) is None:

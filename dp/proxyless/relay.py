@@ -40,7 +40,11 @@ _REFUSALS: Final = ("UNAUTHENTICATED", "PERMISSION_DENIED", "INVALID_ARGUMENT", 
 
 
 class Relay:
-    """node: of the workload, as the control plane is to see it. directory: for the certificate files.
+    """Relays xDS and load reports between a workload's gRPC libraries and the control plane.
+
+    Args:
+        node: The xDS node to present to the control plane.
+        directory: The directory for the certificate files.
 
     Attributes:
         has_started: A control plane has sent the secrets, or said that there are none.
@@ -60,7 +64,7 @@ class Relay:
 
     @property
     def methods(self) -> dict[str, Method]:
-        """What applications may call."""
+        """The gRPC methods that applications may call, by path."""
         return {SOTW: self._serve_resources, LOADS: self._serve_loads}
 
     async def run(self) -> None:
@@ -170,7 +174,10 @@ class Relay:
                 await stream.send_message(request.SerializeToString())
 
         async def acknowledge(response: Any, is_renewal: bool) -> None:
-            """The steps of a CA rotation wait for acknowledgements, so gRPC must have read the files by then."""
+            """Queue the ACK or NACK.
+
+            A CA rotation advances on ACKs, so first let gRPC read renewed certificate files.
+            """
             await asyncio.sleep(2 * files.REFRESH_S if is_renewal else 0)
             if is_renewal:
                 # If Java read the files in the middle of the change, it has combined new ones with old ones.
@@ -217,7 +224,7 @@ class Relay:
                 self._notify()
 
         async def send() -> None:
-            self._reports = []  # they would count as calls of now
+            self._reports = []  # old reports would count as current calls
             await stream.send_message(LoadReport(node={"id": self._node.id}).SerializeToString())
             while True:
                 await self._until(lambda: self._reports)

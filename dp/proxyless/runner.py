@@ -57,7 +57,7 @@ async def run(options: Options) -> None:
             await Reports(options).deregister(DEREGISTRATION_TIMEOUT_S)
 
     async def stopped() -> None:
-        """Also ends a start that still waits for a control plane."""
+        """Return once a shutdown has run out of time. This also aborts a start that waits for a control plane."""
         await asyncio.shield(signals.stopping)
         await race(signals.ending.wait(), timeout_s=DEREGISTRATION_TIMEOUT_S + 1)
 
@@ -139,7 +139,10 @@ def _confirmed(bootstrap: Bootstrap) -> Mapping[str, Any]:
 
 
 def _node(of_envoy: Mapping[str, Any], *, is_serving: bool) -> Any:
-    """With a version, the workload gets no calls until its application has accepted the listener of a server."""
+    """Build the workload's xDS node from that of an Envoy bootstrap.
+
+    If the node has a version, the workload gets no calls until its application has accepted a server listener.
+    """
     version = "" if is_serving else installed_version("raftmesh")
     node = Node(id=of_envoy["id"], cluster=of_envoy["cluster"], user_agent_version=version)
     metadata = of_envoy["metadata"]
@@ -162,7 +165,7 @@ class _Connections:
 
 
 def _respond(relays: list[Relay], asked: Request) -> ServerResponse:
-    """Ready does not depend on the application, which may be waiting for it."""
+    """Respond to /ready and /live. Readiness does not depend on the application, which may be waiting for it."""
     path = asked.path.partition("?")[0]
     if path not in ("/ready", "/live"):
         return ServerResponse(404, "only /ready and /live exist\n")

@@ -80,7 +80,10 @@ def _next_outcome(listening: socket.socket) -> Outcome | None:
 
 
 def _is_agent(connection: socket.socket) -> bool:
-    """Other containers of the pod can connect, too. One that runs as root could only deceive its own pod."""
+    """Return whether the peer is root, as the node agent is.
+
+    Other containers of the pod can connect, too, but one that runs as root could only deceive its own pod.
+    """
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     _, uid, _ = _CREDENTIALS.unpack(credentials)
     return bool(uid == 0)

@@ -1,4 +1,4 @@
-"""Tests of new rules."""
+"""Inspects the host's listening sockets, to check that redirected traffic will be served."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Listening(NamedTuple):
 
 
 def list_listening() -> list[Listening]:
-    """Return all of them."""
+    """Return all listening TCP sockets of this host."""
     sockets = []
     for path in ("/proc/net/tcp", "/proc/net/tcp6"):
         with contextlib.suppress(OSError), open(path) as file:
@@ -59,7 +59,7 @@ def proxy_listens(settings: Settings, uid: int) -> None:
 
 
 def is_proxy_listening(settings: Settings, uid: int) -> bool:
-    """Return whether the proxy passes the test `proxy_listens`."""
+    """Return whether the proxy's user listens on the ports to which TCP traffic is redirected."""
     try:
         proxy_listens(settings, uid)
     except CannotInstall:
@@ -69,13 +69,15 @@ def is_proxy_listening(settings: Settings, uid: int) -> bool:
 
 def dns_lacks_tcp(port: int) -> bool:
     """Whether the DNS server at this port has no TCP; if there is none yet, whether it may be that of kuma-dp."""
-    if any(each.port == port for each in list_listening()):
+    if any(listener.port == port for listener in list_listening()):
         return False
-    return any(each.endswith(f":{port:04X}") for each in _udp_addresses()) or find("kuma-dp") is not None
+    return (
+        any(address.endswith(f":{port:04X}") for address in _udp_addresses()) or find("kuma-dp") is not None
+    )
 
 
 def _udp_addresses() -> list[str]:
-    """Of all sockets, such as `3500007F:0035`."""
+    """Return the local addresses of all UDP sockets, such as `3500007F:0035`."""
     addresses = []
     for path in ("/proc/net/udp", "/proc/net/udp6"):
         with contextlib.suppress(OSError):
@@ -86,6 +88,8 @@ def _udp_addresses() -> list[str]:
 def has_own_resolver(servers: Iterable[str]) -> bool:
     """Return whether one of these name servers runs on this host, such as systemd-resolved: it asks others itself."""
     wanted = {
-        f"{int.from_bytes(socket.inet_aton(each), sys.byteorder):08X}:0035" for each in servers if "." in each
+        f"{int.from_bytes(socket.inet_aton(server), sys.byteorder):08X}:0035"
+        for server in servers
+        if "." in server
     }
     return bool(wanted) and not {*wanted, "00000000:0035"}.isdisjoint(_udp_addresses())

@@ -68,7 +68,7 @@ def direct_xml(rules: dict[Family, str], existing: str = "") -> str:
         entries += _entries(text, family)
     unique = dict.fromkeys(entries)
     root = ElementTree.Element("direct")
-    for entry in sorted(unique, key=lambda each: each.tag != "chain"):
+    for entry in sorted(unique, key=lambda item: item.tag != "chain"):
         element = ElementTree.SubElement(root, entry.tag, dict(entry.attributes))
         element.text = entry.text
     ElementTree.indent(root)

@@ -66,7 +66,11 @@ _CAPTURED: Final = (
 
 
 class _Applied(NamedTuple):
-    """The result of an installation for one family. rules: as listed afterwards, or a note that no listing equals."""
+    """The result of installing the rules for one address family.
+
+    Attributes:
+        rules: The rules as listed afterwards; if some were missing, a placeholder that equals no listing.
+    """
 
     packet_filter: Filter
     rules: list[str]
@@ -126,7 +130,7 @@ def _redirected_servers(settings: Settings) -> list[str]:
     probably asks the others, and the runner would pass these queries back to it."""
     redirect = settings.redirect
     servers = name_servers(redirect.dns.resolv_config_path) if redirect.dns.enabled else []
-    own = [each for each in servers if ipaddress.ip_address(each).is_loopback]
+    own = [server for server in servers if ipaddress.ip_address(server).is_loopback]
     is_first = own != servers and own[:1] == servers[:1] and has_own_resolver(own[:1])
     if not is_first or redirect.outbound.exclude_ports_for_uids:
         return servers
@@ -135,7 +139,10 @@ def _redirected_servers(settings: Settings) -> list[str]:
 
 
 def without_missing_tcp(settings: Settings) -> Settings:
-    """Leave DNS queries by TCP alone if the proxy may not answer them: the host could not get long answers."""
+    """Return the settings without redirection of DNS over TCP, if the proxy may not serve it.
+
+    The host could not get long responses otherwise.
+    """
     redirect = settings.redirect
     dns = redirect.dns
     if dns.tcp is not None or not (dns.enabled or redirect.vnet.networks) or not dns_lacks_tcp(dns.port):
@@ -149,7 +156,11 @@ def without_missing_tcp(settings: Settings) -> Settings:
 
 
 def rules_as_text(settings: Settings, uid: int, *, hardened: bool = False) -> dict[Family, str]:
-    """Return the rules as input of iptables-restore. hardened: see Host."""
+    """Return the rules as input for iptables-restore.
+
+    Args:
+        hardened: Whether to add the rules that Kuma does not have; see Host.
+    """
     servers = name_servers(settings.redirect.dns.resolv_config_path) if settings.redirect.dns.enabled else []
     servers = _redirected_servers(settings) if hardened else servers
     comments = not settings.comments.disabled
@@ -169,7 +180,7 @@ def install(
     in_pod: bool = False,
     protection: Protection | None = None,
 ) -> list[str]:
-    """Replace our rules by new ones. If one raises an error, or a test, the host has no rules of ours afterwards.
+    """Replace our rules, and run the tests. If either step fails, all our rules are removed.
 
     Args:
         in_pod: Nobody can be locked out, and nobody reads warnings. So earlier rules stay after an error, and it is
@@ -303,7 +314,10 @@ def _check_firewalld(settings: Settings, *, has_reconciler: bool) -> None:
 
 
 def _packet_filter(settings: Settings, family: Family) -> Filter | None:
-    """Beside firewalld nft, whose rules stay during a reload, unless the settings ask for iptables."""
+    """Choose the packet filter.
+
+    With firewalld, prefer nft, whose rules survive a reload, unless the settings require iptables.
+    """
     candidates = list(filters(settings, family))
     if settings.store_firewalld or not firewalld.active_rules(candidates):
         return choose_filter(candidates)
@@ -367,10 +381,10 @@ def _install(settings: Settings, host: Host, family: Family) -> _Applied:
 
 
 def _routes_loopback() -> bool:
-    """See Host."""
+    """Return whether any interface has `route_localnet` enabled."""
     with contextlib.suppress(OSError):
         return any(
-            each.read_text() != "0\n" for each in Path("/proc/sys/net/ipv4/conf").glob("*/route_localnet")
+            path.read_text() != "0\n" for path in Path("/proc/sys/net/ipv4/conf").glob("*/route_localnet")
         )
     return False
 
@@ -386,7 +400,7 @@ def _try(packet_filter: Filter, tables: Sequence[Table], settings: Settings) -> 
 
 
 def _add_loopback_address(text: str) -> None:
-    """IPv4 has all of 127.0.0.0/8 on the loopback interface, IPv6 one address."""
+    """Add an IPv6 address to the loopback interface, which has all of 127.0.0.0/8, but only ::1."""
     if not any(not line.startswith("0" * 31 + "1 ") for line in _addresses_v6()):
         raise CannotInstall("this host has no IPv6 address")
     address = ipaddress.IPv6Interface(text)
@@ -419,7 +433,7 @@ def _has_global_ipv6() -> bool:
 
 
 def _addresses_v6() -> list[str]:
-    """Lines such as `00000000000000000000000000000001 01 80 10 80 lo`."""
+    """Return the host's IPv6 addresses, as lines such as `00000000000000000000000000000001 01 80 10 80 lo`."""
     try:
         return Path("/proc/thread-self/net/if_inet6").read_text().splitlines()
     except OSError:
@@ -427,7 +441,7 @@ def _addresses_v6() -> list[str]:
 
 
 def filters(settings: Settings, family: Family) -> Iterable[Filter]:
-    """See installed()."""
+    """Return the host's working packet filters (iptables and nft) for an address family."""
     return find_filters(family, settings.iptables_executables, settings.wait, settings.wait_interval)
 
 
@@ -447,7 +461,8 @@ def is_installed(settings: Settings, uid: int, *, in_pod: bool = False) -> bool:
 
 def _has_rules(settings: Settings, family: Family) -> bool:
     return any(
-        each.has_ours and (each.is_last or precedes_others(settings)) for each in filters(settings, family)
+        packet_filter.has_ours and (packet_filter.is_last or precedes_others(settings))
+        for packet_filter in filters(settings, family)
     )
 
 

@@ -103,7 +103,7 @@ def has_ours(saved: str) -> bool:
 
 
 def forwarded_ports(saved: str) -> set[int]:
-    """Return the TCP ports that rules forward with DNAT. saved: what `iptables-save` printed."""
+    """Return the TCP ports that are forwarded with DNAT, given the output of `iptables-save`."""
     matches = re.findall(
         r"^-A (?!OUTPUT|DOCKER_OUTPUT).* -p tcp .*--dports? ([\d,:]+) .*-j DNAT ", saved, re.MULTILINE
     )
@@ -125,10 +125,13 @@ def join_restore_inputs(removal: str, text: str) -> str:
 
 
 def removal_text(saved: str) -> str | None:
-    """The input of `iptables-restore --noflush` that removes our rules and chains, and touches no others; None if there
-    are none. saved: what `iptables-save` printed.
+    """Return the input for `iptables-restore --noflush` that removes only our rules and chains; None without any.
 
-    Raises ValueError if our rules have no comments: in the built-in chains, they look like those of others.
+    Args:
+        saved: The output of `iptables-save`.
+
+    Raises:
+        ValueError: Our rules have no comments, so in the built-in chains they look like those of other programs.
     """
     if not _OURS.search(saved):
         return None

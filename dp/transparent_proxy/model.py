@@ -18,15 +18,27 @@ QUEUED_MARK = 0x1503
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What matches all conditions that are set goes to `target`: a chain, or one of iptables' targets with its options.
+    """A packet filter rule. A packet matches if it meets all conditions that are set.
 
-    why: an explanation for whoever lists the rules. sport, dport: a port. dports: several, as iptables writes them:
-    `53,3000:5000`. owner: a UID or a range of UIDs. is_open: only packets that open no connection. is_reopening:
-    only packets that open a connection which is tracked already, without a changed destination. is_local: only packets
-    for an address of this host. is_remote: only packets for other addresses. at_top: before the rules that others
-    have made. ttl, hop_limit: of an IPv4 and an IPv6 packet. mark, connection_mark: firewall marks.
-    is_opening: only packets that open a connection. not_translated_to: only connections whose destination was
-    changed, to another port than this one. is_accepting: only packets that accept a connection (SYN-ACK).
+    Attributes:
+        target: A chain, or an iptables target with its options.
+        why: The comment that is shown when the rules are listed.
+        sport: The source port.
+        dport: The destination port.
+        dports: Several destination ports, as iptables writes them: `53,3000:5000`.
+        owner: A UID or a range of UIDs.
+        is_open: Matches packets that do not open a connection.
+        is_opening: Matches packets that open a connection (SYN).
+        is_accepting: Matches packets that accept a connection (SYN-ACK).
+        is_reopening: Matches a SYN for a connection that is already tracked, without DNAT.
+        is_local: Matches packets for an address of this host.
+        is_remote: Matches packets for other addresses.
+        ttl: The TTL of an IPv4 packet.
+        hop_limit: The hop limit of an IPv6 packet.
+        mark: The packet's firewall mark.
+        connection_mark: The connection's firewall mark.
+        not_translated_to: Matches connections whose destination was translated to a port other than this one.
+        at_top: Whether the rule is inserted before those of other programs.
     """
 
     target: str
@@ -60,7 +72,12 @@ class Rule:
 
 @dataclass(slots=True)
 class Table:
-    """own: the names of the chains that the table needs besides the built-in ones. rules: by chain, in their order."""
+    """Our rules in one iptables table.
+
+    Attributes:
+        own: The names of the chains to create besides the built-in ones.
+        rules: The rules of each chain, in order.
+    """
 
     name: str
     own: tuple[str, ...] = ()
@@ -73,5 +90,5 @@ class Table:
 
 def ports_in(lists: Iterable[str]) -> set[int]:
     """The ports in lists as iptables and nft print them, such as `53,3000:5000` or `{ 53, 3000-5000 }`."""
-    ranges = (each for text in lists for each in re.findall(r"(\d+)(?:[:-](\d+))?", text))
+    ranges = (bounds for text in lists for bounds in re.findall(r"(\d+)(?:[:-](\d+))?", text))
     return {port for first, last in ranges for port in range(int(first), int(last or first) + 1)}

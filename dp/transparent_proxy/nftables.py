@@ -39,7 +39,11 @@ _TARGETS = {"RETURN": "return", "DROP": "drop", "DOCKER_OUTPUT": "return"}
 def ruleset(
     tables: Iterable[Table], family: Family, table_name: str = TABLE, *, is_owned: bool = False
 ) -> str:
-    """Return the input of `nft -f -`; it replaces what was there before. is_owned: see dp/host/owned_table.py."""
+    """Return the input for `nft -f -` that replaces our table.
+
+    Args:
+        is_owned: Whether the table belongs to the process that loads it; see dp/host/owned_table.py.
+    """
     name = f"{_FAMILIES[family]} {table_name}"
     header = f"table {name} {{ flags owner;" if is_owned else f"table {name} {{"
     lines = [f"{header} }}", f"delete table {name}", header]
@@ -65,7 +69,7 @@ def _chains(table: Table) -> Iterator[tuple[str, list[Rule]]]:
 
 
 def forwarded_ports(listed: str) -> set[int]:
-    """Return the TCP ports that rules forward with DNAT. listed: what `nft list ruleset` printed."""
+    """Return the TCP ports that are forwarded with DNAT, given the output of `nft list ruleset`."""
     matches = re.findall(r"tcp dport ([\d-]+|\{[\d, -]+\}) .*\bdnat\b", listed)
     return ports_in(matches)
 

@@ -48,7 +48,11 @@ def call(command: Sequence[str], text: str = "", timeout_s: float = TIMEOUT_S) -
 
 
 class Iptables(NamedTuple):
-    """The three commands of one mode (nft or legacy) for one family. saved: all rules at the beginning."""
+    """The iptables commands of one mode (nft or legacy) for one address family.
+
+    Attributes:
+        saved: The output of `iptables-save` when this object was created.
+    """
 
     family: Family
     command: str
@@ -195,7 +199,11 @@ def own_rules(filters: Iterable[Filter]) -> list[str]:
 
 
 def find_filters(family: Family, given: Mapping[str, str], wait_s: int, interval_us: int) -> Iterator[Filter]:
-    """Yield all packet filters of the host that work, for one family. given: paths by name, such as `iptables-save`."""
+    """Yield the host's working packet filters for one address family.
+
+    Args:
+        given: The configured paths by command name, such as `iptables-save`.
+    """
     name = NAMES[family]
     names = [given.get(f"{name}{suffix}", "") for suffix in ("", "-save", "-restore")]
     if any(names):
@@ -226,14 +234,18 @@ def find_filters(family: Family, given: Mapping[str, str], wait_s: int, interval
 
 
 def choose_filter(filters: Sequence[Filter]) -> Filter | None:
-    """The one to install with: the iptables that has Docker's name server, or rules, the nft mode first; else nft."""
-    modes = [each for each in filters if isinstance(each, Iptables)]
+    """Return the packet filter in which to install the rules.
+
+    In order of preference: the iptables with Docker's DNS chain, one that has rules, any iptables (nft mode first), and
+    nft.
+    """
+    modes = [candidate for candidate in filters if isinstance(candidate, Iptables)]
     if any(mode.is_incompatible for mode in modes):
         # Rules that cannot be listed can be neither checked nor removed.
         return filters[-1]
     for preferred in (
-        [each for each in modes if each.has_docker_dns],
-        [each for each in modes if each.has_rules],
+        [candidate for candidate in modes if candidate.has_docker_dns],
+        [candidate for candidate in modes if candidate.has_rules],
         modes,
         filters,
     ):

@@ -1,4 +1,4 @@
-"""What is installed until the next boot, so that the runner and the rules agree.
+"""The record of the installed rules, through which the runner agrees with them. It lasts until the next boot.
 
 /run/raftmesh/transparent-proxy-NETWORK.json  the settings, and `host`; NETWORK is the inode of the network namespace
 
@@ -21,10 +21,14 @@ _SO_NETNS_COOKIE: Final = 71
 
 
 class Installed(NamedTuple):
-    """settings: as in a settings file, with a UID as `kumaDPUser`. has_ipv6: whether IPv6 is redirected.
+    """The record of the installed redirection rules.
 
-    name_servers: those whose queries are redirected; None if all are, or if an earlier release did not record them.
-    published_ports: TCP ports of this host that other rules forward (DNAT) before ours see them.
+    Attributes:
+        settings: The settings as in a file, with a UID as `kumaDPUser`.
+        has_ipv6: Whether IPv6 is redirected.
+        name_servers: The servers whose queries are redirected; None if all are, or if an earlier release did not record
+            them.
+        published_ports: This host's TCP ports that other rules forward (DNAT) before ours see them.
     """
 
     settings: Mapping[str, Any]
@@ -44,7 +48,7 @@ class Installed(NamedTuple):
 
 
 def path(namespace: str = "/proc/thread-self/ns/net") -> Path:
-    """Of the record for a network namespace."""
+    """Return the path of a network namespace's record."""
     return DIRECTORY / f"transparent-proxy-{os.stat(namespace).st_ino}.json"
 
 
@@ -63,7 +67,7 @@ def write(installed: Installed, *, translates_probes: bool = False) -> None:
 
 
 def read() -> Installed | None:
-    """Return what is installed; None if nothing is, or if another program installed it."""
+    """Return the record of the installed rules; None if there are none, or if another program installed them."""
     try:
         settings = json.loads(path().read_bytes())
     except (OSError, ValueError):
@@ -81,7 +85,7 @@ def translates_probes() -> bool:
 
 
 def remove() -> None:
-    """Nothing is installed any more."""
+    """Delete the record of the installed rules."""
     path().unlink(missing_ok=True)
 
 

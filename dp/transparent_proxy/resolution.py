@@ -23,9 +23,14 @@ INSTALL: Final = "`raftmesh install transparent-proxy`"
 
 
 def resolve(given: Options, networking: Json, installed: Installed | None, uid: int) -> Options:
-    """Return the options with the redirection that applies; `given` itself if the proxy is not redirected.
+    """Return the options with the effective redirection settings; unchanged if the proxy is not redirected.
 
-    networking: of the Dataplane, as far as it is known. uid: of the runner. Raises BadInput for invalid settings.
+    Args:
+        networking: The Dataplane's `networking`, as far as it is known.
+        uid: The runner's UID.
+
+    Raises:
+        BadInput: The settings are invalid.
     """
     declared = _declared(networking)
     has_section = isinstance(networking.get("transparentProxying"), Mapping)
@@ -46,7 +51,7 @@ def resolve(given: Options, networking: Json, installed: Installed | None, uid: 
 
 
 def _declared(networking: Json) -> dict[str, Any]:
-    """What the Dataplane sets, as in a settings file; nothing unless it has a port for outbound traffic."""
+    """Return the Dataplane's `transparentProxying` as a settings document; empty without an outbound port."""
     section = networking.get("transparentProxying")
     if not isinstance(section, Mapping) or not _port(section, "outbound"):
         return {}
@@ -56,7 +61,7 @@ def _declared(networking: Json) -> dict[str, Any]:
 
 
 def _port(section: Json, flow: str) -> int:
-    """0 if it is missing, or invalid, which the control plane reports."""
+    """Return one direction's redirect port; 0 if it is missing, or invalid, which the control plane reports."""
     text = str(section.get(_FIELDS[flow]))
     return int(text) if len(text) <= 5 and text.isdecimal() and int(text) <= 65535 else 0
 
@@ -119,9 +124,11 @@ def wrong_user(installed: Installed | None, uid: int) -> str:
 def disagreements(
     options: Options, networking: Json, installed: Installed, listening: Container[int], uid: int
 ) -> Iterator[str]:
-    """Yield what breaks traffic because a running proxy and the rules disagree, each with its remedy.
+    """Yield each mismatch between a running proxy and the rules that breaks traffic, with its remedy.
 
-    options: with which Envoy was started. listening: the TCP ports of this host that have a listener.
+    Args:
+        options: The options with which Envoy was started.
+        listening: This host's listening TCP ports.
     """
     settings, ports = options.redirection, ports_of(installed)
     if settings is None and (installed.uid != uid or options.proxy_type != SIDECAR):
@@ -149,9 +156,9 @@ def disagreements(
             f"DNS queries are redirected to port {ports['dns']}, but the runner's DNS server is disabled; remove "
             "--dns-enabled=false and --dns-port 0"
         )
-    inbounds = [each for each in networking.get("inbound") or () if isinstance(each, Mapping)]
+    inbounds = [inbound for inbound in networking.get("inbound") or () if isinstance(inbound, Mapping)]
     yield from _client_address_problems(settings, installed, inbounds)
-    own = {str(each.get(key)) for each in inbounds for key in ("port", "servicePort")}
+    own = {str(inbound.get(key)) for inbound in inbounds for key in ("port", "servicePort")}
     for port in installed.published_ports:
         if str(port) in own:
             yield (

@@ -55,16 +55,21 @@ class Protection(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """What the rules of one family depend on.
+    """The host's properties on which the rules of one address family depend.
 
-    uid: of the user that runs the proxy. name_servers: of resolv.conf, of any family. loopback: the interface.
-    has_docker_dns: whether Docker answers DNS queries through a chain of its own. hardened: with the rules that
-    Kuma lacks. Connections that are open already stay as they are: a host that did not track connections before would
-    redirect them in mid-stream, the operator's SSH session among them. Other hosts reach only inbound listeners.
-    Forwarded traffic is left alone (ADR 77). routes_loopback: whether some interface has `route_localnet`, without
-    which a connection from the pass address cannot be forwarded to a container. matches_ttl: whether the packet filter
-    can match the TTL, by which it recognizes probes. protection: None unless a reconciler keeps the rules in place.
-    queues_calls: whether the packet filter can pass a SYN to that reconciler (dp/host/refusals.py).
+    Attributes:
+        uid: The UID that runs the proxy.
+        name_servers: The servers in resolv.conf, of any family.
+        loopback: The name of the loopback interface.
+        has_docker_dns: Whether Docker answers DNS queries through a chain of its own.
+        hardened: Whether to add the rules that Kuma does not have. Open connections stay as they are: a host that did
+            not track connections before would redirect them in mid-stream, including the operator's SSH session. Other
+            hosts reach only inbound listeners. Forwarded traffic is left alone (ADR 77).
+        routes_loopback: Whether any interface has `route_localnet`, without which a connection from the address PASS
+            cannot be forwarded to a container.
+        matches_ttl: Whether the packet filter can match the TTL, by which it recognizes probes.
+        protection: None unless a reconciler keeps the rules in place.
+        queues_calls: Whether the packet filter can pass a SYN to that reconciler (dp/host/refusals.py).
     """
 
     uid: int
@@ -90,7 +95,7 @@ class Rules:
         self._servers = [server for server in host.name_servers if _family(server) == family]
 
     def tables(self) -> list[Table]:
-        """Those that have rules, in the order in which they are installed."""
+        """Return the tables that have rules, in installation order."""
         tables = [self._raw(), self._nat(), self._mangle()]
         return [table for table in tables if table.rules]
 
@@ -110,7 +115,7 @@ class Rules:
 
     @property
     def redirects_dns(self) -> bool:
-        """Without a name server of this family there is nothing to redirect, unless all queries are."""
+        """Whether DNS is redirected in this address family. That needs a name server of the family, or `captureAll`."""
         dns = self._redirect.dns
         return dns.capture_all or (dns.enabled and bool(self._servers))
 
@@ -159,7 +164,7 @@ class Rules:
         return Rule(target, why, "tcp", mark=ORIGINAL_SOURCE_MARK, at_top=True)
 
     def _prerouting(self) -> Iterator[Rule]:
-        networks = sorted(map(virtual_network, self._redirect.vnet.networks), key=lambda each: each[0])
+        networks = sorted(map(virtual_network, self._redirect.vnet.networks), key=lambda pair: pair[0])
         is_at_top = precedes_others(self._settings)
         if self._settings.log.enabled:
             yield Rule(self._log("PREROUTING:"), "log", at_top=is_at_top)
@@ -243,8 +248,11 @@ class Rules:
             yield Rule("RETURN", "excluded destinations", destination=destination, at_top=True)
 
     def _to_published_ports(self) -> Iterator[Rule]:
-        """Docker also forwards this host's own connections. Envoy's must reach the process that Docker runs at the
-        port, or Envoy itself if the host calls its own service."""
+        """Yield the rules that exempt Envoy's connections from Docker's port forwarding.
+
+        Docker also forwards this host's own connections. Envoy's must reach the process that Docker runs at the port,
+        or Envoy itself if the host calls its own service.
+        """
         protected = self._redirect.inbound.protect_ports
         if not self._host.hardened or not (protected or precedes_others(self._settings)):
             return
@@ -269,7 +277,7 @@ class Rules:
             yield query(to_runner, "DNS queries to the runner", destination=server, not_owner=self._owner)
 
     def _inbound(self, target: str, *first: Rule) -> Iterator[Rule]:
-        """The rules that lead to `target` what belongs to the proxy."""
+        """Yield the rules that select the inbound traffic that must pass the proxy, and send it to a target."""
         inbound = self._redirect.inbound
         if not inbound.enabled:
             yield Rule("RETURN", "inbound redirection is disabled", "tcp")
@@ -425,8 +433,11 @@ class Rules:
         yield Rule(f"MARK --set-mark {mark}", "replies to Envoy", "tcp", connection_mark=mark, at_top=True)
 
     def _reopened(self) -> Iterator[Rule]:
-        """Only the first packet of a tracked connection is redirected. So a new connection must not take the place
-        of one that was left alone because it seemed to be open."""
+        """Yield the rules that catch an inbound SYN which reuses the conntrack entry of an unredirected connection.
+
+        Only the first packet of a tracked connection is redirected. So a new connection must not take the place of one
+        that was left alone because it seemed to be open.
+        """
         why, loopback = "new connections in place of open ones", self._host.loopback
         rule = partial(Rule, REOPENED, why, "tcp", not_arriving_at=loopback, is_reopening=True, at_top=True)
         yield rule(is_local=True)

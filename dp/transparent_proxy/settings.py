@@ -113,7 +113,13 @@ class Settings(Struct, rename="camel", forbid_unknown_fields=True):
 
 
 class Exclusion(NamedTuple):
-    """Traffic of certain users that is not redirected. protocols: tcp, udp; ports and uids as iptables writes them."""
+    """The traffic of certain users that is not redirected.
+
+    Attributes:
+        protocols: "tcp", "udp" or both.
+        ports: The ports, in iptables syntax.
+        uids: A UID or a range, in iptables syntax.
+    """
 
     protocols: tuple[str, ...]
     ports: str
@@ -126,7 +132,7 @@ SCHEMA: Final = Schema(
 
 
 def read_file(text: str, where: str) -> dict[str, Any]:
-    """Return the settings that a file has, by path. Raises BadInput."""
+    """Return the settings in a YAML file, by dotted path. Raises BadInput."""
     loader = Loader(SCHEMA)
     loader.add_yaml(text, where)
     _build(loader)

@@ -28,18 +28,20 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), float(sys.argv[3]
 
 
 def ssh_ports(ssh_connection: str) -> list[int]:
-    """22, the port through which the operator is connected ($SSH_CONNECTION), and those at which daemons listen."""
+    """Return the SSH ports: 22, that of the operator's session ($SSH_CONNECTION), and those of running daemons."""
     ports = {SSH_PORT, *(int(port) for port in ssh_connection.split()[3:4] if port.isdecimal())}
     # Any user can give a process a daemon's name, so only the sockets that root has opened count.
-    by_socket = {f"socket:[{each.inode}]": each.port for each in list_listening() if each.uid == 0}
+    by_socket = {
+        f"socket:[{listener.inode}]": listener.port for listener in list_listening() if listener.uid == 0
+    }
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             if (
                 process.stat().st_uid == 0
                 and (process / "comm").read_text(errors="replace").strip() in DAEMONS
             ):
-                sockets = {os.readlink(each) for each in (process / "fd").iterdir()}
-                ports |= {by_socket[each] for each in sockets & by_socket.keys()}
+                sockets = {os.readlink(descriptor) for descriptor in (process / "fd").iterdir()}
+                ports |= {by_socket[socket_name] for socket_name in sockets & by_socket.keys()}
     return sorted(ports)
 
 
@@ -83,7 +85,7 @@ def _greeting(port: int) -> str:
 
 @contextlib.contextmanager
 def _other_machine() -> Iterator[list[str]]:
-    """A network namespace with a link to this host; yields the words before a command that runs there."""
+    """Create a network namespace with a link to this host, and yield the prefix that runs a command in it."""
     ip = find("ip")
     if ip is None:
         raise CannotInstall("the command `ip` is missing; install the package iproute2")
