@@ -25,8 +25,8 @@ async def list_expirations(request: web.Request, context: Context) -> ExpiringCr
     wanted = {field: request.query[field] for field in ("type", "mesh", "name") if field in request.query}
     visible = (item for item in expirations(context, view) if mesh_in_scope(request, item.mesh))
     sorted_items = sorted(
-        (each for each in visible if wanted.items() <= each._asdict().items()),
-        key=lambda each: (not each.is_announced(now_s), each.expires_s),
+        (expiration for expiration in visible if wanted.items() <= expiration._asdict().items()),
+        key=lambda expiration: (not expiration.is_announced(now_s), expiration.expires_s),
     )
     items = [
         ExpiringCredential(

@@ -95,7 +95,7 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
     )
 
     def amend(made: Plan) -> None:
-        keys = {each.key for step in routes.steps for each in step}
+        keys = {content.key for step in routes.steps for content in step}
         if (
             any(made.base.get(*key) != view.get(*key) for key in keys)
             and guard_of(made.base, guard_id) is None
@@ -140,7 +140,7 @@ async def list_guards(request: web.Request, context: Context) -> GuardList:
     """The running guards and canaries, and the last 100 that ended; newest first."""
     guards, mesh = all_guards(await view_for(request, context)), request.query.get("mesh")
     requester = requester_of(request, context)
-    wanted = ((each, guard) for each, guard in guards.items() if not mesh or mesh in guard.meshes)
+    wanted = ((guard_id, guard) for guard_id, guard in guards.items() if not mesh or mesh in guard.meshes)
     return GuardList(
         [guard_document(requester, name, guard) for name, guard in wanted if requester.guard_in_scope(guard)]
     )
@@ -169,7 +169,7 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> Reply[
             raise Problem(
                 409, "Could not abort a guard", f"guard {id} has ended as {guard.state}: {guard.message}"
             )
-        for stored in filter(None, (view.get(*each.key) for each in guard.resources)):
+        for stored in filter(None, (view.get(*guarded.key) for guarded in guard.resources)):
             if not is_split(stored.key):
                 allowed(KINDS[stored.kind], stored.key, Edit(stored, stored))
         plan_contents(view, undo_of(guard, watched), context.config, allowed)

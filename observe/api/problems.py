@@ -54,7 +54,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
     With `at`, the list only has what the log of that moment shows.
     """
     mesh, service, caller, instance = (
-        request.query.get(each, "") for each in ("mesh", "service", "caller", "instance")
+        request.query.get(parameter, "") for parameter in ("mesh", "service", "caller", "instance")
     )
     if caller and not service:
         raise bad_parameter("caller", "requires the parameter service")
@@ -71,7 +71,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
     if with_advice:
         problems = by_urgency([*problems, *(found.advice or ())])
     problems = [problem for problem in problems if mesh_in_scope(request, problem.mesh)]
-    problems = [each for each in problems if not mesh or _concerns_mesh(each, mesh)]
+    problems = [candidate for candidate in problems if not mesh or _concerns_mesh(candidate, mesh)]
     if instance:
         problems = Selection.of_proxy(await topology_for(context, view), mesh, instance).of(problems)
     elif service:
@@ -90,7 +90,7 @@ async def visible_problems(request: web.Request, context: Context) -> list[Diagn
 
 
 def _concerns_mesh(problem: Diagnostic, mesh: str) -> bool:
-    return problem.mesh in (mesh, "") or any(mesh in (each.mesh, each.caller_mesh) for each in problem.calls)
+    return problem.mesh in (mesh, "") or any(mesh in (call.mesh, call.caller_mesh) for call in problem.calls)
 
 
 def _status(problems: Sequence[Diagnostic]) -> Status:
@@ -100,17 +100,17 @@ def _status(problems: Sequence[Diagnostic]) -> Status:
 
 def _visible(request: web.Request, context: Context, problems: Problems) -> list[Diagnostic]:
     """The list without the traffic and the changes that this request's user may not read."""
-    meshes = {each.name for each in context.live.view.list("Mesh")}
+    meshes = {resource.name for resource in context.live.view.list("Mesh")}
     hidden = {mesh for mesh in meshes if not may_see_proxies(request, context, mesh)}
-    visible = [each for each in problems.of_state if each.mesh in hidden]
-    for problem in (each for each in problems.listed if each.mesh not in hidden):
+    visible = [candidate for candidate in problems.of_state if candidate.mesh in hidden]
+    for problem in (candidate for candidate in problems.listed if candidate.mesh not in hidden):
         change = problem.change
         key = change and ResourceKey(change.type, change.mesh, change.name)
         if key and not may_see(request, context, KINDS[key.kind], key):
             problem = replace(problem, change=None)
         if hidden:
             problem = replace(
-                problem, calls=tuple(each for each in problem.calls if each.caller_mesh not in hidden)
+                problem, calls=tuple(call for call in problem.calls if call.caller_mesh not in hidden)
             )
         visible.append(problem)
     return by_urgency(visible) if hidden else visible

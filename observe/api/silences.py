@@ -149,7 +149,7 @@ def _visible(context: Context, requester: Requester, view: View) -> list[Resourc
 def _authorize(
     context: Context, requester: Requester, silence: Resource[SilenceSpec], *, is_new: bool
 ) -> None:
-    """Raise Problem unless the user may write silences in this mesh, or the profile of the problem's service."""
+    """Raise Problem unless the user may write this mesh's silences, or the affected service's MeshServiceProfile."""
     if context.config.api_server.read_only:
         raise Problem(405, "Method Not Allowed", "the API of this replica is read-only; use another replica")
     if is_new and silence.spec.code in SECURITY_CODES and not context.access.is_administrator(requester.user):

@@ -46,7 +46,7 @@ _SERVICE_CHARS_MAX = 2 * TEXT_CHARS_MAX
 
 
 class _Readers(Quota):
-    """The taps of one worker."""
+    """Limits the number of concurrent tap streams on one worker."""
 
 
 @route(
@@ -89,7 +89,7 @@ async def tap_service(request: web.Request, context: Context, mesh: str) -> web.
 
 
 class _Reader:
-    """One stream. The constructor raises Problem for an invalid parameter."""
+    """Serves one client's tap stream. The constructor raises Problem for an invalid parameter."""
 
     def __init__(self, request: web.Request, context: Context, mesh: str) -> None:
         self._request, self._context = request, context
@@ -120,16 +120,16 @@ class _Reader:
             raise Problem(429, "Too many requests", TOO_MANY, headers={"Retry-After": "5"})
 
     async def _complete_names(self) -> None:
-        """Add the namespace to the names of the service and the destination, if only one has them."""
+        """Qualify the service and destination names with their namespace, where that is unambiguous."""
         poll = self._poll
         topology = await topology_for(self._context, synced_view(self._context).view)
-        services = [each for each in topology.services if each.mesh == poll.mesh]
+        services = [service for service in topology.services if service.mesh == poll.mesh]
 
         def full(name: str) -> str:
             names = {
-                each.name
-                for each in services
-                if name in (each.name, each.name.removesuffix(f".{each.namespace}"))
+                service.name
+                for service in services
+                if name in (service.name, service.name.removesuffix(f".{service.namespace}"))
             }
             return names.pop() if len(names) == 1 else name
 
@@ -149,7 +149,7 @@ class _Reader:
                     polls = self._session.polls(await self._proxies() or (), time.monotonic())
                     batches, now = await self._send(polls), time.monotonic()
                     requests, status = self._session.received(batches, now)
-                    events = [_event("request", each) for each in requests]
+                    events = [_event("request", request) for request in requests]
                     if status != last_status or now >= status_due:
                         last_status, status_due = status, now + WATCH_BOOKMARK_S
                         events.insert(0, _event("status", status))
@@ -163,7 +163,7 @@ class _Reader:
         return ""
 
     async def stop(self) -> None:
-        """Switch the proxies off now, and not only when the lease ends."""
+        """Stop the proxies' request logging now, without waiting for the lease to expire."""
         await self._send(self._session.last_polls())
 
     def _is_connected(self) -> bool:
@@ -174,8 +174,12 @@ class _Reader:
         """The zone, and the name in it, of each connected proxy of the service; None if it has none at all."""
         view, poll = synced_view(self._context).view, self._poll
         topology = await topology_for(self._context, view)
-        services = (each for each in topology.services if (each.mesh, each.name) == (poll.mesh, poll.service))
-        keys = [ResourceKey("Dataplane", poll.mesh, name) for each in services for name in each.proxies]
+        services = (
+            service
+            for service in topology.services
+            if (service.mesh, service.name) == (poll.mesh, poll.service)
+        )
+        keys = [ResourceKey("Dataplane", poll.mesh, name) for service in services for name in service.proxies]
         if not (keys := [key for key in keys if key in topology.proxies]):
             return None
         is_global = self._context.config.mode == "global"
@@ -186,13 +190,13 @@ class _Reader:
         ]
 
     async def _send(self, polls: Mapping[str, Poll]) -> dict[str, Batch]:
-        """The response of each zone. One that does not respond has a Batch with a warning."""
+        """Send the polls, and return each zone's batch. A zone that does not respond gets one with a warning."""
         if self._context.config.mode != "global":
             return {zone: await self._context.services.get(Taps).poll(poll) for zone, poll in polls.items()}
 
         def check(zone: str, response: Batch) -> Batch:
             batch = merge(polls[zone], [response])
-            batch.warnings = [f"zone {zone}: {each}" for each in batch.warnings]
+            batch.warnings = [f"zone {zone}: {warning}" for warning in batch.warnings]
             return batch
 
         known, unknown = await self._context.services.get(ZoneQueries).ask_all(TAP, polls, check)
@@ -207,7 +211,7 @@ def _event(name: str, body: object) -> bytes:
 
 
 def _filter(parameters: Mapping[str, str]) -> Filter:
-    """Raises Problem."""
+    """Parse the tap's request filter from the query parameters. Raises Problem."""
     texts = {name: parameters.get(name, "") for name in ("from", "to", "method", "path")}
     for name, text in texts.items():
         if text != messages.printable(text):

@@ -28,7 +28,9 @@ from observe.diagnosis.diagnostician import topology_for
 from observe.diagnosis.worker import own_zone
 from raftmesh_api.topology import GET_TOPOLOGY, MeshSummary, MeshTopology
 
-_PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each in (kind, insight)}
+_PROXY_KINDS = {
+    stored_kind: kind for kind, insight in INSIGHT_OF_KIND.items() for stored_kind in (kind, insight)
+}
 
 
 @route(

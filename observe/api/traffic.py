@@ -1,4 +1,4 @@
-"""`GET /traffic` and below: who calls whom, and the documents that fit it (docs/observability/traffic.md).
+"""`GET /traffic` and below: observed calls, and suggested resources that allow them (docs/observability/traffic.md).
 
 Users see the calls of the meshes whose Dataplanes they may read: those of this zone, or at Global of all.
 """
@@ -80,7 +80,7 @@ async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic
     body |= gaps_document(summary, connected, window_s)
     counted_since, start = max(summary.restarted, now - HOUR_S), (at or now) - window_s
     if start < counted_since and any(
-        span[0] < counted_since for each in summary.observed.values() for span in each
+        span[0] < counted_since for spans in summary.observed.values() for span in spans
     ):
         summary.warnings.append(
             f"rates are too low: counts before {timestamp(counted_since)} are incomplete, "
@@ -100,13 +100,15 @@ async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic
 
 
 def _connected(request: web.Request, context: Context, mesh: str) -> list[ProxyKey]:
-    """The connected proxies that a user may see; those of all meshes, too."""
+    """Return the connected proxies that the user may see, including the zone proxies that all meshes share."""
     view, may_see = context.live.view, cache(partial(may_see_proxies, request, context))
     return [
-        (kind, each.mesh, each.name)
+        (kind, stored.mesh, stored.name)
         for kind, insight in INSIGHT_OF_KIND.items()
-        for each in view.list(insight, mesh if mesh and kind == "Dataplane" else None)
-        if each.spec.is_online and may_see(each.mesh) and view.get(kind, each.mesh, each.name) is not None
+        for stored in view.list(insight, mesh if mesh and kind == "Dataplane" else None)
+        if stored.spec.is_online
+        and may_see(stored.mesh)
+        and view.get(kind, stored.mesh, stored.name) is not None
     ]
 
 
@@ -117,8 +119,8 @@ async def list_calls(request: web.Request, context: Context) -> ObservedCalls:
     summary = await _summary(
         request, context, Query(_since(request, context), mesh, request.query.get("service", ""))
     )
-    meshes = [each.name for each in view.list("Mesh") if mesh in ("", each.name)]
-    meshes = [each for each in meshes if may_see_proxies(request, context, each)]
+    meshes = [resource.name for resource in view.list("Mesh") if mesh in ("", resource.name)]
+    meshes = [name for name in meshes if may_see_proxies(request, context, name)]
     zones = summary.zones or {own_zone(context): summary}
     calls = await asyncio.to_thread(
         lambda: [call for zone in zones for call in call_documents(zones[zone], zone)]

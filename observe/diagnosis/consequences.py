@@ -136,7 +136,7 @@ async def review_plan(
     review.ended, review.drains = await asyncio.to_thread(
         _effects, worker, seen, impact, plan.base, changes, meshes
     )
-    if any(each.op != "add" for each in impact.proxies):
+    if any(proxy.op != "add" for proxy in impact.proxies):
         zone = zone_name(worker.config, plan.base)
         review.unchecked = await asyncio.to_thread(lambda: list(gaps(seen, plan.base, meshes, zone)))
     return review, impact

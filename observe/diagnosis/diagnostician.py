@@ -47,21 +47,25 @@ from observe.traffic.summary import Summary
 from raftstore.types import Commit
 from xds.server.idle import IdleQueue
 
-# The rates are those of two reports, or of WINDOW_S if their interval is automatic.
+# The rate window covers two report intervals, or WINDOW_S if the interval is automatic.
 WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
-# How long the counts of all workers serve all who ask: in a small zone, in a large one, and at most.
+# How long the gathered traffic counts are cached: in a small zone, in a large one, and at most.
 FRESH_S, LARGE_FRESH_S, FRESH_S_MAX = 1.0, 5.0, 12.0
 # If an observation in the background is overdue by this long, the list says that it may be incomplete.
 STALE_S = 20.0
 # Certificates expire and grace periods end without a write. The background renews a list before it is too old.
 RESULT_AGE_S_MAX, RENEWED_AFTER_S = 15.0, 9.0
 _CATCH_UP_S = 1.0
-# The background lets this much CPU time of other work go first, such as a change for all proxies.
+# The background diagnosis yields up to this much CPU time to other work, such as an update of all proxies.
 _YIELDED_CPU_S_MAX = 3.0
 
 
 class _Result(NamedTuple):
-    """A list of problems and its inputs. `computed_at` is a time of the monotonic clock."""
+    """A list of problems and its inputs.
+
+    Attributes:
+        computed_at: A time of the monotonic clock.
+    """
 
     problems: Problems = Problems()
     view: View = View.empty()
@@ -150,7 +154,7 @@ class Diagnostician:
         await self._publish(await self._renew(request))
 
     def respond(self, request: ProblemsRequest) -> bytes:
-        """Handle KEPT_PROBLEMS."""
+        """Answer another worker's KEPT_PROBLEMS query with the encoded problem list, PENDING or NOT_KEPT."""
         if not self._is_keeper:
             return NOT_KEPT
         problems, encoded = self._encoded

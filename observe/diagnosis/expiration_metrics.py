@@ -14,13 +14,13 @@ from observe.diagnosis.expirations import expirations
 
 
 class Expirations(Collector):
-    """Publishes the list of expirations.py. Of the tokens that need an operator, only each mesh's first is shown."""
+    """Publishes credential expiry times. For tokens that need an operator, only the earliest by type and mesh."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
 
     def describe(self) -> Iterator[Metric]:
-        """Nothing, so that registering it reads neither the view nor files."""
+        """Yield nothing, so that registering this collector reads neither the view nor files."""
         yield from ()
 
     def collect(self) -> Iterator[Metric]:

@@ -95,7 +95,7 @@ class Expiration(NamedTuple):
     service: str = ""
 
     def is_early(self, now_s: float) -> bool:
-        """Return whether it is needed, but not valid yet. A bundle may have its next CA in advance."""
+        """Return whether the certificate is needed, but not valid yet. A bundle may contain its next CA in advance."""
         return self.begins_s > now_s + _SKEW_S and not self.has_alternative
 
     def is_announced(self, now_s: float) -> bool:
@@ -109,7 +109,7 @@ class Expiration(NamedTuple):
             return f"is not valid before {datetime.fromtimestamp(self.begins_s, UTC):%Y-%m-%d %H:%M} UTC"
         left_s, end = self.expires_s - now_s, datetime.fromtimestamp(self.expires_s, UTC)
         units = ((86_400, "days"), (3600, "hours"), (60, "minutes"))
-        size, unit = next((each for each in units if left_s >= 2 * each[0]), (1, "seconds"))
+        size, unit = next((candidate for candidate in units if left_s >= 2 * candidate[0]), (1, "seconds"))
         state = "has expired" if left_s <= 0 else f"expires in {int(left_s // size)} {unit}"
         return f"{state} ({end:%Y-%m-%d %H:%M} UTC)"
 
@@ -130,7 +130,9 @@ def of_resources(worker: Worker, reader: Reader, tokens: ProxyTokens) -> Iterato
     yield from _of_global_link(own_zone(worker), reader)
     # Tokens are renewed without a quorum too, but that cannot be recorded.
     yield from (
-        each for each in _of_proxies(reader, tokens) if not (each.renews and worker.live.stale_reason)
+        expiration
+        for expiration in _of_proxies(reader, tokens)
+        if not (expiration.renews and worker.live.stale_reason)
     )
     yield from _of_join_tokens(reader)
     for link in known_links(worker.config, reader):
@@ -278,7 +280,7 @@ def _of_cas(reader: Reader, read_file: ReadFile) -> Iterator[Expiration]:
 
 
 def _end_of_intermediates(reader: Reader, mesh: str, backend: str) -> float:
-    """Return when the chain ends with which an external CA last signed in any zone; infinity if that is unknown."""
+    """Return the earliest expiry of the chains with which an external CA last signed in each zone; else infinity."""
     newest: dict[str, tuple[str, str]] = {}
     for insight in DATAPLANE_INSIGHT.list(reader, mesh):
         mtls = insight.spec.mtls
@@ -303,7 +305,7 @@ def _of_global_link(zone: str, reader: Reader) -> Iterator[Expiration]:
 
 
 def expiring_tokens(tokens: Mapping[ResourceKey, ProxyToken], now_s: float) -> ProxyTokens:
-    """Return the proxy tokens whose expiry is announced at the Unix time `now_s`, unless they are revoked."""
+    """Return the proxy tokens that have expired, or are close enough to expiry for a warning, at a Unix time."""
     return sorted(
         (key, token)
         for key, token in tokens.items()

@@ -55,7 +55,11 @@ class ProblemMetrics(Collector):
         return problems.listed
 
     def is_in_charge(self) -> bool:
-        """The leader is. Calls can fail without a quorum too; then it is the first replica that this one reaches."""
+        """Return whether this replica publishes the problems.
+
+        Normally the leader does. Calls can also fail without a quorum; then the reachable replica with the lowest ID
+        does.
+        """
         leadership = self._leadership
         first = min((name for name, is_connected in leadership.members.items() if is_connected), default="")
         return leadership.is_leader or (
@@ -63,7 +67,7 @@ class ProblemMetrics(Collector):
         )
 
     def describe(self) -> Iterator[Metric]:
-        """Nothing, so that registering it does not count as reading it."""
+        """Yield nothing, so that registering this collector does not count as a scrape."""
         yield from ()
 
     def collect(self) -> Iterator[Metric]:
@@ -81,7 +85,7 @@ class ProblemMetrics(Collector):
             series.add_metric(labels, count)
         totals = GaugeMetricFamily("mesh_problems_listed", "The number of all problems.", labels=["severity"])
         for severity in ("error", "warning", "unknown"):
-            totals.add_metric([severity], sum(each.severity == severity for each in problems))
+            totals.add_metric([severity], sum(problem.severity == severity for problem in problems))
         yield from (series, totals)
 
 

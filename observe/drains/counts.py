@@ -43,5 +43,5 @@ def count_drained(summary: Summary, end: float, window_s: float) -> Iterator[Dra
 
 
 def format_drained(connections: int) -> str:
-    """Return a number with its unit."""
+    """Return a phrase such as "3 open connections or streams"."""
     return "1 open connection or stream" if connections == 1 else f"{connections} open connections or streams"

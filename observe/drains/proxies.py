@@ -24,7 +24,7 @@ _INLINING_KINDS = ("MeshGateway", "MeshPassthrough", "MeshProxyPatch")
 
 
 def is_likely_to_drain(view: View, key: ResourceKey) -> bool:
-    """Return whether a change of a resource is worth a derivation that nobody has asked for."""
+    """Return whether a change to a resource is likely enough to drain listeners to be checked by default."""
     if key.kind in DRAINING_KINDS:
         return True
     if key.kind in ROUTE_KINDS and any(map(view.count, _ZONE_PROXY_KINDS)):

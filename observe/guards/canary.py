@@ -25,7 +25,13 @@ from xds.model.inputs.versions import version_split
 
 @dataclass(frozen=True)
 class CanaryPlan:
-    """The `steps` and the `retreat` of a GuardPlan, with warnings for the user."""
+    """The planned writes of a canary.
+
+    Attributes:
+        steps: The writes of each step.
+        retreat: The writes that take all traffic from the new version.
+        warnings: Messages for the user.
+    """
 
     steps: tuple[tuple[Content, ...], ...]
     retreat: tuple[Content, ...]

@@ -1,4 +1,4 @@
-"""What a guard writes, in whose name, and whether somebody else has changed its resources since. No I/O."""
+"""Plans a guard's writes with its user's rights, and detects later changes to its resources. No I/O."""
 
 from __future__ import annotations
 
@@ -30,8 +30,10 @@ def guard_of(view: View, guard_id: str) -> Guard | None:
 
 def all_guards(view: View) -> dict[str, Guard]:
     """Return the running guards and the last ones that ended, by id, the newest first."""
-    found = ((each, guard_of(view, each)) for each in GUARD.suffixes(view))
-    return dict(sorted(((each, guard) for each, guard in found if guard), key=lambda pair: -pair[1].index))
+    found = ((guard_id, guard_of(view, guard_id)) for guard_id in GUARD.suffixes(view))
+    return dict(
+        sorted(((guard_id, guard) for guard_id, guard in found if guard), key=lambda pair: -pair[1].index)
+    )
 
 
 def content_of(view: View, key: ResourceKey) -> Content:
@@ -46,7 +48,7 @@ def digest_resources(view: View, keys: Iterable[ResourceKey]) -> tuple[Guarded, 
 
 
 def undo_of(guard: Guard, plan: GuardPlan) -> tuple[Content, ...]:
-    """Return the writes that end a guard's effect on calls."""
+    """Return the writes that revert a guarded change, or take all traffic from a canary's new version."""
     return plan.undo if guard.canary is None else plan.retreat
 
 
@@ -105,7 +107,7 @@ def record(made: Plan, guard_id: str, guard: Guard) -> None:
     """Add the next state of a guard to a transaction, which then fails if the guard or a resource changes first."""
     made.depend_on(GUARD.key(guard_id))
     if made.writes:
-        keys = [each.key for each in guard.resources]
+        keys = [guarded.key for guarded in guard.resources]
         for key in keys:
             made.depend_on(key)
         guard = replace(guard, written=0, resources=digest_resources(made.view, keys))

@@ -51,12 +51,12 @@ log = logging.getLogger(__name__)
 
 @dataclass
 class _Run:
-    """The present step of a guard, in times of the event loop.
+    """The progress of a guard's current step. Times are those of the event loop.
 
     Attributes:
-        written: The index of the guard's last change, by which a new step is told.
-        harm_at: Since when the guard waits for a newer one.
-        restarts: How often the step has begun anew after the undo of another guard.
+        written: The index of the guard's last change, which identifies the step.
+        harm_at: When harm was first found. From then on, the guard may wait for a newer one.
+        restarts: How often the step was restarted after another guard's rollback.
     """
 
     written: int
@@ -86,10 +86,10 @@ class Guards:
 
     def follow(self, view: View, changes: Changes) -> list[str]:
         """Return the guards whose resources or meshes have changed."""
-        guards = ((each, GUARD.get(view, each)) for each in self._runs)
+        guards = ((guard_id, GUARD.get(view, guard_id)) for guard_id in self._runs)
         return [
-            each
-            for each, guard in guards
+            guard_id
+            for guard_id, guard in guards
             if guard and any(key in changes.keys for key in _followed_keys(guard))
         ]
 
@@ -195,12 +195,17 @@ class Guards:
             return False
         call = _call_of(verdict, guard)
         newer = (
-            each for each in self._runs if (other := guard_of(view, each)) and other.written > guard.written
+            other_id
+            for other_id in self._runs
+            if (other := guard_of(view, other_id)) and other.written > guard.written
         )
-        return any(_watches(view, each, call) for each in newer)
+        return any(_watches(view, other_id, call) for other_id in newer)
 
     def _restart_others(self, guard_id: str, scope: Sequence[Call]) -> None:
-        """After an undo, let the guards of the same calls begin anew: what they have seen may have been its fault."""
+        """After a rollback, restart the other guards of the same calls.
+
+        The reverted change may have caused the harm that they have seen.
+        """
         now, view = asyncio.get_running_loop().time(), self._live.view
         for other_id, run in list(self._runs.items()):
             if run.restarts >= limits.RESTARTS_MAX:
@@ -233,7 +238,7 @@ class Guards:
         return self._writes(made, guard_id, begun, cause)
 
     async def _give_up(self, view: View, guard_id: str, guard: Guard, watched: GuardPlan, why: str) -> Writes:
-        """End without evidence: a change stays, as without a guard, and a canary goes back."""
+        """Finish a guard without a verdict: a change is kept, as without a guard, and a canary is rolled back."""
         if guard.canary is None:
             return self._end(view, guard_id, guard, "inconclusive", why)
         return await self._undo(view, guard_id, guard, watched, "undone", f"not verified: {why}")
@@ -297,7 +302,7 @@ class Guards:
 
 
 def _retreats_after_restore(guard: Guard) -> bool:
-    """Return whether a guard is a canary that can go back, whatever has happened since the backup."""
+    """Return whether a guard is a canary that can be rolled back safely, whatever has happened since the backup."""
     # The stable version may be gone by now. A split then falls back on the standby, but a restored route would not.
     has_only_split = all(is_split(guarded.key) for guarded in guard.resources)
     return guard.canary is not None and guard.canary.share < 100 and has_only_split
@@ -321,7 +326,7 @@ def _watches(view: View, guard_id: str, call: Call) -> bool:
 
 
 def _text(problem: Problem) -> str:
-    return "; ".join([problem.detail, *(f"{each.field}: {each.reason}" for each in problem.invalid[:3])])[
+    return "; ".join([problem.detail, *(f"{error.field}: {error.reason}" for error in problem.invalid[:3])])[
         :400
     ]
 

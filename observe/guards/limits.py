@@ -9,7 +9,7 @@ RUNNING_MAX = 32
 RUNNING_PER_AUTHOR_MAX = 16
 ENDED_KEPT = 100
 STEPS_MAX = 10
-# The shortest guard, in reports of its proxies. The first one is not used, and the last one may be late.
+# A guard's minimum duration, in report intervals. The first report is not used, and the last may be late.
 REPORTS_MIN = 3
 # The interval of reports, if no proxy reports when a guard starts.
 INTERVAL_S_UNKNOWN = 5.0
@@ -29,7 +29,7 @@ CHECK_S = 5.0
 # How often a version split is checked, and how long it must have been without effect before it is deleted.
 SPLIT_CHECK_S = 5.0
 SPLIT_IDLE_S = 60.0
-# How often the progress is written to the log, at least. A new leader repeats what was not.
+# The longest interval between two writes of the progress to the log. A new leader repeats the unsaved part.
 SAVE_S = 15.0
 # A step is extended by its duration, but at least by this, while proxies do not report.
 EXTENSION_S_MIN = 60.0
@@ -61,5 +61,5 @@ ALPHA_LOCKOUT = 0.01
 REPLACED_SHARE = 0.5
 # Rates drift, so the rate of a baseline has the weight of this many seconds, however long it was measured.
 RATE_WEIGHT_S = 120.0
-# The level for a change within a baseline. A false alarm only makes the baseline shorter.
+# The significance level for a change within a baseline. A false alarm only makes the baseline shorter.
 ALPHA_BASELINE = 0.02

@@ -1,4 +1,4 @@
-"""From a summary of traffic to the calls of one guard, and to the proxies that did not count them."""
+"""Extracts one guard's calls from a traffic summary, and finds the proxies whose reports are missing."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ from raftmesh_api.guards import Canary, Evidence, Sample
 
 
 class Part(NamedTuple):
-    """A share of a call: one port, zone or instance.
+    """The traffic between two services for one port, zone or instance.
 
     Attributes:
         values: Its rates, without the `refusals`.
@@ -75,7 +75,10 @@ class Part(NamedTuple):
 
 
 class Period:
-    """The calls of a guard in a window of `window_s` seconds that ends at `end` (Unix seconds).
+    """The traffic that a guard watches, during one time window.
+
+    Args:
+        end: The end of the window, in Unix seconds.
 
     Attributes:
         calls: For a canary, the calls to all versions together.
@@ -215,7 +218,11 @@ class Period:
             yield from ((version == value, share) for version, share in values.versions.items() if version)
 
     def as_baseline(self, *shorter: Period) -> GuardPlan:
-        """Return the plan with the busiest calls as its baseline. `shorter` are ever shorter ends of this period."""
+        """Return the plan with the busiest calls as its baseline.
+
+        Args:
+            shorter: Successively shorter periods that end with this one.
+        """
         periods = (self, *shorter)
         windows = [period.calls | period.stable for period in periods]
         busiest = sorted(windows[0], key=lambda call: -windows[0][call].sample.calls)[: limits.CALLS_MAX]
@@ -236,14 +243,17 @@ class Period:
         )
 
     def interval_s(self) -> float:
-        """Return the longest interval at which a proxy at either end of the calls reports. Others may claim any."""
+        """Return the longest report interval of the proxies at either end of the calls.
+
+        Other proxies are ignored, because they can claim any interval.
+        """
         reporting, proxies = self._summary.reporting, chain(*self._proxies(self._view.index).values())
-        intervals = (reporting[each.key].interval_s for each in proxies if each.key in reporting)
+        intervals = (reporting[proxy.key].interval_s for proxy in proxies if proxy.key in reporting)
         longest_s = max(intervals, default=0.0) or limits.INTERVAL_S_UNKNOWN
         return min(longest_s, GUARD_DURATION_S_MAX / limits.REPORTS_MIN)
 
     def verdict(self, since_index: int, pause_s: float, *, is_global: bool) -> tuple[Verdict, str]:
-        """Return what the calls show, and why that may not be all; "" if it is.
+        """Return the verdict on the calls, and the reason why the data may be incomplete ("" if it is complete).
 
         Args:
             since_index: The log index of the change. A proxy that has disconnected since may still make calls.
@@ -253,7 +263,7 @@ class Period:
         problems = self._problems(chain(*proxies.values()))
         gap = self._summary.warnings[0] if is_global and self._summary.warnings else _named(problems)
         counting = {
-            end: own for end, own in proxies.items() if not any(each.name in problems for each in own)
+            end: own for end, own in proxies.items() if not any(proxy.name in problems for proxy in own)
         }
         before = {call: sample for call, sample in self._plan.baseline if call.service != self._label}
         whole = compare_calls(
@@ -263,7 +273,7 @@ class Period:
             whole = without_lost_baselines(whole)
         if self._canary is None:
             return whole, gap
-        harm = (each for each in whole.evidence if each.verdict in HARM)
+        harm = (evidence for evidence in whole.evidence if evidence.verdict in HARM)
         versions = list(self._compare_versions(self._canary))
         if self._may_be_health_checks(self._canary):
             versions = [found for found in versions if found.verdict != "ok"]
@@ -311,7 +321,10 @@ class Period:
         return found
 
     def _problems(self, proxies: Iterable[Resource]) -> dict[str, str]:
-        """Why calls are missing, by proxy. The proxies of a replica that is away are silent, or report to another."""
+        """Return, by proxy name, why its traffic reports are missing or unusable.
+
+        The proxies of an unreachable replica either appear not to report, or report to another replica.
+        """
         summary, problems = self._summary, {}
         for dataplane in proxies:
             key = "Dataplane", dataplane.mesh, dataplane.name
@@ -328,15 +341,18 @@ class Period:
     def _observed_s(
         self, before: Mapping[Call, Sample], proxies: Mapping[tuple[str, str], list[Resource]]
     ) -> dict[Call, float]:
-        """Calls into a service count only if no proxy is known to make them: routes may take them elsewhere."""
+        """Return, for each baseline call, the seconds of the window that its proxies' reports cover.
+
+        Inbound calls are included only if the mesh has no known caller, because routes may take them elsewhere.
+        """
         has_callers = {call.mesh for call in before if call.caller != ANY_CALLER}
         observed = {}
         for call in before:
             is_inbound = call.caller == ANY_CALLER
             counting = proxies.get((call.mesh, call.service if is_inbound else call.caller))
             if counting and not (is_inbound and call.mesh in has_callers):
-                reports = (self._summary.reporting["Dataplane", each.mesh, each.name] for each in counting)
-                observed[call] = min(self._window_s, fmean(each.observed_s for each in reports))
+                reports = (self._summary.reporting["Dataplane", proxy.mesh, proxy.name] for proxy in counting)
+                observed[call] = min(self._window_s, fmean(report.observed_s for report in reports))
         return observed
 
 
@@ -381,7 +397,7 @@ def exact_window_s(end: float, window_s: float) -> float:
 
 
 def query_of(plan: GuardPlan, end: float, window_s: float) -> Query:
-    """Return the query for a period. With an end, nothing is extrapolated."""
+    """Return the traffic query for a period. Its explicit end prevents the extrapolation of rates."""
     meshes = {call.mesh for call in plan.scope}
     return Query(
         end - window_s - limits.BASELINE_S, meshes.pop() if len(meshes) == 1 else "", "", window_s, end
@@ -389,7 +405,7 @@ def query_of(plan: GuardPlan, end: float, window_s: float) -> Query:
 
 
 async def with_baseline(traffic: Traffic, view: View, plan: GuardPlan, canary: Canary | None) -> GuardPlan:
-    """Return a plan with how its calls do now, and with the longest interval at which their proxies report."""
+    """Return the plan with the current traffic as its baseline, and with its proxies' longest report interval."""
 
     async def period(window_s: float) -> Period:
         end = traffic.clock()

@@ -119,7 +119,7 @@ async def new_guard(
 
 def guard_document(requester: Requester, guard_id: str, guard: Guard) -> GuardResponse:
     """Return a guard as the API shows it, with the evidence that the user may see."""
-    evidence = [each for each in guard.evidence if requester.may_see_proxies(each.mesh)]
+    evidence = [finding for finding in guard.evidence if requester.may_see_proxies(finding.mesh)]
     return GuardResponse(
         id=guard_id,
         state=guard.state,

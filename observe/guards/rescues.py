@@ -1,4 +1,4 @@
-"""Recognize a rescue in the history: the commit in which a guard undid its change, or a canary went back."""
+"""Find rescues in the history: commits in which a guard or a canary rolled its change back."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftmesh_api.history import GUARD_ACTOR, REVERTED_STATES
 
 
 def reverted_rescues(entries: Iterable[Entry], then: View, keys: Collection[ResourceKey]) -> Iterator[str]:
-    """Yield the ids of the guards whose rescue is lost if these resources return to their state in a view.
+    """Yield the IDs of the guards whose rollback would be lost if these resources returned to an earlier state.
 
     Args:
         entries: The history after `then`.
@@ -32,7 +32,7 @@ def reverted_rescues(entries: Iterable[Entry], then: View, keys: Collection[Reso
 
 
 def _rescuers(entry: Entry) -> Iterator[tuple[str, Guard]]:
-    """Yield the guards that went back in a commit, each with its id."""
+    """Yield the ID and record of each guard that rolled back in a commit."""
     for event in entry.commit.events:
         if event.actor != GUARD_ACTOR or not GUARD.matches(event.key):
             continue

@@ -59,7 +59,7 @@ def _refs(rule: Json) -> list[Ref]:
 
 
 def _of_namespace(route: Resource, view: View) -> Json:
-    """The document of a route, in which references say so if they mean a Service of the route's namespace."""
+    """Return a route's document, with an explicit namespace in the references to Services of its own namespace."""
     document = to_document(route)
     for target, rule in _rules(document):
         for ref in (target, *_refs(rule)):
@@ -80,16 +80,16 @@ class Routes:
 
     def __init__(self, view: View, versions: Versions, control_plane: ControlPlane) -> None:
         self._view, self._versions, self._control_plane = view, versions, control_plane
-        routes = (each for kind in (HTTP, TCP) for each in view.list(kind, versions.mesh))
+        routes = (resource for kind in (HTTP, TCP) for resource in view.list(kind, versions.mesh))
         self._stored = [
             (
-                each,
-                _of_namespace(each, view)
-                if is_from_kubernetes(each, control_plane.mode)
-                else to_document(each),
+                resource,
+                _of_namespace(resource, view)
+                if is_from_kubernetes(resource, control_plane.mode)
+                else to_document(resource),
             )
-            for each in routes
-            if each.labels.get(EFFECT) != "shadow"
+            for resource in routes
+            if resource.labels.get(EFFECT) != "shadow"
         ]
         self._own_rules = [
             (route, target, rule)
@@ -155,7 +155,9 @@ class Routes:
 
     def _implied(self, route: Resource, target: Json, rule: Json) -> list[Ref]:
         """The destination of a rule without backends, unless it redirects or is merged with a rule that has some."""
-        redirects = any("requestRedirect" in each for each in rule["default"].get("filters") or ())
+        redirects = any(
+            "requestRedirect" in route_filter for route_filter in rule["default"].get("filters") or ()
+        )
         if redirects or not self._versions.is_service(target):
             return []
         if any(_refs(other) and other.get("matches") == rule.get("matches") for *_, other in self._own_rules):
@@ -195,7 +197,7 @@ class Routes:
         ]
 
     def _own_route(self, kind: str, share: int) -> Content | None:
-        """The route for the ports on which some requests match no rule."""
+        """Return the canary's catch-all route for the ports on which some requests match no rule, or None."""
         versions, to = self._versions, []
         for section, is_http in versions.sections():
             if (kind == HTTP) != is_http or self._is_routed(section, is_http):
@@ -245,7 +247,7 @@ def _may_pin(rule: Json) -> bool:
 
 
 def _with_weights(weighted: Sequence[tuple[Ref, Fraction]]) -> list[Ref]:
-    """The references that get traffic, each once, in percent if that is exact, else in hundredths of it."""
+    """Return the distinct backends that get traffic, weighted in percent if that is exact, else in units of 0.01 %."""
     merged: dict[str, tuple[Ref, Fraction]] = {}
     for ref, weight in weighted:
         plain = {name: ref[name] for name in sorted(ref) if name != "weight"}

@@ -17,7 +17,7 @@ from raftmesh_api.guards import Sample
 
 
 class Counted(NamedTuple):
-    """The measurement of one call.
+    """The measured traffic from one caller to one service.
 
     Attributes:
         reason: The most common reason for its failures, or for the refusals in `locked_out`.
@@ -129,7 +129,7 @@ def choose_rate(windows: Sequence[Rate]) -> float:
 
 
 def reference_rate(per_second: float) -> Rate:
-    """Return a baseline's rate with the weight that it has in a test."""
+    """Return a baseline's rate as a count over RATE_WEIGHT_S, which is its weight in a statistical test."""
     return Rate(per_second * limits.RATE_WEIGHT_S, limits.RATE_WEIGHT_S)
 
 

@@ -36,7 +36,11 @@ _INBOUND = ("inbound:", "localhost:", "self_inbound_")
 def scope_of(
     before: View, after: View, keys: Sequence[ResourceKey], impact: Impact | None, zone: str
 ) -> tuple[Call, ...]:
-    """Return the calls that a change of some resources may affect. impact: None if it is unknown."""
+    """Return the calls that a change to some resources may affect.
+
+    Args:
+        impact: The change's effect on proxy configurations; None if it is unknown.
+    """
     is_derived = impact is not None and not impact.left_out and impact.paths is not None
     calls: set[Call] = set()
     for key in keys:
@@ -78,9 +82,9 @@ def overlaps(one: Sequence[Call], other: Sequence[Call]) -> bool:
         by_service[mesh, service].add(caller)
         by_service[mesh, _ANY].add(caller)
     return any(
-        (callers := by_service.get((mesh, each))) and (not caller or not callers.isdisjoint(("", caller)))
+        (callers := by_service.get((mesh, name))) and (not caller or not callers.isdisjoint(("", caller)))
         for mesh, caller, service in other
-        for each in (("", service) if service else (_ANY,))
+        for name in (("", service) if service else (_ANY,))
     )
 
 
@@ -100,7 +104,7 @@ def _of_resource(resource: Resource, view: View) -> Iterator[Call]:
     elif kind.is_policy and (names := _destinations(resource, view)):
         yield from (Call(mesh, "", name) for name in names)
     else:
-        yield from (Call(each, "", "") for each in meshes_of(view, [resource.key]))
+        yield from (Call(mesh_name, "", "") for mesh_name in meshes_of(view, [resource.key]))
 
 
 def _both_ways(dataplane: Resource) -> Iterator[Call]:
@@ -150,11 +154,11 @@ class _Proxies:
             for type_url, name, _ in change.resources:
                 services = self._services(change.key, type_url, name) if source is not None else None
                 if source is not None and services is not None:
-                    yield from (Call(dataplane.mesh, source.name, each) for each in services)
+                    yield from (Call(dataplane.mesh, source.name, service) for service in services)
                     continue
                 called.add(change.key)
                 is_inbound = source is not None and name.startswith(_INBOUND)
-                yield from (each for each in _both_ways(dataplane) if not (is_inbound and each.caller))
+                yield from (call for call in _both_ways(dataplane) if not (is_inbound and call.caller))
         yield from self._calls_to(called)
 
     def _services(self, proxy: ResourceKey, type_url: str, name: str) -> set[str] | None:
@@ -176,7 +180,7 @@ class _Proxies:
         return {} if caller is None else caller.paths
 
     def _reached(self, mesh: str, path: Path) -> set[str]:
-        names = (path.addressed, *(each.cluster for each in path.upstreams))
+        names = (path.addressed, *(upstream.cluster for upstream in path.upstreams))
         return {
             target.service.qualified_name
             for name in names
@@ -186,7 +190,7 @@ class _Proxies:
     def _calls_to(self, proxies: set[ResourceKey]) -> Iterator[Call]:
         """The calls that end at some proxies, by whichever name they are made."""
         shared = {
-            (key[1], id(each.paths)): each.paths for key, each in self._paths.callers.items() if proxies
+            (key[1], id(caller.paths)): caller.paths for key, caller in self._paths.callers.items() if proxies
         }
         upstreams = {
             (mesh, upstream)
@@ -196,5 +200,5 @@ class _Proxies:
         }
         for mesh, upstream in upstreams:
             target = self._target(mesh, upstream.cluster)
-            if target is not None and any(each.key in proxies for each in self._paths.servers(upstream)):
+            if target is not None and any(server.key in proxies for server in self._paths.servers(upstream)):
                 yield Call(mesh, "", target.service.qualified_name)

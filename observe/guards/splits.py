@@ -51,7 +51,7 @@ def delete_splits(made: Plan, mesh: str, service: str, allowed: Allowed) -> None
 
 
 def _authorize(made: Plan, mesh: str, service: str, allowed: Allowed) -> None:
-    """A split affects all callers of a service, so it needs the same right as a route for all of them."""
+    """Raise Problem unless the user may write a route for all callers of a service, since a split affects them all."""
     to = {"targetRef": {"kind": "MeshService", "name": service}, "rules": [{"matches": [{}], "default": {}}]}
     route = new_route(made.base, "MeshHTTPRoute", mesh, service, [to], made.control_plane)
     document = required(route.document)

@@ -49,7 +49,7 @@ def add_guard(made: Plan, guard_id: str, guard: Guard, watched: GuardPlan, allow
         made.require(Absent(Key(*GUARD.key(guard_id))))
         return
     changed = changed_keys(made)
-    keys = list(dict.fromkeys([*changed, *(each.key for step in watched.steps for each in step)]))
+    keys = list(dict.fromkeys([*changed, *(content.key for step in watched.steps for content in step)]))
     if not keys:
         return
     watched = replace(watched, undo=tuple(content_of(made.base, key) for key in changed))
@@ -65,17 +65,17 @@ def add_guard(made: Plan, guard_id: str, guard: Guard, watched: GuardPlan, allow
     made.require(Absent(Key(*GUARD.key(guard_id))))
     made.put(GUARD.resource(replace(guard, resources=digest_resources(made.view, keys)), guard_id))
     made.put(GUARD_PLAN.resource(watched, guard_id))
-    ended = [each for each, other in others.items() if other.state != "watching"]
+    ended = [other_id for other_id, other in others.items() if other.state != "watching"]
     for ended_id in ended[limits.ENDED_KEPT :]:
         made.depend_on(GUARD.key(ended_id))
         made.delete(GUARD.key(ended_id))
 
 
 def _conflicts(guard: Guard, keys: Sequence[ResourceKey], others: dict[str, Guard]) -> Iterator[str]:
-    running = {each: other for each, other in others.items() if other.state == "watching"}
+    running = {guard_id: other for guard_id, other in others.items() if other.state == "watching"}
     for other_id, other in running.items():
         remedy = f"wait for it with `raftmesh guard wait {other_id}`, or abort it"
-        for key in set(keys).intersection(each.key for each in other.resources):
+        for key in set(keys).intersection(guarded.key for guarded in other.resources):
             if not is_split(key):
                 yield f'{key.kind} "{key.name}" is still watched by guard {other_id}; {remedy}'
         if (
@@ -91,7 +91,7 @@ def _conflicts(guard: Guard, keys: Sequence[ResourceKey], others: dict[str, Guar
 
 
 def _try_later_writes(made: Plan, watched: GuardPlan, allowed: Allowed) -> None:
-    """Plan the undo, and the first step of a canary with the retreat from it, as they will be planned later."""
+    """Dry-run the undo, and a canary's first step and its rollback. Raises Problem if one would be rejected."""
     for writes in ((watched.undo,), (*watched.steps[:1], watched.retreat)):
         view = made.view
         for contents in writes:

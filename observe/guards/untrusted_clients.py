@@ -65,7 +65,7 @@ def served_rates(call: Call, edge: Edge, values: Values) -> Iterator[tuple[Call,
 
 
 class UntrustedClients:
-    """Tells provoked refusals from other outcomes.
+    """Separates the rejections that untrusted clients can provoke from other outcomes.
 
     Args:
         before: The `served_rates` before a change.

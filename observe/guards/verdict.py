@@ -23,7 +23,7 @@ from observe.traffic.edges import LATENCY_BOUNDS_MS, PASSTHROUGH, UNROUTED
 from raftmesh_api.guards import Evidence, Finding, Sample
 
 ANY_CALLER = "*"
-"""The caller of what the proxies of a service received, also from other zones and from outside the mesh."""
+"""The placeholder caller for all inbound traffic of a service, including from other zones and outside the mesh."""
 NAMELESS = {PASSTHROUGH: "addresses outside the mesh", UNROUTED: "paths without a route"}
 """The names of the destinations that are no service, by their kind."""
 HARM = ("errors", "latency", "vanished")
@@ -112,7 +112,7 @@ class Verdict(NamedTuple):
 
 
 def in_order(evidence: Iterable[Evidence]) -> Verdict:
-    """Return the verdict that some evidence gives. What callers saw comes before what their destination saw."""
+    """Return a verdict with the evidence sorted worst first. Within a finding, callers precede destinations."""
 
     def rank(each: Evidence) -> tuple[int, bool, int, int]:
         return _ORDER.index(each.verdict), each.caller == ANY_CALLER, -each.after.failures, -each.after.calls
@@ -153,7 +153,7 @@ def compare_calls(
     normal: Mapping[Call, Sample] | None = None,
     is_concurrent: bool = False,
 ) -> Verdict:
-    """Compare each call.
+    """Compare the traffic of each caller and service with its baseline, and return the verdict.
 
     Args:
         observed_s: For how long the proxies that count a call have reported since the change. A call that is not in it
@@ -199,7 +199,7 @@ def compare_calls(
 def _calls_with_added_statuses(
     before: Mapping[Call, Sample], after: Mapping[Call, Counted]
 ) -> Iterator[Call]:
-    """Yield the calls whose statuses came on top of the usual successes, as when a service passes on a crawler's."""
+    """Yield the calls whose non-success statuses are extra traffic, such as a crawler's, and replace no success."""
     # If a caller has a new destination, a route may have moved its successes, so only their sum can be compared.
     rerouted = {(call.mesh, call.caller) for call in after if call not in before}
     groups: dict[Call, list[Call]] = defaultdict(list)

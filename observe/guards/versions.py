@@ -58,7 +58,7 @@ def _refusal(field: str, reason: str) -> Problem:
 
 
 class Versions:
-    """A service, and the destination to which its traffic is to go.
+    """The service of a canary, and the version or other service to which its traffic is shifted.
 
     Args:
         to: `KEY=VALUE` for those of its instances that have this tag or label, or the name of another service.
@@ -114,7 +114,11 @@ class Versions:
     def names(self) -> set[str]:
         """The names of all services by which the versions are called."""
         resources = self._view.list("MeshService", self.mesh) if self.has_resources else ()
-        parts = (each.name for each in resources if self.role({"kind": "MeshService", "name": each.name}))
+        parts = (
+            resource.name
+            for resource in resources
+            if self.role({"kind": "MeshService", "name": resource.name})
+        )
         return {self.service, self.new_name, *parts}
 
     def sections(self) -> list[tuple[str, bool]]:
@@ -125,7 +129,7 @@ class Versions:
         return [(port.section if len(ports) > 1 else "", is_http(port.app_protocol)) for port in ports]
 
     def covers(self, named: str, section: str) -> bool:
-        """Return whether a target with the section name `named` includes one of the `sections`."""
+        """Return whether a route target's section name includes a port's section. An empty name matches any."""
         return (
             not named or not section or self.port_of(self.whole(named)) == self.port_of(self.whole(section))
         )
@@ -143,7 +147,7 @@ class Versions:
             return 0
         ports = self._spec(self.service).ports
         named = str(ref.get("port") or ref.get("sectionName") or "")
-        found = [each.port for each in ports if not named or named in (each.name, str(each.port))]
+        found = [port.port for port in ports if not named or named in (port.name, str(port.port))]
         return found[0] if len(found) == 1 else None
 
     def is_service(self, ref: Ref) -> bool:
@@ -151,7 +155,11 @@ class Versions:
         return ref["kind"] == "MeshService" and _name_of(ref) == self.service
 
     def role(self, ref: Ref, *, is_own: bool = False) -> Role:
-        """Return what a backend is to the canary; "" for another destination. is_own: in the route of a canary."""
+        """Classify a backend as the "whole" service, its "old" or "new" version, or "" for another destination.
+
+        Args:
+            is_own: Whether the backend is in a route that a canary has created.
+        """
         if self.is_service(ref):
             return "whole"
         value = self.value_of(ref)
@@ -214,7 +222,7 @@ class Versions:
     def _expect_ports(self) -> None:
         if self.has_resources:
             own, other = (
-                {port.port for port in self._spec(each).ports} for each in (self.service, self.value)
+                {port.port for port in self._spec(name).ports} for name in (self.service, self.value)
             )
             if lacking := sorted(own - other):
                 raise _refusal("to", f"{self.value} lacks the port {lacking[0]} of {self.service}")
@@ -231,7 +239,7 @@ class Versions:
 
 
 def _name_of(ref: Ref) -> str:
-    """The stored name of what a reference means."""
+    """Return the stored name of the resource to which a reference refers."""
     labels = ref.get("labels") or {}
     name, namespace = ref.get("name") or "", ref.get("namespace")
     if labels.keys() - {K8S_NAMESPACE} == {DISPLAY_NAME}:

@@ -1,4 +1,4 @@
-"""From an entry of a proxy's logger to a TappedRequest. Pure.
+"""Parses a proxy's access log entries into TappedRequests. Pure.
 
 The proxy may lie, and callers choose methods and paths. So the name of the proxy comes from its token and the names of
 services from the view; all other text is cut, and made printable.
@@ -44,7 +44,11 @@ _REASONS = {
 
 
 class EntryReader:
-    """Reads the entries of one Dataplane. service: whose inbounds are wanted, if the proxy serves several."""
+    """Parses the tap entries of one Dataplane.
+
+    Args:
+        service: The service whose inbounds are tapped, if the proxy serves several.
+    """
 
     def __init__(self, view: View, names: NamesCache, mesh: str, name: str, service: str) -> None:
         self._proxy = DATAPLANE.get(view, mesh, name)
@@ -53,7 +57,7 @@ class EntryReader:
         self._service = service
 
     def read(self, entry: bytes) -> TappedRequest | None:
-        """Return None for an entry that is malformed, or of another service."""
+        """Parse an entry. Returns None if it is malformed, or belongs to another service."""
         *lines, path = entry.split(b"\n", len(_NAMES) - 1)
         if self._proxy is None or len(lines) != len(_NAMES) - 1:
             return None

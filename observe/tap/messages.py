@@ -1,4 +1,4 @@
-"""What a reader and the workers send each other, and the limits of a tap. Pure.
+"""The messages between the worker that serves a tap and the other workers, and a tap's limits. Pure.
 
 Global sends the same to zones, so the types bound every field, and admit only printable ASCII in a TappedRequest.
 """
@@ -14,9 +14,9 @@ from msgspec import Meta, Struct
 
 from raftmesh_api.inspection import STATUS_MAX, TEXT_CHARS_MAX, HttpStatus, TappedRequest, Text
 
-# Of all replicas of a cluster together.
+# The limit of concurrent taps in the whole cluster.
 TAPS_MAX = 8
-# Of a larger service, only so many proxies are tapped.
+# At most this many proxies of a service are tapped.
 PROXIES_MAX = 50
 # Requests per second that a reader gets.
 RATE_DEFAULT, RATE_MAX = 20, 100
@@ -36,8 +36,13 @@ _Share = Annotated[float, Meta(gt=0, le=1)]
 
 
 class Filter(Struct, frozen=True):
-    """Which requests a reader wants. caller: only inbound ones from it. destination: only outbound ones to it, with
-    or without a port. path: a prefix."""
+    """Selects the requests that a tap shows.
+
+    Attributes:
+        caller: Matches only inbound requests from this caller.
+        destination: Matches only outbound requests to this destination, with or without a port.
+        path: A path prefix.
+    """
 
     caller: Text = ""
     destination: Text = ""
@@ -47,7 +52,7 @@ class Filter(Struct, frozen=True):
     status_max: HttpStatus = STATUS_MAX
 
     def matches(self, request: TappedRequest) -> bool:
-        """Return whether the reader wants a request."""
+        """Return whether a request passes the filter."""
         if self.caller and (request.direction, request.caller) != ("inbound", self.caller):
             return False
         names = request.destination, request.destination.rpartition(":")[0]
@@ -63,8 +68,10 @@ class Filter(Struct, frozen=True):
 class Poll(Struct, frozen=True):
     """Starts or continues a tap, and asks for the requests since the last poll.
 
-    shares: by the name of each Dataplane, the part of its requests that it logs. Without any, the tap ends.
-    rate: requests per second that the reader gets. user: for the log of a zone that Global asks.
+    Attributes:
+        shares: The fraction of its requests that each Dataplane logs, by name. If it is empty, the tap stops.
+        rate: The requests per second that the client gets.
+        user: The user's name, for the log of a zone that Global polls.
     """
 
     id: Text
@@ -77,10 +84,14 @@ class Poll(Struct, frozen=True):
 
 
 class Batch(Struct):
-    """The response to a Poll, of one worker or of a zone.
+    """A worker's or zone's response to a Poll.
 
-    workers: of its replica. tapped: the proxies that have acknowledged the tap. received: by proxy, the entries before
-    the filter. dropped: entries for which there was no room. is_refused: TAPS_MAX other taps are running.
+    Attributes:
+        workers: The number of workers in the responding replica.
+        tapped: The proxies that have acknowledged the tap.
+        received: The number of entries from each proxy, before filtering.
+        dropped: The number of entries that exceeded a limit.
+        is_refused: Whether TAPS_MAX other taps are running.
     """
 
     workers: _Count = 1
@@ -93,11 +104,13 @@ class Batch(Struct):
 
 
 def merge(poll: Poll, batches: Iterable[Batch]) -> Batch:
-    """Add up the responses to a poll, leaving out what they say of other proxies or beside its filter."""
+    """Merge the responses to a poll, without the data of other proxies or requests that do not match its filter."""
     merged, received = Batch(), Counter[str]()
     for batch in batches:
         merged.requests += (
-            each for each in batch.requests if each.proxy in poll.shares and poll.filter.matches(each)
+            request
+            for request in batch.requests
+            if request.proxy in poll.shares and poll.filter.matches(request)
         )
         merged.tapped |= batch.tapped.intersection(poll.shares)
         received.update({name: count for name, count in batch.received.items() if name in poll.shares})
@@ -116,8 +129,8 @@ def fair_share(requests: Iterable[TappedRequest], count: int) -> list[TappedRequ
     by_proxy: dict[tuple[str, str], list[TappedRequest]] = {}
     for request in requests:
         by_proxy.setdefault((request.zone, request.proxy), []).append(request)
-    in_turns = [each for each in chain(*zip_longest(*by_proxy.values())) if each is not None]
-    return sorted(in_turns[:count], key=lambda each: each.time)
+    in_turns = [picked for picked in chain(*zip_longest(*by_proxy.values())) if picked is not None]
+    return sorted(in_turns[:count], key=lambda picked: picked.time)
 
 
 def printable(text: str | bytes) -> str:

@@ -1,4 +1,4 @@
-"""One reader's tap without I/O: what to poll, and what to pass on of each response. Times are monotonic seconds.
+"""The state of one client's tap: sampling rates and rate limiting. No I/O; times are monotonic seconds.
 
 A proxy begins with a small share of its requests, so that a busy one does not flood the control plane. The share
 reaches 1 within two polls, unless the proxy would then send more than its part of ENTRIES_PER_S.
@@ -25,7 +25,7 @@ from observe.tap.messages import (
 from raftmesh_api.inspection import TappedRequest, TapStatus
 
 _FIRST_SHARE, _SHARE_MIN, _GROWTH = 1 / 16, 2**-16, 4
-# Of an estimated rate, with each poll. Entries arrive in bursts, so most polls of a proxy have none.
+# The decay of an estimated request rate with each poll. Entries arrive in bursts, so most polls have none.
 _DECAY = 0.8
 # A proxy that has not acknowledged the tap after this time is named in a warning.
 _PATIENCE_S = 5.0
@@ -35,7 +35,12 @@ TOO_MANY = f"{TAPS_MAX} taps are running, the maximum; retry when one has ended"
 
 @dataclass(slots=True)
 class _Proxy:
-    """former: the share before the last poll, with which entries may still arrive. rate: of all its requests."""
+    """The sampling state of one tapped proxy.
+
+    Attributes:
+        former: The sampled fraction before the last poll, with which entries may still arrive.
+        rate: Its estimated requests per second, before sampling.
+    """
 
     silent_since: float
     share: float = _FIRST_SHARE
@@ -51,7 +56,11 @@ class _Proxy:
 
 
 class Session:
-    """template: a Poll without shares."""
+    """Builds the polls of one tap, adapts each proxy's sampling, and rate-limits the output.
+
+    Args:
+        template: A Poll without shares.
+    """
 
     def __init__(self, template: Poll, now: float) -> None:
         self._template = template
@@ -62,14 +71,18 @@ class Session:
         self._dropped = 0
 
     def polls(self, connected: Sequence[tuple[str, str]], now: float) -> dict[str, Poll]:
-        """Return the next poll of each zone. connected: (zone, name) of the service's proxies."""
+        """Return the next poll for each zone.
+
+        Args:
+            connected: The zone and name of each connected proxy of the service.
+        """
         self._connected = len(connected)
-        chosen = sorted(connected, key=lambda each: each not in self._proxies)[:PROXIES_MAX]
-        self._proxies = {each: self._proxies.get(each) or _Proxy(now) for each in chosen}
+        chosen = sorted(connected, key=lambda key: key not in self._proxies)[:PROXIES_MAX]
+        self._proxies = {key: self._proxies.get(key) or _Proxy(now) for key in chosen}
         shares: dict[str, dict[str, float]] = {}
         for (zone, name), proxy in self._proxies.items():
             shares.setdefault(zone, {})[name] = proxy.share
-        return {zone: replace(self._template, shares=each) for zone, each in shares.items()}
+        return {zone: replace(self._template, shares=zone_shares) for zone, zone_shares in shares.items()}
 
     def last_polls(self) -> dict[str, Poll]:
         """Return the polls that end the tap."""
@@ -83,19 +96,21 @@ class Session:
             if proxy.is_tapped:
                 proxy.silent_since = now
             proxy.adapt(batches[zone].received.get(name, 0), elapsed_s, ENTRIES_PER_S / len(self._proxies))
-        requests = [replace(each, zone=zone) for zone, batch in batches.items() for each in batch.requests]
+        requests = [
+            replace(request, zone=zone) for zone, batch in batches.items() for request in batch.requests
+        ]
         self._allowance = min(self._allowance + rate * elapsed_s, BURST_S * rate)
         shown = fair_share(requests, int(self._allowance))
         self._allowance -= len(shown)
-        self._dropped += len(requests) - len(shown) + sum(each.dropped for each in batches.values())
-        shares = [each.former for each in self._proxies.values() if each.is_tapped]
+        self._dropped += len(requests) - len(shown) + sum(response.dropped for response in batches.values())
+        shares = [state.former for state in self._proxies.values() if state.is_tapped]
         warnings = self._warnings(batches, now)
         return shown, TapStatus(
             self._connected, len(shares), min(shares, default=1.0), self._dropped, warnings
         )
 
     def _warnings(self, batches: Mapping[str, Batch], now: float) -> list[str]:
-        warnings = [each for batch in batches.values() for each in batch.warnings]
+        warnings = [warning for batch in batches.values() for warning in batch.warnings]
         warnings += (f"zone {zone}: {TOO_MANY}" for zone, batch in batches.items() if batch.is_refused)
         if not self._connected:
             warnings.append("no proxy of the service is connected; tap a caller to see the calls to it")

@@ -81,7 +81,7 @@ def _response(setting: Setting | None, nonce: str) -> bytes:
 
 
 class TapStreams:
-    """The methods of one server. They authenticate their proxies, but do not register them."""
+    """The RTDS and OTLP handlers for taps. They authenticate proxies, but do not register them."""
 
     def __init__(self, authenticate: Authenticate, watch_token: WatchToken, taps: Taps) -> None:
         self._authenticate = authenticate

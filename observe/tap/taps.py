@@ -44,12 +44,12 @@ TAP = Query("tap", Poll, Batch)
 DISABLED = "proxies cannot be tapped, because traffic.enabled is false"
 # Between two polls, a worker reads at most so many entries of a tap, or this minimum for each of its proxies.
 _READ_MAX, _READ_PER_PROXY_MIN = 2 * ENTRIES_PER_S, 100
-# What a call that is not read counts for: Envoy sends one when it has 16 kB.
+# The assumed number of entries in an export that is not decoded. Envoy sends one when it has 16 kB.
 _ENTRIES_PER_CALL = 50
 
 
 class Setting(NamedTuple):
-    """What a proxy logs: this share of the requests whose status is in the range."""
+    """A proxy's tap setting: it logs this fraction of the requests whose status is in the range."""
 
     share: float
     status_min: int
@@ -57,7 +57,11 @@ class Setting(NamedTuple):
 
 
 class Switch(Protocol):
-    """The runtime stream of one proxy. is_on: the proxy has acknowledged that it logs."""
+    """The RTDS stream that turns one proxy's request logging on and off.
+
+    Attributes:
+        is_on: Whether the proxy has acknowledged that it logs.
+    """
 
     is_on: bool
 
@@ -77,7 +81,11 @@ class _Tap:
 
 
 class Taps:
-    """workers: None if this is the only one."""
+    """The active taps on one worker.
+
+    Args:
+        workers: Reaches the other workers; None if this is the only one.
+    """
 
     def __init__(self, config: Config, view: Callable[[], View], workers: Workers | None = None) -> None:
         self._config = config
@@ -118,7 +126,7 @@ class Taps:
         return merged
 
     async def respond_to_global(self, poll: Poll) -> Batch:
-        """Return this zone's response to TAP."""
+        """Pass Global's tap poll to this zone's workers, and return their merged batch."""
         is_new = poll.id not in self._taps
         batch = await self.poll(poll)
         if is_new and poll.id in self._taps:
@@ -126,7 +134,7 @@ class Taps:
         return batch
 
     def respond(self, poll: Poll) -> Batch:
-        """Return this worker's response to TAP."""
+        """Start, renew or stop a tap on this worker, and return the requests logged since its last poll."""
         batch = Batch(self._config.workers)
         if poll.shares and poll.id not in self._taps and len(self._taps) >= TAPS_MAX:
             batch.is_refused = True
@@ -136,7 +144,7 @@ class Taps:
             left_out = sum(map(len, before.requests.values())) - len(batch.requests)
             batch.received, batch.dropped = dict(before.received), before.dropped.total() + left_out
         switches = ((name, self._switches.get(f"{poll.mesh}.{name}", ())) for name in poll.shares)
-        batch.tapped = {name for name, found in switches if any(each.is_on for each in found)}
+        batch.tapped = {name for name, found in switches if any(switch.is_on for switch in found)}
         return batch
 
     def _replace(self, tap_id: str, poll: Poll | None) -> _Tap | None:
@@ -147,7 +155,7 @@ class Taps:
             expiry = asyncio.get_running_loop().call_later(LEASE_S, self._replace, tap_id, None)
             self._taps[tap_id] = _Tap(poll, expiry)
         polls = filter(None, (poll, None if before is None else before.poll))
-        for node_id in {f"{each.mesh}.{name}" for each in polls for name in each.shares}:
+        for node_id in {f"{affected.mesh}.{name}" for affected in polls for name in affected.shares}:
             for switch in self._switches.get(node_id, ()):
                 switch.set(self._setting(node_id))
         return before
@@ -175,21 +183,21 @@ class Taps:
             tap.received[name] += count
             reader = EntryReader(self._view(), self._names, mesh, name, poll.service)
             requests = map(reader.read, entries()[:room] if room else ())
-            kept += (each for each in requests if each and poll.filter.matches(each))
+            kept += (request for request in requests if request and poll.filter.matches(request))
             tap.dropped[name] += max(count - room, 0) + max(len(kept) - BURST_S * poll.rate, 0)
             del kept[BURST_S * poll.rate :]
 
     def _taps_of(self, node_id: str) -> list[_Tap]:
         mesh, _, name = node_id.partition(".")
-        return [each for each in self._taps.values() if each.poll.mesh == mesh and name in each.poll.shares]
+        return [tap for tap in self._taps.values() if tap.poll.mesh == mesh and name in tap.poll.shares]
 
     def _setting(self, node_id: str) -> Setting | None:
-        """What all readers of a proxy want together."""
-        polls, name = [each.poll for each in self._taps_of(node_id)], node_id.partition(".")[2]
+        """Return the setting that satisfies all taps of a proxy; None if it is not tapped."""
+        polls, name = [tap.poll for tap in self._taps_of(node_id)], node_id.partition(".")[2]
         if not polls:
             return None
         return Setting(
-            max(each.shares[name] for each in polls),
-            min(each.filter.status_min for each in polls),
-            max(each.filter.status_max for each in polls),
+            max(poll.shares[name] for poll in polls),
+            min(poll.filter.status_min for poll in polls),
+            max(poll.filter.status_max for poll in polls),
         )

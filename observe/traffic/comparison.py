@@ -57,7 +57,13 @@ class Margin(NamedTuple):
 
 
 class Slowdown(NamedTuple):
-    """A request is slower if it takes `factor` times as long and `added_ms` longer. `margin` is the share of these."""
+    """A threshold for latency regressions. A request is slower if it exceeds both the factor and the added time.
+
+    Attributes:
+        factor: The multiple of the reference latency.
+        added_ms: The time beyond the reference latency.
+        margin: The shares of slower requests that are harmful and tolerated.
+    """
 
     factor: float
     added_ms: float

@@ -28,7 +28,7 @@ def coverage_document(summary: Summary) -> Coverage:
 
 
 def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> Iterator[str]:
-    """Each known reason why calls in these meshes may be missing, as a sentence for users."""
+    """Yield each known reason why calls in these meshes may be missing, as a sentence for users."""
     yield from summary.warnings
     period_s, observed_s = summary.now - summary.since, summary.observed_s()
     if not observed_s:
@@ -36,17 +36,19 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
         return
     if observed_s < _ENOUGH * period_s:
         yield f"traffic was observed for only {period(observed_s)} of the last {period(period_s)}"
-    sources = (source_of(each) for mesh in meshes for each in view.list("Dataplane", mesh))
-    proxies = Counter(each for each in sources if each is not None)
-    seconds = {each: summary.observed_s(each) for each in proxies}
-    if never := [each.name for each in proxies if not seconds[each]]:
+    sources = (source_of(dataplane) for mesh in meshes for dataplane in view.list("Dataplane", mesh))
+    proxies = Counter(source for source in sources if source is not None)
+    seconds = {source: summary.observed_s(source) for source in proxies}
+    if never := [source.name for source in proxies if not seconds[source]]:
         yield f"the calls of {format_names(never)} are unknown: no proxy has reported them"
-    if briefly := [f"{each.name} ({period(s)})" for each, s in seconds.items() if 0 < s < observed_s / 2]:
+    if briefly := [f"{source.name} ({period(s)})" for source, s in seconds.items() if 0 < s < observed_s / 2]:
         yield f"some callers were observed for less than half of that time: {format_names(briefly)}"
-    if silent := [each.name for each in proxies if seconds[each] and summary.proxies[each] < proxies[each]]:
+    if silent := [
+        source.name for source in proxies if seconds[source] and summary.proxies[source] < proxies[source]
+    ]:
         yield f"not all proxies of {format_names(silent)} are currently reporting"
-    zones = {zone_of_proxy(each) for each in view.list("ZoneIngress")}
-    zones |= {each.zone for mesh in meshes for each in view.list("MeshService", mesh)}
+    zones = {zone_of_proxy(ingress) for ingress in view.list("ZoneIngress")}
+    zones |= {service.zone for mesh in meshes for service in view.list("MeshService", mesh)}
     if not summary.zones and (others := zones - {"", zone}):
         yield f"callers in other zones ({format_names(others)}) report to their own control plane, and are not included"
 

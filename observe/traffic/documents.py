@@ -35,7 +35,11 @@ def by_importance(summary: Summary) -> list[Edge]:
 
 
 def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
-    """The rates of all edges and inbounds. at: the past time of the rates, at which open requests are unknown."""
+    """Return the rates of all edges and inbounds as the API shows them.
+
+    Args:
+        at: The past time of the rates, for which open requests are unknown; None for now.
+    """
     edges, hops = [], []
     inbounds: list[Json] = []
     handshakes: list[Json] = []
@@ -62,8 +66,11 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
             hops.append(edge_document(edge, zone) | numbers)
         else:
             requested = [
-                {"destination": edge_document((edge[0], each), zone)["destination"], "rate": round(rate, 4)}
-                for each, rate in values.requested
+                {
+                    "destination": edge_document((edge[0], addressed), zone)["destination"],
+                    "rate": round(rate, 4),
+                }
+                for addressed, rate in values.requested
             ]
             edges.append(edge_document(edge, zone) | numbers | {"requested": requested})
     return {
@@ -117,7 +124,7 @@ def _mean_ms(latency_us: float, timed: float) -> float | None:
 
 
 def _series(means: list[float], first_seen: float, now: float) -> Sequence[float]:
-    """The means of the last steps. In the step in which an edge was first seen, the time before does not count."""
+    """Return the rounded rates of each minute. An edge's first minute is averaged only from when it was first seen."""
     start = first_seen // STEP_S * STEP_S
     position, end = STEPS - 1 - int((now - start) // STEP_S), min(start + STEP_S, now)
     factors = {position: (end - start) / (end - first_seen)} if first_seen < end else {}
@@ -132,7 +139,7 @@ def _numbers(values: Values) -> Json:
         "statuses": {name: round(rate, 4) for name, rate in sorted(values.statuses.items())},
         "grpcStatuses": {name: round(rate, 4) for name, rate in sorted(values.grpc.items())},
         "latencyMs": _mean_ms(values.latency_us, values.timed),
-        **{f"p{each}Ms": round(values.percentile_ms(each / 100) or 0, 3) or None for each in (50, 95, 99)},
+        **{f"p{rank}Ms": round(values.percentile_ms(rank / 100) or 0, 3) or None for rank in (50, 95, 99)},
         "failures": failure_documents(values.failures),
         "retried": failure_documents(values.retried),
     }
@@ -140,7 +147,7 @@ def _numbers(values: Values) -> Json:
 
 def _parts(values: Values, *fields: str) -> Json:
     return {
-        field: {name: _numbers(each) for name, each in sorted(getattr(values, field).items())}
+        field: {name: _numbers(part) for name, part in sorted(getattr(values, field).items())}
         for field in fields
     }
 
@@ -169,7 +176,7 @@ def _times(values: Values) -> Json:
 
 
 def call_documents(summary: Summary, zone: str) -> list[Json]:
-    """Who called whom, and when first and last."""
+    """Return the calls between services as the API shows them, with the times when each was first and last seen."""
     return [
         edge_document(edge, zone)
         | {"firstSeen": timestamp(values.first_seen), "lastSeen": timestamp(values.last_seen)}

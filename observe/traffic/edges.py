@@ -35,7 +35,11 @@ _WIDE_BUCKET_MS = 250
 
 
 class Source(NamedTuple):
-    """A calling service: all its proxies. kind: "Service", "Gateway" or one of ZONE_PROXIES."""
+    """A calling service, with all its proxies.
+
+    Attributes:
+        kind: "Service", "Gateway" or one of ZONE_PROXIES.
+    """
 
     mesh: str
     name: str
@@ -43,7 +47,13 @@ class Source(NamedTuple):
 
 
 class Target(NamedTuple):
-    """A port of a destination. name: its display name. zone: that answered. protocol: "http" or "tcp"."""
+    """A destination port.
+
+    Attributes:
+        name: The destination's display name.
+        zone: The zone that responded.
+        protocol: "http" or "tcp".
+    """
 
     kind: str
     mesh: str
@@ -86,7 +96,9 @@ ProxyKey = tuple[str, str, str]
 
 
 class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
-    """What is known of one edge, or of a share of it. All counts are per second. New fields go to the end.
+    """The traffic statistics of one edge, or of a subset of its calls.
+
+    All counts are per second. New fields go to the end.
 
     Attributes:
         rate: Requests as the caller's application made them, without retries; for TCP, connections.
@@ -160,7 +172,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     failed_attempt_rate: float = 0.0
 
     def add(self, other: Values) -> None:
-        """Add what another worker knows, or another edge. The baseline stays that of `self`."""
+        """Add the statistics of another worker or edge, in place. The baseline is not changed."""
         self.first_seen = min(self.first_seen, other.first_seen)
         self.last_seen = max(self.last_seen, other.last_seen)
         self.rate += other.rate
@@ -200,9 +212,9 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
                         parts[name] = Values(part.first_seen, part.last_seen)
                     parts[name].add(part)
         if other.serves != self.serves:
-            self.serves += [each for each in other.serves if each not in self.serves]
+            self.serves += [target for target in other.serves if target not in self.serves]
         if other.identities != self.identities:
-            more_identities = [each for each in other.identities if each not in self.identities]
+            more_identities = [identity for identity in other.identities if identity not in self.identities]
             self.identities = self.identities + more_identities
         if other.requested:
             self.requested = added_up(self.requested + other.requested)
@@ -254,7 +266,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         )
 
     def shorten_window(self, start: float, end: float) -> None:
-        """Turn the means between two times into those since the edge was first seen, if that was in between."""
+        """If the edge was first seen within a window, rescale its rates to cover only the time since then."""
         if start < self.first_seen < end:
             self.scale((end - start) / (end - self.first_seen))
 
@@ -304,7 +316,7 @@ class History(msgspec.Struct, array_like=True, gc=False):
 
 
 def added_up(shares: Iterable[tuple[_Shared, float]]) -> list[tuple[_Shared, float]]:
-    """Return each failure or destination once, the most frequent first."""
+    """Sum the rates of equal failures or destinations, and return them with the most frequent first."""
     rates: dict[_Shared, float] = {}
     for failure, rate in shares:
         rates[failure] = rates.get(failure, 0.0) + rate
@@ -314,7 +326,7 @@ def added_up(shares: Iterable[tuple[_Shared, float]]) -> list[tuple[_Shared, flo
 
 
 class TimeSeries(NamedTuple):
-    """The means of these fields of `Values` in each step, for one edge. An empty list stands for all zeros."""
+    """One edge's per-minute means of these fields of `Values`. An empty list stands for all zeros."""
 
     rate: list[float]
     error_rate: list[float]
@@ -330,7 +342,7 @@ class TimeSeries(NamedTuple):
 
 
 class Reporting(msgspec.Struct, array_like=True, gc=False):
-    """How one proxy reports.
+    """The freshness and completeness of one proxy's traffic reports.
 
     Attributes:
         heard_at: When its newest report arrived.
@@ -359,15 +371,20 @@ class Reporting(msgspec.Struct, array_like=True, gc=False):
 
 
 class Query(msgspec.Struct, frozen=True):
-    """Asks for the edges that were seen after `seen_after`; mesh, service: only of these.
+    """A query for traffic statistics.
 
-    window_s: of the rates; 0 for the newest report of each proxy, None for no rates. at: its end; None for now,
-    until which the newest report of each proxy then holds.
-    series: asks for the time series of these edges instead, from step `first_step`.
-    slot: the time of asking, in units of SHARED_S; 0 if the asker is of a build that does not ask again (ADR 94).
-    finds_degraded: asks only for `Part.degraded`.
-    degraded: asks only for the edges to these names, and those of `service`; without a service, for `Part.seen` too.
-    with_history: also asks for the baseline and the episodes of each edge (ADR 207).
+    Attributes:
+        seen_after: Selects the edges that were seen after this time.
+        mesh: Selects only this mesh's edges.
+        service: Selects only this service's edges.
+        window_s: The rate window; 0 for each proxy's newest report, None for no rates.
+        at: The end of the window; None for now, up to which each proxy's newest report is then extrapolated.
+        series: Requests the time series of these edges instead, from step `first_step`.
+        slot: The time of the query, in units of SHARED_S; 0 if the sender's build does not repeat queries (ADR 94).
+        finds_degraded: Requests only `Part.degraded`.
+        degraded: Selects only the edges to these names, and those of `service`. Without a service, it also requests
+            `Part.seen`.
+        with_history: Also requests each edge's baseline and episodes (ADR 207).
     """
 
     seen_after: float = 0.0
@@ -392,16 +409,22 @@ _Rows = tuple[Source, list[tuple[int, Values]]]
 
 
 class Part(msgspec.Struct):
-    """The answer of one worker, and the content of its file.
+    """One worker's response to a traffic query, and the content of its file of saved calls.
 
-    workers: of its replica. started: since when it counts. dropped_at: the newest time of a call that it had no room
-    for. rows: by position in `targets`. observed: when each service reported. proxies: how many of each report now.
-    series, latency_series: the halves of the `TimeSeries` of each edge of the query. Earlier builds lack the second.
-    has_restarted: an earlier process of this worker knew traffic, and its counts are lost.
-    reporting: the proxies that were heard lately; only if the query asks for rates.
-    degraded: if the query asks for them, the names of the destinations and inbounds of which some recent calls
-    failed, were retried or were slow. seen: when each edge was last seen, by position in `targets`.
-    revisions, aliases, coverage: come with `degraded`; see `Survey`.
+    Attributes:
+        workers: The number of workers in its replica.
+        started: When it began to count.
+        has_restarted: Whether an earlier process of this worker saw traffic, whose counts are lost.
+        dropped_at: The time of the latest call for which it had no room.
+        rows: Each source's edges, by position in `targets`.
+        observed: The periods in which each service reported.
+        proxies: How many proxies of each service report now.
+        series: The first two fields of each requested `TimeSeries`.
+        latency_series: The other two fields. Earlier builds omit them.
+        reporting: The proxies that have reported recently; only if the query requests rates.
+        degraded: If requested, the names of the destinations and inbounds with recent failed, retried or slow calls.
+        seen: When each edge was last seen, by position in `targets`.
+        revisions, aliases, coverage: Sent with `degraded`; see `Survey`.
     """
 
     workers: int = 1
@@ -428,7 +451,7 @@ class Part(msgspec.Struct):
 
 
 class _EncodedPart(Part):
-    """Its rows are decoded one source at a time: no other thread runs during a call of the decoder."""
+    """A Part with undecoded rows. They are decoded one source at a time, because the decoder holds the GIL."""
 
     rows: list[msgspec.Raw] = []  # type: ignore[assignment]
 
@@ -437,15 +460,15 @@ _ROWS = msgspec.msgpack.Decoder(_Rows)
 
 
 def encode_part(part: Part) -> bytes:
-    """Compressed msgpack, which has a checksum."""
+    """Encode a worker's response as msgpack, compressed with zlib, which adds a checksum."""
     return zlib.compress(msgspec.msgpack.encode(part), 1)
 
 
 def decode_part(data: bytes) -> Part:
-    """Return the inverse of `encode_part`. Raises ValueError."""
+    """Decode the result of `encode_part`. Raises ValueError."""
     try:
         fields = msgspec.structs.asdict(msgspec.msgpack.decode(zlib.decompress(data), type=_EncodedPart))
-        fields["rows"] = [_ROWS.decode(each) for each in fields["rows"]]
+        fields["rows"] = [_ROWS.decode(row) for row in fields["rows"]]
         return Part(**fields)
     except (zlib.error, msgspec.DecodeError) as error:
         raise ValueError(str(error)) from None
@@ -463,12 +486,16 @@ def union(spans: Iterable[Span], gap_s: float = 0.0) -> list[Span]:
 
 
 def timestamp(seconds: float) -> str | None:
-    """RFC 3339, in whole seconds; None for 0."""
+    """Format a Unix time as RFC 3339, in whole seconds; None for 0."""
     return rfc3339(int(seconds) * 1000) if seconds else None
 
 
 def edge_document(edge: Edge, zone: str) -> dict[str, Any]:
-    """The two ends of an edge as the API shows them. zone: of this control plane."""
+    """Return an edge's source and destination as the API shows them.
+
+    Args:
+        zone: The source's zone.
+    """
     source, target = edge
     destination = target._asdict()
     return {

@@ -1,4 +1,4 @@
-"""Which of the calls that were seen a change would end: they arrive before it, and not after it. Pure (ADR 48)."""
+"""Finds the observed calls that a change would break: they arrive before it, but not after it. Pure (ADR 48)."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def ended_calls(
     summary: Summary, before: Reachability, after: Reachability, zone: str
 ) -> list[dict[str, Any]]:
     """The calls that would fail for at least one proxy of the caller, as the API shows them; the busiest first."""
-    return [call_document(*each, summary.now, zone) for each in ending_calls(summary, before, after)]
+    return [call_document(*call, summary.now, zone) for call in ending_calls(summary, before, after)]
 
 
 def ending_calls(
     summary: Summary, before: Reachability, after: Reachability
 ) -> Iterator[tuple[Edge, Values, str]]:
-    """Yield the same calls, each with its reason."""
+    """Yield the edge, statistics and failure reason of each call that a change would break, the busiest first."""
     pairs = {source: _pairs(before, after, source) for source in before.callers}
     for edge, values in sorted(summary.calls(), key=lambda call: (-call[1].rate, -call[1].last_seen)):
         source, target = edge
@@ -59,7 +59,12 @@ def ending_calls(
 def call_document(
     edge: Edge, values: Values, reason: str, now: float, zone: str, *, names_zone: bool = False
 ) -> dict[str, Any]:
-    """Return an ended call as the API shows it. zone: of the caller. names_zone: also in the message."""
+    """Return a call that would break, as the API shows it.
+
+    Args:
+        zone: The caller's zone.
+        names_zone: Whether the message also names that zone.
+    """
     message = _message(edge, values, reason, now, f" in zone {zone}" if names_zone else "")
     details = {"rate": round(values.rate, 4), "lastSeen": timestamp(values.last_seen), "reason": reason}
     return edge_document(edge, zone) | details | {"message": message}
@@ -68,12 +73,20 @@ def call_document(
 def proxies_to_examine(
     view: View, meshes: Collection[str], changes: Sequence[Change], summary: Summary, count_max: int
 ) -> list[ResourceKey]:
-    """Return the Dataplanes of some meshes. If there are too many: those at both ends of the calls that the changes
-    name, then of the busiest calls; of equal instances, only one."""
+    """Return the Dataplanes of some meshes, or a sample if there are too many.
+
+    The sample prefers both ends of the calls that the changes name, then those of the busiest calls. It has only one of
+    several equivalent instances.
+    """
     if sum(view.count("Dataplane", mesh) for mesh in meshes) <= count_max:
-        return [each.key for mesh in sorted(meshes) for each in view.list("Dataplane", mesh)]
-    changed = [each for key, new in changes[:count_max] for each in (view.get(*key), new) if each is not None]
-    named = {(each.mesh, name) for each in changed for name in _names_in(view, each)}
+        return [proxy.key for mesh in sorted(meshes) for proxy in view.list("Dataplane", mesh)]
+    changed = [
+        resource
+        for key, new in changes[:count_max]
+        for resource in (view.get(*key), new)
+        if resource is not None
+    ]
+    named = {(resource.mesh, name) for resource in changed for name in _names_in(view, resource)}
     ends = [
         ([(source.mesh, source.name), (source.mesh, target.service.qualified_name)], values.rate)
         for (source, target), values in summary.calls()
@@ -105,11 +118,11 @@ def _names_in(view: View, resource: Resource) -> Iterator[str]:
     if resource.kind in POLICY_KINDS and (term := target_term(resource)):
         keys = view.lookup("by_label", "Dataplane", resource.mesh, *term)
         keys += view.lookup("dataplane_by_tag", resource.mesh, *term)
-        yield from (caller_name(each) for key in keys[:_WORDS_MAX] if (each := view.get(*key)))
+        yield from (caller_name(dataplane) for key in keys[:_WORDS_MAX] if (dataplane := view.get(*key)))
 
 
 def _instances(view: View, mesh: str, name: str) -> Iterator[Resource]:
-    """The Dataplanes that have a name as callers, or serve a MeshService of that name."""
+    """Yield the Dataplanes that make calls under a name, or serve a MeshService of that name."""
     keys = view.lookup("dataplane_by_service", mesh, name) or view.lookup(
         "dataplane_by_workload", mesh, workload_of_service(name)
     )
@@ -119,7 +132,7 @@ def _instances(view: View, mesh: str, name: str) -> Iterator[Resource]:
 
 
 def _pairs(before: Reachability, after: Reachability, source: Source) -> list[tuple[Caller, Caller]]:
-    """The proxies of a service before and after, equal ones once. A proxy that is deleted makes no calls."""
+    """Return the distinct (before, after) configurations of a service's proxies. Deleted proxies make no calls."""
     pairs = {}
     for name, old in before.callers[source].items():
         if (new := after.paths.callers.get(("Dataplane", source.mesh, name))) is not None:
@@ -134,16 +147,16 @@ def _reasons(
     pairs: Iterable[tuple[Caller, Caller]],
     target: Target,
 ) -> Iterator[str]:
-    """For each way by which the call arrives now, why it would not; "" if it would."""
+    """Yield the reasons why the paths on which a call now arrives would fail after the change."""
     for old, new in pairs:
         for socket, path, upstream in before.paths_to(mesh, old, target):
             if not before.paths.arrives(old, upstream):
                 continue
             upstreams = new.paths[socket].upstreams if socket in new.paths else ()
-            known = {each.cluster for each in path.upstreams}
+            known = {other.cluster for other in path.upstreams}
             # The call goes where it went, or to what the routes have gained.
-            added = [each for each in upstreams if each.cluster not in known]
-            kept = [each for each in upstreams if each.cluster == upstream.cluster]
+            added = [other for other in upstreams if other.cluster not in known]
+            kept = [other for other in upstreams if other.cluster == upstream.cluster]
             successors: Iterable[Upstream] = (kept or added) if socket == GATEWAY else kept + added
             if not successors and socket != GATEWAY and after.target(mesh, upstream.cluster) is not None:
                 successors = upstreams  # its share of a split went to the others

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Reason(StrEnum):
-    """The values are part of the API; docs/observability/traffic.md explains each."""
+    """Why a call failed. The values are part of the API; docs/observability/traffic.md explains each."""
 
     # The caller's proxy did not try, or gave up.
     NO_ENDPOINTS = "no-endpoints"
@@ -70,7 +70,7 @@ TIMEOUTS = (Reason.TIMEOUT, Reason.STREAM_IDLE, Reason.STREAM_TOO_LONG)
 
 
 class Failure(NamedTuple):
-    """A reason with its facts. A fact that is unknown, or does not apply, is empty.
+    """A failure reason with its details. A detail that is unknown or does not apply is empty.
 
     Attributes:
         reason: A value of Reason; a newer replica may send one that this build does not know.

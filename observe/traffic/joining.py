@@ -14,7 +14,7 @@ from observe.traffic.edges import INBOUND, ZONE_PROXIES, Edge, Shares, Target, V
 from observe.traffic.failures import CALLER, DESTINATION, TIMEOUTS, Failure, Reason, is_cut
 from observe.traffic.limits import DRAIN_SKEW_S
 
-# What a caller knows of a failure that the other end may know better: by its status, and without a response.
+# The caller's vague reasons, which the other end may refine: those with a status, and those without a response.
 _RESPONSES = (Reason.APPLICATION_ERROR, Reason.GRPC_ERROR, Reason.UNKNOWN)
 _CLOSED = (Reason.CONNECTION_CLOSED, Reason.TLS_FAILED)
 _HANDSHAKES = (
@@ -38,7 +38,12 @@ class Zone(Protocol):
 
 
 class _End(NamedTuple):
-    """An inbound or a zone proxy. kind: INBOUND, or one of ZONE_PROXIES. zone: of an inbound."""
+    """The receiving end of calls: an inbound or a zone proxy.
+
+    Attributes:
+        kind: INBOUND, or one of ZONE_PROXIES.
+        zone: The zone of an inbound or ingress.
+    """
 
     kind: str
     zone: str
@@ -52,7 +57,7 @@ def join_zone(edges: Mapping[Edge, Values]) -> None:
             for variant in (values, *values.versions.values()):
                 _use_attempts(variant, has_retries=target.kind != INBOUND)
     _join(edges, _ends(edges, (INBOUND, "ZoneEgress")))
-    for values in (each for each in edges.values() if each.failures):
+    for values in (candidate for candidate in edges.values() if candidate.failures):
         for subset in (
             values,
             *values.versions.values(),
@@ -65,7 +70,7 @@ def join_zone(edges: Mapping[Edge, Values]) -> None:
 
 def join_ends(summaries: Iterable[Zone]) -> None:
     """Explain the calls of each zone by the inbounds and ingresses of the other zones, in place, once."""
-    zones = [each.edges for each in summaries]
+    zones = [summary.edges for summary in summaries]
     ends = [_ends(edges, (INBOUND, "ZoneIngress")) for edges in zones]
     for edges, own in zip(zones, ends, strict=True):
         others: dict[Target, list[_End]] = defaultdict(list)
@@ -76,7 +81,7 @@ def join_ends(summaries: Iterable[Zone]) -> None:
 
 
 def _ends(edges: Mapping[Edge, Values], kinds: Sequence[str]) -> dict[Target, list[_End]]:
-    """By addressed destination, the ends at which something failed."""
+    """Return the inbounds and zone proxies that have seen failures, by the destination that callers address."""
     ends: dict[Target, list[_End]] = defaultdict(list)
     for (source, target), values in edges.items():
         has_grpc_statuses = bool(values.grpc and values.suspects)  # see _OF_LOAD_REPORT
@@ -101,9 +106,9 @@ def _join(edges: Mapping[Edge, Values], ends: Mapping[Target, list[_End]]) -> No
             if not (end.zone and target.zone) or end.zone == target.zone
         ]
         is_burst = any(_coincides_with_drain(values, end.values) for end in serving)
-        for version, each in (("", values), *values.versions.items()) if serving else ():
+        for version, share in (("", values), *values.versions.items()) if serving else ():
             _Join(serving, values.identities, version).explain(
-                each, is_tcp=target.protocol == "tcp", is_burst=is_burst
+                share, is_tcp=target.protocol == "tcp", is_burst=is_burst
             )
 
 
@@ -120,7 +125,7 @@ def may_be_drained(failure: Failure) -> bool:
 
 
 def _use_attempts(values: Values, *, has_retries: bool) -> None:
-    """Give the failures the addresses of the attempts like them. The attempts that are left were hidden by retries."""
+    """Copy the addresses of failed attempts to the matching failures. The other attempts were hidden by retries."""
     attempts, values.attempts = values.attempts, []
     values.failed_attempt_rate = sum(rate for attempt, rate in attempts if attempt.reason not in _UNSENT)
     by_reason: dict[str, Shares] = defaultdict(list)
@@ -131,11 +136,11 @@ def _use_attempts(values: Values, *, has_retries: bool) -> None:
     for failure, rate in values.failures:
         like = by_reason.get(failure.reason, [])
         if failure.reason in _RESPONSES:
-            like = [each for each in like if each[0][1:3] == failure[1:3]]
+            like = [entry for entry in like if entry[0][1:3] == failure[1:3]]
         elif not like and failure.reason in (*TIMEOUTS, Reason.CANCELLED):  # its attempt only ends
             like = by_reason.get(Reason.UNKNOWN, [])
-            like = [each for each in like if not each[0].status]
-        like = [each for each in like if failure.version in ("", each[0].version)]
+            like = [entry for entry in like if not entry[0].status]
+        like = [entry for entry in like if failure.version in ("", entry[0].version)]
         placed = [(_placed(failure, attempt), share) for attempt, share in _spread(rate, like)]
         final.update(attempt for attempt, _ in like)
         failures += placed or [(failure, rate)]
@@ -172,7 +177,7 @@ def _spread(rate: float, shares: Shares) -> Shares:
 
 
 class _Join:
-    """Explains the calls of one caller to one destination, or to one version of it."""
+    """Refines one caller's failure reasons with those that a destination, or one version of it, has reported."""
 
     def __init__(self, ends: Sequence[_End], identities: Sequence[str], version: str) -> None:
         self._ends = ends
@@ -201,7 +206,7 @@ class _Join:
             values.error_rate = values.error_rate + sum(rate for _, rate in hidden)
             if values.error_rate > (1 - _ROUNDING) * values.rate:
                 values.error_rate = values.rate
-            newest = max((end.values for end in self._ends), key=lambda each: each.last_error)
+            newest = max((end.values for end in self._ends), key=lambda end_values: end_values.last_error)
             values.last_error = max(values.last_error, min(newest.last_error, values.last_seen))
             if not values.errors_since:
                 values.errors_since, values.errors_by = newest.errors_since, newest.errors_by
@@ -246,7 +251,7 @@ class _Join:
         if (
             cause.reason in _HANDSHAKES and cause.peer
         ):  # it has no identity, so it is not that of a caller who got in
-            return not any(each in end.values.callers for each in self._identities)
+            return not any(identity in end.values.callers for identity in self._identities)
         return not cause.peer or cause.peer in self._identities
 
     def _with_drains(self, shares: Shares, is_burst: bool) -> Shares:
@@ -277,11 +282,11 @@ class _Join:
     def _causes_of(self, failure: Failure) -> Shares:
         if failure.reason in _RESPONSES and failure.status:
             if (statuses := failure[1:3]) not in self._alike:
-                self._alike[statuses] = [each for each in self._causes if each[0][1:3] == statuses]
+                self._alike[statuses] = [share for share in self._causes if share[0][1:3] == statuses]
             causes = self._alike[statuses]
         elif failure.reason in _CLOSED:
             begun = failure.status if failure.status < 500 and not failure.grpc_status else 0  # a response
-            causes = [each for each in self._causes if each[0].status in (0, begun)]
+            causes = [share for share in self._causes if share[0].status in (0, begun)]
             if failure.grpc_status:
                 causes += [(cause, rate) for cause, rate in self._causes if is_cut(cause)]
         elif failure.reason == Reason.CONNECTION_FAILED and not failure.status:
@@ -294,7 +299,7 @@ class _Join:
             (cause, rate) for cause, rate in causes if cause.reason != Reason.DRAINED
         ]  # see _with_drains
         if failure.instance and not failure.via:
-            return [each for each in causes if each[0].instance in ("", failure.instance)]
+            return [share for share in causes if share[0].instance in ("", failure.instance)]
         return causes
 
     def _rejected(self, values: Values) -> Shares:
@@ -306,23 +311,23 @@ class _Join:
             of_application = sum(
                 share
                 for end in self._ends
-                for each, share in (end.values.suspects if causes else ())
-                if each[1:3] == suspect[1:3] and self._may_concern(end, each)
+                for response, share in (end.values.suspects if causes else ())
+                if response[1:3] == suspect[1:3] and self._may_concern(end, response)
             )
             shares = _spread(rate, [*causes, (suspect, of_application)]) or [(suspect, rate)]
             rejected += [(_combined(suspect, cause), share) for cause, share in shares[:-1]]
-            values.suspects += [each for each in shares[-1:] if each[1]]
+            values.suspects += [entry for entry in shares[-1:] if entry[1]]
         return rejected
 
     def _closed(self, values: Values) -> Shares:
-        """The connections that the other end closed because of a failure, which looks like any end to the caller."""
+        """Return the TCP connections that failed at the other end, but looked like a normal close to the caller."""
         closed = []
         everybody = sum(end.values.rate for end in self._ends)
         own = sum(
-            end.values.callers[each].rate
+            end.values.callers[identity].rate
             for end in self._ends
-            for each in self._identities
-            if each in end.values.callers
+            for identity in self._identities
+            if identity in end.values.callers
         )
         for cause, rate in self._causes:
             if not cause.status:  # the share of the connections that the other end has seen
@@ -334,7 +339,7 @@ class _Join:
 
 @lru_cache(maxsize=_KEPT)
 def _combined(failure: Failure, cause: Failure) -> Failure:
-    """A cause with what only the caller knows: its own status, and the instance that it dialled."""
+    """Return the other end's failure, with the caller's own status and the instance that it dialled."""
     instance = cause.instance or ("" if failure.via else failure.instance)
     version = cause.version or failure.version
     return cause._replace(

@@ -1,4 +1,4 @@
-"""The limits of what is kept about traffic, per worker."""
+"""The per-worker limits of traffic statistics."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ RELAPSE_S = 300.0
 # The edges with an open episode that a worker copies to all others, every SAVE_NEW_S.
 HISTORIES_SHARED_MAX = 100
 
-# Series that differ by their facts, such as addresses. Beyond this their counts are kept, but not the facts.
+# Limits of the series that differ in details, such as addresses. Beyond them, counts are kept without the details.
 SERIES_PER_SOURCE_MAX = 10_000
 SERIES_KEPT_MAX = 300_000
-# The reasons with different facts that a worker lists for one edge.
+# The number of distinct detailed failures that a worker lists for one edge.
 SHARES_MAX = 32
 
 # How often proxies report, unless the settings say it. The first proxies of a zone cost little, and report sooner.
@@ -69,15 +69,15 @@ SAVE_NEW_S = 10.0
 
 # A worker with this many edges, plus series in the newest reports, is large: a response would block it for 50 ms.
 LARGE_SIZE = 10_000
-# For how long a large worker's responses and summaries serve all who ask the same. Less than REPORT_LATE_S, or their
-# proxies would look silent.
+# How long a large worker caches responses and summaries for equal queries. It is less than REPORT_LATE_S, or their
+# proxies' reports would look overdue.
 SHARED_S = 5.0
 # How long a query waits for large workers, and how many of their responses are being computed, and are kept.
 RESPONSE_S = 30.0
 RESPONSES_PENDING_MAX, RESPONSES_MAX = 4, 32
 SUMMARIES_SHARED_MAX = 8
 
-# No diagnosis calls a faster response slow.
+# The diagnosis never treats a response below this latency as slow.
 SLOW_MS = 500.0
 
 # Edges with a time series in one answer: 120 numbers each.

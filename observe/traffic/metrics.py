@@ -21,7 +21,7 @@ from observe.traffic.counting.table import Totals
 from observe.traffic.edges import INBOUND, LATENCY_BOUNDS_MS, ZONE_PROXIES, Edge
 from observe.traffic.limits import STEP_S, STEPS
 
-# Of the buckets that proxies count, for each published edge.
+# The latency buckets that are published for each edge: a subset of those that proxies count.
 _BOUNDS_MS = (1, 5, 10, 30, 100, 300, 1_000, 3_000, 10_000)
 LABELS = (
     "mesh", "source", "source_kind", "source_zone", "destination_kind", "destination_mesh", "destination",
@@ -30,7 +30,7 @@ LABELS = (
 
 
 class TrafficMetrics(registry.Collector):
-    """Publishes at most `edges_max` edges. One that is published stays so until it was idle for an hour."""
+    """Publishes the metrics of a limited number of edges. A published edge stays until it has been idle for an hour."""
 
     def __init__(self, collector: Collector, edges_max: int) -> None:
         self._collector = collector
@@ -41,7 +41,7 @@ class TrafficMetrics(registry.Collector):
         collector, table = self._collector, self._collector.table
         current, totals = collector.current(), table.totals()
         active: Counter[int] = Counter()
-        for series, level in (each for reporter in current for each in reporter.active):
+        for series, level in (entry for reporter in current for entry in reporter.active):
             active[series.row] += level
         recent = {
             (source, target): row for source, target, row in table.edges(collector.clock() - STEPS * STEP_S)
@@ -108,7 +108,9 @@ class TrafficMetrics(registry.Collector):
             sum_us, buckets = unpack_latencies(counts.total())
             if buckets:
                 below = dict(zip(LATENCY_BOUNDS_MS, accumulate(buckets), strict=False))
-                points = [(str(each / 1000), below.get(each, sum(buckets))) for each in _BOUNDS_MS]
+                points = [
+                    (str(bound_ms / 1000), below.get(bound_ms, sum(buckets))) for bound_ms in _BOUNDS_MS
+                ]
                 latency.add_metric(labels, [*points, ("+Inf", sum(buckets))], sum_us / 1e6)
         return requests, connections, errors, failures, responses, retried, active, latency
 

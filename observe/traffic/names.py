@@ -1,4 +1,4 @@
-"""From the name of an Envoy cluster to its destination, by the view alone.
+"""Resolves Envoy cluster names to destinations, using only the view.
 
 A proxy may report to a worker that does not derive its configuration. Only destinations and zones that exist are
 accepted, so a proxy cannot invent edges, and clusters of the proxy itself (ADS, admin, logs) are left out.
@@ -37,13 +37,13 @@ from xds.model.inputs.other_zones import other_zones
 from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.services import services_of as tagged_services
 
-# Of subsets, and of all clusters of gateways (xds/envoy/messages/cluster_names.py).
+# The suffix of subset clusters, and of all gateway clusters (xds/envoy/messages/cluster_names.py).
 _HASH = re.compile(r"-[0-9a-f]{16}$")
 _KINDS = {naming.short_name(kind): kind for kind in DESTINATION_KINDS}
 
 
 def source_of(dataplane: Resource[Dataplane]) -> Source | None:
-    """Return the service as which a proxy calls; None for a zone proxy, which only passes the calls of others on."""
+    """Return a proxy's calling service; None for a zone proxy, which only forwards the calls of others."""
     networking = dataplane.spec.networking
     if networking is None or (networking.listeners and not networking.inbound):
         return None
@@ -88,7 +88,9 @@ def places_of(view: View, target: Target) -> Iterator[Place]:
 
 def version_of(dataplane: Resource[Dataplane], port: int) -> str:
     """Return the tag `version` of an inbound, or else that label of its proxy."""
-    tags = (each.tags or {} for each in required(dataplane.spec.networking).inbound if each.port == port)
+    tags = (
+        inbound.tags or {} for inbound in required(dataplane.spec.networking).inbound if inbound.port == port
+    )
     return next(tags, {}).get("version") or dataplane.labels.get("version", "")
 
 
@@ -103,14 +105,23 @@ class Names:
         return query.derivation.fn(self, *query.args)
 
     def target(self, mesh: str, cluster: str, locality: str = "") -> Target | None:
-        """The destination of a cluster of a proxy in `mesh`. locality: the zone of the endpoints that answered."""
+        """Return the destination of a proxy's cluster, or None.
+
+        Args:
+            mesh: The proxy's mesh; "" for a zone proxy that all meshes share.
+            locality: The zone of the endpoints that responded.
+        """
         if not mesh:  # a zone proxy of all meshes, whose names of clusters have their mesh
             if cluster.startswith("kri_"):
                 meshes = cluster.split("_")[2:3]
             else:
-                meshes = [each.name for each in self.list("Mesh", "") if cluster.startswith(each.name)]
+                meshes = [
+                    resource.name for resource in self.list("Mesh", "") if cluster.startswith(resource.name)
+                ]
             targets = (
-                self.target(each, cluster.removeprefix(f"{each}:"), locality) for each in meshes if each
+                self.target(mesh_name, cluster.removeprefix(f"{mesh_name}:"), locality)
+                for mesh_name in meshes
+                if mesh_name
             )
             return next(filter(None, targets), None)
         plain = _HASH.sub("", cluster)
@@ -127,7 +138,12 @@ class Names:
         """Yield the destinations that lead to an inbound, as callers address them."""
         mesh, pairs = dataplane.mesh, {*dataplane.labels.items(), (DISPLAY_NAME, dataplane.name)}
         inbound = next(
-            (each for each in required(dataplane.spec.networking).inbound if each.port == port), None
+            (
+                candidate
+                for candidate in required(dataplane.spec.networking).inbound
+                if candidate.port == port
+            ),
+            None,
         )
         if inbound is None:
             return
@@ -146,7 +162,9 @@ class Names:
             if not {*selector.tags, *selector.labels} <= pairs or selector.name not in ("", dataplane.name):
                 continue
             for service_port in (
-                each for each in facts.ports if each.target in (inbound.target_port, inbound.section)
+                candidate
+                for candidate in facts.ports
+                if candidate.target in (inbound.target_port, inbound.section)
             ):
                 yield Target(
                     facts.kind, mesh, facts.display_name, facts.namespace, service_port.number, self._zone, ""
@@ -214,10 +232,11 @@ class Names:
 
 
 class NamesCache:
-    """The results of Names for the newest view, each up to NAMES_CACHED_S old.
+    """Caches the name resolution of `Names`. Results may be outdated by up to NAMES_CACHED_S.
 
-    statistics: the collector's results by mesh and name of a statistic, which expire with the others.
-    cleared_at: when the results were last forgotten.
+    Attributes:
+        statistics: The collector's parsed statistics by mesh and name, which expire with the other results.
+        cleared_at: When the cache was last cleared.
     """
 
     def __init__(self, view: Callable[[], View], zone: str) -> None:
@@ -234,7 +253,7 @@ class NamesCache:
         return current_name(self._view(), self._configured_zone)
 
     def expire(self, now: float) -> None:
-        """Forget what may be outdated."""
+        """Evict the results that may be outdated, or all if the cache is full."""
         index, is_full = self._view().index, len(self._known) + len(self._unknown) > limits.NAMES_MAX
         if index != self._unknown_index or is_full:
             self._unknown.clear()
@@ -245,7 +264,7 @@ class NamesCache:
             self.cleared_at, self._cached_index = now, index
 
     def target(self, mesh: str, cluster: str, locality: str) -> Target | None:
-        """As `Names.target`."""
+        """Return the cached destination of a cluster; see `Names.target`."""
         key = mesh, cluster, locality
         target: Target | None = self._known.get(key)
         if (
@@ -260,7 +279,7 @@ class NamesCache:
         return target
 
     def cluster_of(self, proxy: Resource, name: str) -> str:
-        """Return the cluster of a proxy that has a name in statistics, where "." and ":" have become "_"."""
+        """Return a cluster's real name, given its name in Envoy's statistics, where "." and ":" have become "_"."""
         if name.startswith("localhost_"):
             return name.replace("_", ":")
         plain = _HASH.sub("", name)
@@ -283,7 +302,7 @@ class NamesCache:
         """Return the SPIFFE IDs that a proxy may present."""
         view, mesh = self._view(), dataplane.mesh
         of_mesh = [
-            naming.service_id(mesh, each) for each in services_of(dataplane) if has_mesh_ca(view, mesh)
+            naming.service_id(mesh, service) for service in services_of(dataplane) if has_mesh_ca(view, mesh)
         ]
         return [
             *of_mesh,
@@ -315,7 +334,7 @@ class NamesCache:
             else ()
         ):
             external = required(view.get(*key))
-            hosts = [each.address for each in external.spec.endpoints or ()]
+            hosts = [endpoint.address for endpoint in external.spec.endpoints or ()]
             is_plain = not has_mesh_ca(view, target.mesh) and not has_issuing_identity(view, target.mesh)
             connects = (
                 is_open_to_all(view, external, is_plain=is_plain)
@@ -334,18 +353,24 @@ class NamesCache:
 
 
 def _changed_names(names: Names, own_mesh: str) -> Iterator[tuple[str, str]]:
-    """(name in statistics, cluster) of the destinations for which these differ. own_mesh: "" for a proxy of all."""
-    for mesh in [own_mesh] if own_mesh else [each.name for each in names.list("Mesh", "")]:
-        clusters = [each if own_mesh else f"{mesh}:{each}" for each in tagged_services(names, mesh, True)]
-        for resource in (each for kind in DESTINATION_KINDS for each in names.list(kind, mesh)):
+    """Yield (name in statistics, cluster name) for the destinations for which the two differ.
+
+    Args:
+        own_mesh: The proxy's mesh; "" for a zone proxy that all meshes share.
+    """
+    for mesh in [own_mesh] if own_mesh else [stored.name for stored in names.list("Mesh", "")]:
+        clusters = [
+            service if own_mesh else f"{mesh}:{service}" for service in tagged_services(names, mesh, True)
+        ]
+        for resource in (stored for kind in DESTINATION_KINDS for stored in names.list(kind, mesh)):
             if "." in mesh + resource.display_name + resource.zone:
                 facts = required(destination(names, *resource.key))
                 clusters += [
-                    shared_cluster_name(facts, port, unified=each)
+                    shared_cluster_name(facts, port, unified=unified)
                     for port in facts.ports
-                    for each in (False, True)
+                    for unified in (False, True)
                 ]
-        yield from ((stat_name(each), each) for each in clusters if stat_name(each) != each)
+        yield from ((stat_name(cluster), cluster) for cluster in clusters if stat_name(cluster) != cluster)
 
 
 def _socket(address: str, port: int) -> str:

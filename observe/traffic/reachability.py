@@ -12,7 +12,11 @@ from xds.envoy.explain.paths import Caller, Path, Paths, Socket, Upstream
 
 
 class Reachability:
-    """The derived paths of a view, by the names that traffic has. callers: for each service, by name of the proxy."""
+    """The derived call paths of a view, indexed by the sources and targets of traffic statistics.
+
+    Attributes:
+        callers: Each calling service's proxies, by name.
+    """
 
     def __init__(self, view: View, paths: Paths, zone: str) -> None:
         self.view = view

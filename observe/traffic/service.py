@@ -56,7 +56,11 @@ _Responses = Mapping[str, Sequence[bytes]]
 
 @dataclasses.dataclass
 class _Shared:
-    """The newest summary for one query. until: by the monotonic clock."""
+    """The cached summary for one query.
+
+    Attributes:
+        until: Its expiry on the monotonic clock.
+    """
 
     lock: asyncio.Lock = dataclasses.field(default_factory=asyncio.Lock)
     summary: Summary | None = None
@@ -64,8 +68,16 @@ class _Shared:
 
 
 class Traffic:
-    """workers: None if this is the only one. saves: to files. unavailable: why no traffic is collected, or "".
-    of_zones: at Global, which has no proxies, it is asked instead of the workers."""
+    """One worker's traffic statistics service, which queries all workers and persists the observed calls.
+
+    Args:
+        workers: Reaches the other workers; None if this is the only one.
+        saves: Whether to keep the calls in files.
+
+    Attributes:
+        unavailable: Why no traffic is collected, or "".
+        of_zones: On Global, which has no proxies, this is queried instead of the workers.
+    """
 
     def __init__(
         self,
@@ -113,11 +125,13 @@ class Traffic:
         background.keep("saving calls", self._maintain)
 
     async def summary(self, query: Query, within_s: float | None = None) -> Summary:
-        """Return the response for all workers of all replicas; those that do not answer are named in its warnings.
+        """Return the summed traffic of all workers of all replicas. Its warnings name those that did not respond.
 
-        within_s: unless all have answered by then, return only what this worker knows.
-        With `query.finds_degraded`, edges without a failure, a retry or a slow response may be missing.
-        In a large zone, readers share the present rates for SHARED_S, so they must not change the values of edges.
+        With `query.finds_degraded`, edges without a failure, a retry or a slow response may be missing. In a large
+        zone, callers share the current rates for SHARED_S, so they must not change the edges' values.
+
+        Args:
+            within_s: The timeout, after which only this worker's counts are returned.
         """
         if self.unavailable:
             return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
@@ -169,14 +183,17 @@ class Traffic:
             return survey_of(await self._ask_own(query))._replace(is_complete=False)
 
     def respond(self, query: Query) -> bytes:
-        """Return this worker's response to WORKER_TRAFFIC."""
+        """Answer a WORKER_TRAFFIC query with this worker's encoded counts, or _PENDING until they are ready."""
         self.collector.follow_name()
         key = replace(query, seen_after=query.seen_after // limits.SHARED_S)
         if key not in self._responses:
             if not (query.slot and self.collector.is_large()):
                 return self._part(self.collector, query)
             self._expire()
-            if sum(not each.done() for _, each in self._responses.values()) >= limits.RESPONSES_PENDING_MAX:
+            if (
+                sum(not future.done() for _, future in self._responses.values())
+                >= limits.RESPONSES_PENDING_MAX
+            ):
                 return _PENDING
             snapshot = self.collector.snapshot()
             self._responses[key] = time.monotonic(), self._thread.submit(self._part, snapshot, query)
@@ -192,7 +209,7 @@ class Traffic:
         """Forget the summaries and responses for which nobody waits any more."""
         now = time.monotonic()
         self._shared = {
-            key: each for key, each in self._shared.items() if each.lock.locked() or now < each.until
+            key: shared for key, shared in self._shared.items() if shared.lock.locked() or now < shared.until
         }
         for newer, (key, (asked, response)) in enumerate(reversed([*self._responses.items()])):
             is_old = now - asked > limits.SHARED_S + limits.RESPONSE_S or newer >= limits.RESPONSES_MAX
@@ -219,7 +236,7 @@ class Traffic:
                 await asyncio.sleep(0)
 
     async def _ask(self, query: Query, ask: Callable[[Query], Awaitable[_Responses]]) -> _Responses:
-        """Ask until no replica is pending, for at most RESPONSE_S. Raises StoreError."""
+        """Repeat a query until no replica's response is pending, for at most RESPONSE_S. Raises StoreError."""
         query = replace(query, slot=int(self.clock() // limits.SHARED_S))
         deadline = time.monotonic() + limits.RESPONSE_S
         complete: dict[str, Sequence[bytes]] = {}

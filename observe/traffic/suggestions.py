@@ -30,7 +30,12 @@ LOCKED_OUT = "all calls are denied now, so these permissions allow the calls tha
 
 
 class Suggestion(NamedTuple):
-    """items: documents to apply. notes: what was left out, and what the user has to do besides."""
+    """Suggested resources that allow the observed calls.
+
+    Attributes:
+        items: The documents to apply.
+        notes: Messages about omitted calls, and further steps for the user.
+    """
 
     items: list[Json]
     notes: list[str]
@@ -47,7 +52,7 @@ def _targets(summary: Summary) -> dict[Source, set[Target]]:
 
 
 def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Suggestion:
-    """Each Dataplane with transparent proxying whose service has reported, limited to what that service called.
+    """Suggest `reachableBackends` for each transparent proxy whose service has reported, from the observed calls.
 
     Reports name the destination that answered, so every destination whose routes lead there stays reachable.
     """
@@ -84,7 +89,7 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
 
 
 def _annotations(limited: Json) -> str:
-    """The Dataplane of a pod cannot be written; its annotations say the same."""
+    """Return the pod annotations that equal a Dataplane's reachable backends. A pod's Dataplane cannot be written."""
     proxying = limited["networking"]["transparentProxying"]
     text = f"kuma.io/reachable-backends: '{json.dumps(proxying['reachableBackends'])}'"
     services = ",".join(proxying.get("reachableServices") or ())
@@ -94,16 +99,18 @@ def _annotations(limited: Json) -> str:
 def _limited(dataplane: Resource[Dataplane], targets: list[Target], view: View) -> Json:
     spec = plain(dataplane.spec)
     proxying = spec["networking"].setdefault("transparentProxying", {})
-    proxying["reachableBackends"] = {"refs": [_ref(each, view) for each in targets if each.kind != TAGGED]}
+    proxying["reachableBackends"] = {
+        "refs": [_ref(target, view) for target in targets if target.kind != TAGGED]
+    }
     # An empty list would mean all services.
-    if services := [each.name for each in targets if each.kind == TAGGED]:
+    if services := [target.name for target in targets if target.kind == TAGGED]:
         proxying["reachableServices"] = services
     head = {"type": "Dataplane", "mesh": dataplane.mesh, "name": dataplane.name}
     return {**head, "labels": dict(dataplane.labels), **spec}
 
 
 def _ref(target: Target, view: View) -> Json:
-    """By name; a copy from another cluster, whose stored name has a hash, by labels."""
+    """Return a backend reference by name; by labels for a copy from another cluster, whose stored name has a hash."""
     own = view.get(target.kind, target.mesh, target.name)
     if own is not None and len(view.lookup("by_display_name", target.kind, target.mesh, target.name)) == 1:
         return {"kind": target.kind, "name": target.name, "port": target.port}
@@ -125,16 +132,16 @@ def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied
     denied, unknown = [], []
     for source, targets in _targets(summary).items():
         callers = {
-            (id(each.paths), each.uris): each for each in reach.callers.get(source, {}).values()
+            (id(caller.paths), caller.uris): caller for caller in reach.callers.get(source, {}).values()
         }.values()
         for target in targets:
-            ways = [(each, way[2]) for each in callers for way in reach.paths_to(mesh, each, target)]
+            ways = [(caller, way[2]) for caller in callers for way in reach.paths_to(mesh, caller, target)]
             servers = [
                 server for upstream in {way[1] for way in ways} for server in reach.paths.servers(upstream)
             ]
             if any(
-                reach.paths.denying(each, upstream)
-                for each in callers
+                reach.paths.denying(caller, upstream)
+                for caller in callers
                 for upstream in {way[1] for way in ways}
             ):
                 denied.append(f"{source.name} to {target}")
@@ -145,7 +152,7 @@ def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied
             for server in servers:
                 name, selector = _selector(server, reach.view)
                 selectors[name] = selector
-                allowed.setdefault(name, set()).update(_identity(source, each) for each, _ in ways)
+                allowed.setdefault(name, set()).update(_identity(source, caller) for caller, _ in ways)
     if denied and not allowed and not with_denied:
         items, notes = permissions(summary, reach, mesh, with_denied=True)
         return Suggestion(items, [f"{LOCKED_OUT}: calls from {format_names(denied)}", *notes])
@@ -163,12 +170,12 @@ def _permission_notes(
         yield (
             f"omitted because one side has no ready sidecar in this zone and mesh: calls from {format_names(unknown)}"
         )
-    if not any(each.uris for each in reach.paths.callers.values()):
+    if not any(caller.uris for caller in reach.paths.callers.values()):
         yield f"permissions have no effect until mTLS is enabled in mesh {mesh!r}"
-    others = [each for each in reach.view.list(PERMISSION, mesh) if own and each.name not in own]
-    if staying := [each.name for each in others if each.spec.rules]:
+    others = [policy for policy in reach.view.list(PERMISSION, mesh) if own and policy.name not in own]
+    if staying := [policy.name for policy in others if policy.spec.rules]:
         yield f"these permissions continue to allow traffic until they are deleted: {format_names(staying)}"
-    if replaced := [each.name for each in others if not each.spec.rules]:
+    if replaced := [policy.name for policy in others if not policy.spec.rules]:
         yield (
             "these permissions use `from`, and lose their effect where a suggested one applies: "
             f"{format_names(replaced)}"
@@ -201,7 +208,10 @@ def _selector(server: Server, view: View) -> tuple[str, Json]:
 
 
 def _labels_of(dataplane: Resource[Dataplane], service: str, view: View) -> dict[str, str]:
-    """In a mesh of MeshServices, a label that exactly the proxies of a service have, with equally many inbounds."""
+    """Return labels that select exactly a service's proxies; empty if there are none.
+
+    This requires a mesh with only MeshServices, and proxies with equally many inbounds.
+    """
     mesh = MESH.get(view, "", dataplane.mesh)
     if mesh is None or mesh.spec.mesh_services_mode != "Exclusive":
         return {}
@@ -227,7 +237,7 @@ def _name(service: str) -> str:
 
 
 def _permission(mesh: str, name: str, selector: Json, identities: Iterable[str]) -> Json:
-    allow = [{"spiffeID": {"type": "Exact", "value": each}} for each in sorted(identities)]
+    allow = [{"spiffeID": {"type": "Exact", "value": identity}} for identity in sorted(identities)]
     spec = {"targetRef": selector, "rules": [{"default": {"allow": allow}}]}
     return {"type": PERMISSION, "mesh": mesh, "name": name, "spec": spec}
 

@@ -1,4 +1,4 @@
-"""The responses of all workers, added up, with what is missing from them. Pure."""
+"""Sums the traffic counts of all workers, and records which are missing. Pure."""
 
 from __future__ import annotations
 
@@ -41,10 +41,13 @@ from observe.traffic.joining import join_zone
 class Summary:
     """The traffic of a zone between `since` and `now` (Unix seconds); the other fields are those of a Part.
 
-    started: since when all workers count. restarted: when one last lost its counts.
-    warnings: why edges may be missing, as sentences for users.
-    zones, unknown_zones: at Global, whose Summary is the sum of these, and why each other zone is missing (ADR 103).
-    seen: if `edges` only has the degraded ones, when each of all was last seen. See `last_calls`.
+    Attributes:
+        started: The time since which all workers have been counting.
+        restarted: When a worker last lost its counts.
+        warnings: Why edges may be missing, as sentences for users.
+        zones: On Global, the zones' summaries, of which this is the sum (ADR 103).
+        unknown_zones: On Global, why each other zone is missing.
+        seen: If `edges` has only the degraded edges, when each of all edges was last seen. See `last_calls`.
     """
 
     since: float
@@ -72,7 +75,7 @@ class Summary:
         for source, target, values in part.edges():
             if (known := self.edges.setdefault((source, target), values)) is not values:
                 known.add(values)
-        callers = [self.seen.setdefault(each, {}) for each in part.targets] if part.seen else []
+        callers = [self.seen.setdefault(destination, {}) for destination in part.targets] if part.seen else []
         for source, times in part.seen:
             for position, time in times.items():
                 if time > callers[position].get(source, 0.0):
@@ -81,7 +84,7 @@ class Summary:
             self.observed.setdefault(source, []).extend(spans)
         for key, heard in part.reporting:
             if (other := self.reporting.setdefault(key, heard)) is not heard:
-                newest = self.reporting[key] = max(heard, other, key=lambda each: each.heard_at)
+                newest = self.reporting[key] = max(heard, other, key=lambda report: report.heard_at)
                 newest.observed_s = heard.observed_s + other.observed_s
                 newest.since = min(heard.since or other.since, other.since or heard.since)
                 newest.capped_at = max(heard.capped_at, other.capped_at)
@@ -90,21 +93,25 @@ class Summary:
             self.series[edge] = TimeSeries(*rates, *latency).plus(self.series.get(edge))
 
     def keep_meshes(self, is_kept: Callable[[str], bool]) -> None:
-        """Remove the callers of other meshes."""
-        meshes = {each.mesh for each in chain(self.observed, self.proxies, (edge[0] for edge in self.edges))}
+        """Remove the callers and proxies of the meshes that a predicate rejects."""
+        meshes = {
+            source.mesh for source in chain(self.observed, self.proxies, (edge[0] for edge in self.edges))
+        }
         meshes |= {key[1] for key in self.reporting}
         kept = set(filter(is_kept, meshes))
         if kept != meshes:
             for zone in self.zones.values():
                 zone.keep_meshes(kept.__contains__)
             self.edges = {edge: values for edge, values in self.edges.items() if edge[0].mesh in kept}
-            self.observed = {each: spans for each, spans in self.observed.items() if each.mesh in kept}
-            self.proxies = Counter({each: count for each, count in self.proxies.items() if each.mesh in kept})
-            self.reporting = {key: each for key, each in self.reporting.items() if key[1] in kept}
+            self.observed = {source: spans for source, spans in self.observed.items() if source.mesh in kept}
+            self.proxies = Counter(
+                {source: count for source, count in self.proxies.items() if source.mesh in kept}
+            )
+            self.reporting = {key: report for key, report in self.reporting.items() if key[1] in kept}
 
     def calls(self) -> Iterator[tuple[Edge, Values]]:
         """Yield the edges between services, sorted."""
-        return (each for each in self.outbounds() if each[0][1].kind not in (PASSTHROUGH, UNROUTED))
+        return (entry for entry in self.outbounds() if entry[0][1].kind not in (PASSTHROUGH, UNROUTED))
 
     def baselines(self) -> dict[Edge, Values]:
         """Return the baseline of each edge that has one. The query must have asked `with_history`."""
@@ -129,17 +136,17 @@ class Summary:
             if target.kind not in (INBOUND, PASSTHROUGH, UNROUTED)
             and (
                 callers := {
-                    each: time for each, time in seen[target].items() if each.kind not in ZONE_PROXIES
+                    source: time for source, time in seen[target].items() if source.kind not in ZONE_PROXIES
                 }
             )
         }
 
     def outbounds(self) -> Iterator[tuple[Edge, Values]]:
-        """Yield all that services and gateways sent, sorted: the calls, passthrough and requests without a route."""
+        """Yield the outbound edges of services and gateways, sorted, including passthrough and unrouted requests."""
         return self._edges(lambda source, target: target.kind != INBOUND and source.kind not in ZONE_PROXIES)
 
     def inbounds(self) -> Iterator[tuple[Edge, Values]]:
-        """Yield what the proxies of each service received, sorted. The source is the service itself."""
+        """Yield the inbound edges of all services, sorted. The source of each is the receiving service itself."""
         return self._edges(lambda source, target: target.kind == INBOUND and source.kind != "Gateway")
 
     def handshakes(self) -> Iterator[tuple[Edge, Values]]:
@@ -147,7 +154,7 @@ class Summary:
         return self._edges(is_gateway_listener)
 
     def hops(self) -> Iterator[tuple[Edge, Values]]:
-        """Yield what zone proxies passed on, sorted. The callers count these calls, too."""
+        """Yield the edges of the traffic that zone proxies forwarded, sorted. The callers count these calls, too."""
         return self._edges(lambda source, _: source.kind in ZONE_PROXIES)
 
     def is_silent(self, proxy: ProxyKey) -> bool:
@@ -155,20 +162,20 @@ class Summary:
         return proxy not in self.reporting or self.reporting[proxy].due < self.now
 
     def _edges(self, is_wanted: Callable[[Source, Target], bool]) -> Iterator[tuple[Edge, Values]]:
-        return (each for each in sorted(self.edges.items(), key=itemgetter(0)) if is_wanted(*each[0]))
+        return (entry for entry in sorted(self.edges.items(), key=itemgetter(0)) if is_wanted(*entry[0]))
 
     def spans(self, source: Source | None = None) -> list[Span]:
-        """When at least one proxy of a service reported; without one, of any service."""
+        """Return the periods in which at least one proxy reported: of the given service, or else of any."""
         spans = chain(*self.observed.values()) if source is None else self.observed.get(source, ())
         return [(max(start, self.since), end) for start, end in union(spans) if end > self.since]
 
     def observed_s(self, source: Source | None = None) -> float:
-        """Return the length of `spans`."""
+        """Return the seconds during which at least one proxy reported: of the given service, or else of any."""
         return sum(end - start for start, end in self.spans(source))
 
 
 def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) -> Summary:
-    """Add up the encoded parts of each replica."""
+    """Decode and sum the workers' responses to a traffic query, with a warning for each incomplete replica."""
     summary = Summary(query.seen_after, now)
     for replica, encoded in sorted(answers.items()):
         answered, workers = 0, 1

@@ -1,4 +1,6 @@
-"""Which calls a change at Global would end. Only zones derive configuration, so each checks its copies (ADR 103).
+"""Finds the calls that a change on Global would break.
+
+Only zones derive configuration, so each checks its own copies (ADR 103).
 
 A zone checks the calls that it makes, as for a change of its own. Global adds the calls that it receives from other
 zones, with the names in their certificates, which the zone checks against the permissions of its inbounds.
@@ -57,10 +59,13 @@ _Call = tuple[Source, Target, Literal["denied", "no-endpoints", "unreachable"]]
 
 
 class _Check(Struct):
-    """forward, back: the copies after and before the change; None for one that is absent.
+    """Global's request that a zone check a change for calls that would break.
 
-    received: the calls from other zones, each with the URIs in the certificates of its caller.
-    is_quick: for a write, which only has time for some proxies.
+    Attributes:
+        forward: The zone's copies after the change; None for one that is absent.
+        back: Its copies before the change.
+        received: The calls from other zones, each with the URIs in its caller's certificates.
+        is_quick: Whether to examine only a sample of the proxies, because a write is waiting.
     """
 
     meshes: list[str]
@@ -71,7 +76,12 @@ class _Check(Struct):
 
 
 class _Result(Struct):
-    """denied: positions in `received`. left_out: the number of proxies that were not examined."""
+    """A zone's response to Global's check of a change.
+
+    Attributes:
+        denied: The positions in `_Check.received` of the calls that would be denied.
+        left_out: The number of proxies that were not examined.
+    """
 
     ended: Annotated[list[_Call], Meta(max_length=ROWS_MAX)] = []
     denied: Annotated[set[int], Meta(max_length=ROWS_MAX)] = set()
@@ -93,8 +103,15 @@ async def ended_in_zones(
     meshes: Collection[str],
     within_s: float | None = None,
 ) -> tuple[list[dict[str, Any]], list[Announcement], list[str]]:
-    """Return the calls that would fail, as the API shows them, the drains, and why more may. seen: Global's Summary."""
-    calls = [(zone, edge, values) for zone, each in seen.zones.items() for edge, values in each.calls()]
+    """Have the zones check a change on Global.
+
+    Args:
+        seen: Global's traffic summary.
+
+    Returns:
+        The calls that would fail, as the API shows them; the drains; and the reasons why the check is incomplete.
+    """
+    calls = [(zone, edge, values) for zone, traffic in seen.zones.items() for edge, values in traffic.calls()]
     received = {zone: [call for call in calls if call[0] != zone == call[1][1].zone] for zone in seen.zones}
 
     def checks() -> Iterator[tuple[str, _Check]]:
@@ -120,7 +137,9 @@ async def ended_in_zones(
         ENDED_CALLS, requests, lambda _, result: result, within_s or TIMEOUT_S + 1
     )
     reasons: dict[tuple[str, Edge], str] = {
-        (zone, (source, target)): why for zone, each in known.items() for source, target, why in each.ended
+        (zone, (source, target)): why
+        for zone, response in known.items()
+        for source, target, why in response.ended
     }
     for zone, result in known.items():
         reasons |= {
@@ -133,9 +152,9 @@ async def ended_in_zones(
     ]
     unchecked = [f"zone {zone} has not checked its calls: {reason}" for zone, reason in unknown.items()]
     unchecked += [
-        f"zone {zone} has not examined {each.left_out} of its proxies"
-        for zone, each in known.items()
-        if each.left_out > 0
+        f"zone {zone} has not examined {response.left_out} of its proxies"
+        for zone, response in known.items()
+        if response.left_out > 0
     ]
     return ended, list(_drains_of(known, meshes)), unchecked
 
@@ -148,27 +167,36 @@ def _drains_of(results: Mapping[str, _Result], meshes: Collection[str]) -> Itera
 
 
 def _copies(rules: ToZone, before: View, after: View, differing: Changes) -> _Copies:
-    """A zone gets no secret of a change that may never be written."""
+    """Return the copies that a change would send to a zone, without secrets: the change may never be written."""
     sent = changed_copies(rules, before, after, differing)
     copies: _Copies = [
-        (each.key, encode_value(redact_resource(each, stays_valid=True))) for each in sent.copies
+        (resource.key, encode_value(redact_resource(resource, stays_valid=True))) for resource in sent.copies
     ]
     return [
-        each
-        for each in (*copies, *((key, None) for key in sent.removed))
-        if not KINDS[each[0].kind].admin_only
+        entry
+        for entry in (*copies, *((key, None) for key in sent.removed))
+        if not KINDS[entry[0].kind].admin_only
     ]
 
 
 def _certificates(view: View, meshes: Collection[str]) -> dict[tuple[str, Source], set[tuple[str, ...]]]:
     """By zone and caller, the URIs in the certificates of its proxies. Global does not know which identity is ready."""
     found: dict[tuple[str, Source], set[tuple[str, ...]]] = {}
-    for proxy in (each for mesh in meshes for each in view.list("Dataplane", mesh)):
+    for proxy in (dataplane for mesh in meshes for dataplane in view.list("Dataplane", mesh)):
         source, facts = source_of(proxy), dataplane_facts.fn(Names(view, proxy.zone), proxy.mesh, proxy.name)
         if source is not None and facts is not None:
-            identities = (each for each in identities_selecting(view, proxy) if each.zone in ("", proxy.zone))
+            identities = (
+                candidate
+                for candidate in identities_selecting(view, proxy)
+                if candidate.zone in ("", proxy.zone)
+            )
             spiffe_id = next(
-                (valid_id(each, proxy, proxy.zone) for each in identities if each.spec.provider), ""
+                (
+                    valid_id(candidate, proxy, proxy.zone)
+                    for candidate in identities
+                    if candidate.spec.provider
+                ),
+                "",
             )
             identity = Identity(
                 proxy.mesh, proxy.name, "", "", facts.services, facts.certificate_tags, spiffe_id=spiffe_id
@@ -195,7 +223,7 @@ class ZoneChecks:
         return zone_name(self._config, self._live.view)
 
     async def respond(self, check: _Check) -> _Result:
-        """Return this zone's response to ENDED_CALLS. Raises CannotInspect."""
+        """Return the calls that Global's change would break in this zone, and its drains. Raises CannotInspect."""
         view = self._live.view
         # The copies of a write may have arrived before its check.
         is_applied = not (changes := _changes(view, check.forward))
@@ -217,7 +245,7 @@ class ZoneChecks:
             result.left_out = sum(view.count("Dataplane", mesh) for mesh in check.meshes) - len(only)
         if impact.paths is not None:
             views = view, view.with_changes(view.index, changes)[0]
-            states = [Reachability(*each, self._zone) for each in zip(views, impact.paths, strict=True)]
+            states = [Reachability(*state, self._zone) for state in zip(views, impact.paths, strict=True)]
             before, after = reversed(states) if is_applied else states
             result.ended, result.denied = await asyncio.to_thread(self._compare, check, seen, before, after)
             old, new = reversed(impact.resources) if is_applied else impact.resources
@@ -261,7 +289,7 @@ def _admits(paths: Paths, socket: tuple[str, int], uris: tuple[str, ...]) -> boo
 
 
 def _changes(view: View, copies: _Copies) -> list[Change]:
-    """What storing these copies would change. Raises CannotInspect."""
+    """Return the changes that storing Global's copies would make. Raises CannotInspect."""
     rules, changes = FromGlobal(), list[Change]()
     for key, value in copies:
         if key.kind not in KINDS:
@@ -281,4 +309,6 @@ def _changes(view: View, copies: _Copies) -> list[Change]:
         view.with_changes(view.index, changes)[0],
         (new for key, new in changes if key.kind == "Mesh"),
     )
-    return changes + [(each.key, None) for mesh in meshes if mesh for each in doomed_services(after, mesh)]
+    return changes + [
+        (service.key, None) for mesh in meshes if mesh for service in doomed_services(after, mesh)
+    ]

@@ -39,7 +39,7 @@ _LISTS = ("edges", "inbounds", "handshakes", "zoneProxies")
 
 
 async def respond_to_global(traffic: Traffic, query: Query) -> bytes:
-    """Return a zone's report. Raises CannotInspect."""
+    """Return this zone's encoded traffic summary for Global. Raises CannotInspect."""
     if traffic.unavailable:
         raise CannotInspect(traffic.unavailable)
     summary = await traffic.summary(query)
@@ -47,7 +47,7 @@ async def respond_to_global(traffic: Traffic, query: Query) -> bytes:
 
 
 class GlobalTraffic:
-    """Asks the zones that have proxies, for one worker of Global."""
+    """Queries the zones that have proxies for their traffic, on behalf of one Global worker."""
 
     def __init__(self, zones: ZoneQueries, view: Callable[[], View], clock: Callable[[], float]) -> None:
         self._zones = zones
@@ -60,15 +60,15 @@ class GlobalTraffic:
         view = self._view()
         if self._members[0] is not view:
             found = await asyncio.to_thread(
-                lambda: [members_of(view, each.name) for each in view.list("Zone")]
+                lambda: [members_of(view, resource.name) for resource in view.list("Zone")]
             )
-            self._members = view, {each.zone: each for each in found}
+            self._members = view, {registered.zone: registered for registered in found}
         members = self._members[1]
         meshes = {zone: _meshes_of(view, zone) for zone in members}
         requests = {
             zone: _query_for(query, meshes[zone])
-            for zone, each in members.items()
-            if any(query.mesh in ("", source.mesh) for source in each.sources)
+            for zone, registered in members.items()
+            if any(query.mesh in ("", source.mesh) for source in registered.sources)
         }
 
         def decode(zone: str, data: bytes) -> Summary:
@@ -80,12 +80,15 @@ class GlobalTraffic:
 
 def _meshes_of(view: View, zone: str) -> frozenset[str]:
     return frozenset(
-        filter(permissions_of(view, zone).allows_mesh, (each.name for each in view.list("Mesh")))
+        filter(permissions_of(view, zone).allows_mesh, (mesh.name for mesh in view.list("Mesh")))
     )
 
 
 def _query_for(query: Query, meshes: Collection[str]) -> Query:
-    """A zone learns nothing of other meshes. It reports all services: the other end of a call has another name."""
+    """Return the query to send to a zone, without the edges of meshes that it may not know.
+
+    It selects all services, because the other end of a call has another name.
+    """
     series = tuple(edge for edge in query.series if {edge[0].mesh, edge[1].mesh} <= {"", *meshes})
     return replace(query, service="", series=series)
 
@@ -104,7 +107,7 @@ def add_zones(query: Query, zones: dict[str, Summary], unknown: Mapping[str, str
             max(total.restarted, summary.restarted),
         )
         total.dropped_at = max(total.dropped_at, summary.dropped_at)
-        total.warnings += [f"zone {zone}: {each}" for each in summary.warnings]
+        total.warnings += [f"zone {zone}: {warning}" for warning in summary.warnings]
         total.proxies.update(summary.proxies)
         total.reporting |= summary.reporting
         for source, spans in summary.observed.items():
@@ -125,9 +128,11 @@ def _is_of(edge: Edge, service: str) -> bool:
 
 
 class ReceivedCall(NamedTuple):
-    """A call as its destination counted it. zone: of the caller; "" if several are possible.
+    """A call as its destination counted it.
 
-    is_estimated: a caller with the same identity has reported some of the requests, which were subtracted.
+    Attributes:
+        zone: The caller's zone; "" if several are possible.
+        is_estimated: Whether a caller with the same identity has reported some requests, which were subtracted.
     """
 
     edge: Edge
@@ -153,7 +158,7 @@ def received_calls(summary: Summary, view: View, zones: Collection[str]) -> Iter
     }
     known = {(source.mesh, source.name) for source in (*summary.proxies, *summary.observed)}
     for (_, inbound), values in summary.inbounds() if zones else ():
-        ways_in = [each for each in values.serves if (each, inbound.zone) in entered]
+        ways_in = [served for served in values.serves if (served, inbound.zone) in entered]
         for identity, received in values.callers.items() if values.serves else ():
             domain, _, path = identity.removeprefix("spiffe://").partition("/")
             name = path.rpartition("/")[2]
@@ -161,10 +166,10 @@ def received_calls(summary: Summary, view: View, zones: Collection[str]) -> Iter
                 domain != inbound.mesh and view.get("Mesh", "", domain)
             ):  # through a cross-mesh gateway
                 continue
-            own = sum(sent[identity, each, inbound.zone] for each in values.serves)
+            own = sum(sent[identity, served, inbound.zone] for served in values.serves)
             if own >= (1 - _NOISE) * received.rate or not (ways_in or (inbound.mesh, name) not in known):
                 continue
-            target = min(ways_in or values.serves, key=lambda each: (each.kind != "MeshService", each))
+            target = min(ways_in or values.serves, key=lambda served: (served.kind != "MeshService", served))
             edge = Source(inbound.mesh, name), target._replace(zone=inbound.zone, protocol=inbound.protocol)
             share = Values(values.first_seen, values.last_seen)
             share.add(received)
@@ -173,7 +178,11 @@ def received_calls(summary: Summary, view: View, zones: Collection[str]) -> Iter
 
 
 def document_of_zones(summary: Summary, view: View, own_zone: str, at: float | None) -> Json:
-    """Return `traffic_document` with the calls from zones that have not reported. own_zone: "" at Global."""
+    """Return the API's traffic document, including the calls received from zones that have not reported.
+
+    Args:
+        own_zone: This control plane's zone; "" on Global.
+    """
     if own_zone:
         document, others = traffic_document(summary, own_zone, at), _other_zones(view, own_zone)
     else:
@@ -181,34 +190,39 @@ def document_of_zones(summary: Summary, view: View, own_zone: str, at: float | N
             traffic_document(dataclasses.replace(summary, edges={}), "", at),
             set(summary.unknown_zones),
         )
-        parts = [traffic_document(each, zone, at) for zone, each in summary.zones.items()]
-        document |= {name: [each for part in parts for each in part[name]] for name in _LISTS}
+        parts = [traffic_document(zone_summary, zone, at) for zone, zone_summary in summary.zones.items()]
+        document |= {name: [entry for part in parts for entry in part[name]] for name in _LISTS}
         document["unknownZones"] = [
             {"zone": zone, "reason": why} for zone, why in summary.unknown_zones.items()
         ]
     for edge, zone, values, is_estimated in received_calls(summary, view, others):
         alone = Summary(summary.since, summary.now, edges={edge: values})
         marks = {"seenBy": DESTINATION, "estimated": is_estimated}
-        document["edges"] += [each | marks for each in traffic_document(alone, zone, at)["edges"]]
+        document["edges"] += [entry | marks for entry in traffic_document(alone, zone, at)["edges"]]
     for name in _LISTS:
-        document[name].sort(key=lambda each: (-each["errorRate"], -each["rate"]))
+        document[name].sort(key=lambda entry: (-entry["errorRate"], -entry["rate"]))
     return document
 
 
 def _other_zones(view: View, own_zone: str) -> set[str]:
     """Return the zones that a zone knows by their services and ingresses."""
-    zones = {zone_of_proxy(each) for each in view.list("ZoneIngress")}
-    return (zones | {each.zone for each in view.list("MeshService")}) - {"", own_zone}
+    zones = {zone_of_proxy(ingress) for ingress in view.list("ZoneIngress")}
+    return (zones | {service.zone for service in view.list("MeshService")}) - {"", own_zone}
 
 
 def _zone_of(view: View, mesh: str, name: str, trust_domain: str, zones: Collection[str]) -> str:
-    """The only one of the zones that a trust domain names, that has a service of this name, or that there is."""
+    """Infer a caller's zone: from its trust domain, from where its service runs, or as the only candidate; else ""."""
     offering = {service.zone for service in ServiceKey.from_tag(mesh, name).mesh_services(view)}
     offering |= {
-        each.zone for key in view.lookup("dataplane_by_service", mesh, name) if (each := view.get(*key))
+        dataplane.zone
+        for key in view.lookup("dataplane_by_service", mesh, name)
+        if (dataplane := view.get(*key))
     }
     for ingress in ZONE_INGRESS.list(view):
-        if any((each.mesh, each.service) == (mesh, name) for each in ingress.spec.available_services):
+        if any(
+            (available.mesh, available.service) == (mesh, name)
+            for available in ingress.spec.available_services
+        ):
             offering.add(zone_of_proxy(ingress))
     for candidates in (set(trust_domain.split(".")[1:2]), offering, set(zones)):
         if len(found := candidates.intersection(zones)) == 1:

@@ -1,4 +1,4 @@
-"""A zone's traffic as it travels to Global, and what Global believes of it. Pure.
+"""Encodes a zone's traffic report, and validates and sanitizes it on Global. Pure.
 
 A zone speaks only of the callers, inbounds and proxies that it has registered at Global. Every number is clamped and
 every text made printable, so one bad value does not cost the rest. A report beyond the limits is refused as a whole.
@@ -86,7 +86,9 @@ class _Report(Struct):
 def encode_report(summary: Summary) -> bytes:
     """Return a zone's response. If it has too many edges, those with the fewest errors and requests are left out."""
     rows, size, items = list[Raw](), 0, 0
-    for edge, values in sorted(summary.edges.items(), key=lambda each: (-each[1].error_rate, -each[1].rate)):
+    for edge, values in sorted(
+        summary.edges.items(), key=lambda entry: (-entry[1].error_rate, -entry[1].rate)
+    ):
         row = msgspec.msgpack.encode((*edge, values))
         if len(row) > _ROW_BYTES_MAX:
             row = msgspec.msgpack.encode((*edge, msgspec.structs.replace(values, instances={})))
@@ -107,10 +109,10 @@ def encode_report(summary: Summary) -> bytes:
         rows,
         observed[: limits.SOURCES_MAX],
         list(summary.proxies.items())[: limits.SOURCES_MAX],
-        [(edge, each.rate, each.error_rate) for edge, each in series],
+        [(edge, points.rate, points.error_rate) for edge, points in series],
         list(summary.reporting.items())[:ROWS_MAX],
         (warnings + summary.warnings)[:_WARNINGS_MAX],
-        [(each.timed, each.latency_us) for _, each in series],
+        [(points.timed, points.latency_us) for _, points in series],
     )
     return zlib.compress(msgspec.msgpack.encode(report), 1)
 
@@ -122,7 +124,11 @@ def _items(values: Values) -> int:
 
 
 class Members(NamedTuple):
-    """What a zone has registered at Global. proxies: Global's key of each, by its key in the zone."""
+    """The callers and proxies that a zone has registered with Global.
+
+    Attributes:
+        proxies: Each proxy's key on Global, by its key in the zone.
+    """
 
     zone: str
     sources: frozenset[Source]
@@ -132,18 +138,24 @@ class Members(NamedTuple):
 def members_of(view: View, zone: str) -> Members:
     """Return the proxies and callers of a zone in the view of Global."""
     proxies = [
-        each
+        resource
         for kind in TYPE_OF_KIND
         for key in view.lookup("by_zone", kind, zone)
-        if (each := view.get(*key))
+        if (resource := view.get(*key))
     ]
-    sources = {source_of(each) for each in proxies if each.kind == "Dataplane"}
-    keys = {(each.kind, each.mesh, name_in_zone(each)): (each.kind, each.mesh, each.name) for each in proxies}
+    sources = {source_of(proxy) for proxy in proxies if proxy.kind == "Dataplane"}
+    keys = {
+        (proxy.kind, proxy.mesh, name_in_zone(proxy)): (proxy.kind, proxy.mesh, proxy.name)
+        for proxy in proxies
+    }
     return Members(zone, frozenset(filter(None, sources)), keys)
 
 
 def decode_report(data: bytes, query: Query, members: Members, meshes: frozenset[str], now: float) -> Summary:
-    """Return what is believed of a zone's response, with Global's names of proxies. meshes: those that it may have.
+    """Decode and sanitize a zone's report, and translate its proxy names to Global's.
+
+    Args:
+        meshes: The meshes that the zone may have.
 
     Raises:
         ValueError, msgspec.DecodeError, RecursionError: It is no report, or exceeds a limit.
@@ -157,7 +169,7 @@ def decode_report(data: bytes, query: Query, members: Members, meshes: frozenset
 
 
 class _Reader:
-    """Checks one report."""
+    """Validates and sanitizes one zone's traffic report."""
 
     def __init__(self, members: Members, meshes: frozenset[str], now: float) -> None:
         self._members = members
@@ -179,7 +191,7 @@ class _Reader:
             if (edge := self._edge(source, target)) is not None and query.mesh in ("", source.mesh):
                 self._clean(values, target.mesh, _DEPTH_MAX)
                 summary.edges[edge] = values
-        own, counts = self._members.sources, Counter(each[:2] for each in self._members.proxies)
+        own, counts = self._members.sources, Counter(proxy_key[:2] for proxy_key in self._members.proxies)
         for source, spans in report.observed:
             if source in own:
                 summary.observed[source] = [(self._time(start), self._time(end)) for start, end in spans]
@@ -190,14 +202,14 @@ class _Reader:
         for ((source, target), rates, errors), latency in zip(report.series, latencies, strict=False):
             if (edge := self._edge(source, target)) is not None:
                 summary.series[edge] = TimeSeries._make(map(_steps, (rates, errors, *latency)))
-        ahead_s = _number(report.now) - self._now  # of the zone's clock
+        ahead_s = _number(report.now) - self._now  # the skew of the zone's clock
         for key, heard in report.reporting:
             if key in self._members.proxies:
                 summary.reporting[self._members.proxies[key]] = self._reporting(heard, ahead_s)
         return summary
 
     def _reporting(self, heard: Reporting, ahead_s: float) -> Reporting:
-        """With the times of Global's clock."""
+        """Sanitize a proxy's reporting status, and convert its times to Global's clock."""
         for name in ("observed_s", "rate", "error_rate", "interval_s"):
             setattr(heard, name, _number(getattr(heard, name)))
         for name in ("heard_at", "capped_at", "since"):
@@ -206,7 +218,7 @@ class _Reader:
         return heard
 
     def _edge(self, source: Source, target: Target) -> Edge | None:
-        """None if the zone cannot speak for it."""
+        """Return the sanitized edge; None if the zone is not allowed to report it."""
         zone, is_hop = self._members.zone, source.kind in ZONE_PROXIES
         if not (is_hop or source in self._members.sources) or not {source.mesh, target.mesh} <= {
             "",
@@ -238,17 +250,17 @@ class _Reader:
         values.buckets = list(map(_number, values.buckets[: len(LATENCY_BOUNDS_MS) + 1]))
         zones = ("", self._members.zone)
         served = dict.fromkeys(
-            each for each in values.serves[:_LIST_MAX] if each.zone in zones and each.mesh == mesh
+            target for target in values.serves[:_LIST_MAX] if target.zone in zones and target.mesh == mesh
         )
         values.serves = list(map(_target, served))
-        values.requested = [(_target(each), _number(rate)) for each, rate in values.requested[:_LIST_MAX]]
+        values.requested = [(_target(target), _number(rate)) for target, rate in values.requested[:_LIST_MAX]]
         values.identities = list(map(shown, values.identities[:_LIST_MAX]))
         instances = {
-            self._stored_name("Dataplane", mesh, name): each for name, each in values.instances.items()
+            self._stored_name("Dataplane", mesh, name): share for name, share in values.instances.items()
         }
-        values.instances = {name: each for name, each in instances.items() if name and depth}
-        values.versions = {shown(name): each for name, each in values.versions.items() if depth}
-        values.callers = {shown(name): each for name, each in values.callers.items() if depth}
+        values.instances = {name: share for name, share in instances.items() if name and depth}
+        values.versions = {shown(name): share for name, share in values.versions.items() if depth}
+        values.callers = {shown(name): share for name, share in values.callers.items() if depth}
         for part in (*values.instances.values(), *values.versions.values(), *values.callers.values()):
             self._clean(part, mesh, depth - 1)
         self._clean_history(values, mesh, depth)
@@ -270,7 +282,7 @@ class _Reader:
         cleaned = []
         for failure, rate in shares[: min(_LIST_MAX, _FAILURES_MAX - self._failures)]:
             texts = Failure._make(
-                shown(each) if isinstance(each, str) else min(max(each, 0), 999) for each in failure
+                shown(field) if isinstance(field, str) else min(max(field, 0), 999) for field in failure
             )
             # The ingress of another zone is not among the members.
             own = self._stored_name(failure.via or "Dataplane", "" if failure.via else mesh, failure.instance)
@@ -292,7 +304,7 @@ class _Reader:
 
 def _target(target: Target) -> Target:
     texts = Target._make(
-        shown(each) if isinstance(each, str) else min(max(each, 0), 65_535) for each in target
+        shown(field) if isinstance(field, str) else min(max(field, 0), 65_535) for field in target
     )
     return texts if texts.protocol in ("", "http", "tcp") else texts._replace(protocol="tcp")
 
@@ -302,11 +314,15 @@ def _steps(means: list[float]) -> list[float]:
 
 
 def _number(value: float) -> float:
-    """Also 0 for what is not a number."""
+    """Clamp a value to the range from 0 to _NUMBER_MAX. NaN becomes 0."""
     return min(value, _NUMBER_MAX) if value > 0 else 0.0
 
 
 def shown(text: str) -> str:
     """Return the beginning of a zone's text, without control characters."""
     text = text[:_TEXT_CHARS_MAX]
-    return text if text.isprintable() else "".join(each if each.isprintable() else "?" for each in text)
+    return (
+        text
+        if text.isprintable()
+        else "".join(character if character.isprintable() else "?" for character in text)
+    )

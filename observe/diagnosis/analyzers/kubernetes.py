@@ -53,7 +53,7 @@ def kubernetes_problems(reader: Reader, zone: str) -> Iterator[Diagnostic]:
             diagnostic(f"kubernetes-{outage.cause}", server, message, outage.message), since=outage.since
         )
     if status.held:
-        counts = ", ".join(f"{each.deleted} of the kind {each.kind}" for each in status.held)
+        counts = ", ".join(f"{held.deleted} of the kind {held.kind}" for held in status.held)
         message = f"lacks resources that the control plane keeps ({counts})"
         yield diagnostic("kubernetes-deletions-held", server, message, status.held_because)
     for refused in status.refused:

@@ -56,7 +56,7 @@ def check_loading(state: ClusterState) -> Iterator[Diagnostic]:
         return
     view = state.view
     for mesh in MESH.list(view):
-        if _says_loading(mesh.spec) or restricts_outbound(
+        if _sets_loading_mode(mesh.spec) or restricts_outbound(
             state.config.defaults.restrict_outbound, is_3_0=mesh.spec.is_3_0
         ):
             continue
@@ -84,7 +84,7 @@ def _count_destinations(view: View, mesh: Resource[Mesh]) -> int:
     return count
 
 
-def _says_loading(mesh: Mesh) -> bool:
+def _sets_loading_mode(mesh: Mesh) -> bool:
     return bool(mesh.networking and mesh.networking.outbound and mesh.networking.outbound.loading)
 
 

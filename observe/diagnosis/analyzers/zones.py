@@ -72,7 +72,7 @@ def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
                 yield replica_check(
                     "zones", "warning", f"{text}; stop it, or give it its own name (multizone.zone.name)"
                 )
-            yield from _containment(reader, link)
+            yield from _check_blocked_resources(reader, link)
 
 
 def _admission_of_zones(config: Config) -> Iterator[Diagnostic]:
@@ -92,7 +92,7 @@ def _keys_of_zones(reader: Reader) -> Iterator[Diagnostic]:
             yield replica_check("zones", "warning", f"zone {link.zone} lacks a signing key: {reason}")
 
 
-def _containment(reader: Reader, link: LinkStatus) -> Iterator[Diagnostic]:
+def _check_blocked_resources(reader: Reader, link: LinkStatus) -> Iterator[Diagnostic]:
     """Report the resources that Global refuses from a zone, or withholds from other zones."""
     more = f"see `raftmesh zone status {link.zone}`"
     if kept := list(list_withheld(reader, link.zone)):

@@ -19,7 +19,7 @@ _OF_RESPONSES = ("client-errors", "endless-redirects")
 
 
 def began_with(evidence: Evidence, cause: ProbableCause) -> Noted | None:
-    """Return the last change that can explain a cause, and that lies between its good calls and its bad ones."""
+    """Return the latest change that can explain a cause, and was made between its good calls and its bad ones."""
     if cause.suspects is nothing:
         return None
     if not cause.since:
@@ -41,7 +41,7 @@ def _without_counts(evidence: Evidence, cause: ProbableCause) -> Noted | None:
     if cause.is_counted or not cause.is_configured:
         return None
     noted = next(_candidates(evidence, cause, 0.0), None)
-    # Only an error shows that calls must fail. That a proxy has left is no suspicion, but the problem itself.
+    # Only a problem of severity "error" shows that calls must fail. A proxy's departure is itself the problem.
     if noted is not None and (cause.problem.severity == "error" or noted.change.action == "left"):
         return noted
     return None
@@ -59,7 +59,7 @@ def _candidates(evidence: Evidence, cause: ProbableCause, earliest: float) -> It
 
 
 def _earliest(evidence: Evidence, cause: ProbableCause, onset: Onset) -> float:
-    """Return the time before which a change with immediate effect was followed by good calls."""
+    """Return the earliest time at which a change with immediate effect can have caused an onset."""
     return onset.since - min(onset.quiet_s, _QUIET_S_MAX) - evidence.lag_s - cause.delay_s
 
 

@@ -24,7 +24,8 @@ EXPLAINED_SHARE = 0.5
 # A service is rarely listed as slow unless this share of its calls is slow.
 _SLOW_SHARE_MIN = 0.1
 _NEARLY_ALL = 0.9
-# What an application does when a call of its own fails or takes long. Its own proxy counts the first three as failures.
+# The problems that an application shows when its upstream calls fail or are slow. Its own proxy counts the first three
+# as failures.
 _OF_INBOUNDS = ("application-errors", "grpc-errors", "application-resets")
 PASSED_ON = (*_OF_INBOUNDS, "slow-application", "no-response", "calls-failing", "client-errors")
 _DELAYS = ("slow-application", "slow-network", "fault-injected")
@@ -44,11 +45,11 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
     passes_on = _passing_on(evidence)
 
     causes: dict[int, ProbableCause] = {}
-    for effect in (each for each in probable_causes if each.problem.code in PASSED_ON):
+    for effect in (candidate for candidate in probable_causes if candidate.problem.code in PASSED_ON):
         problem = effect.problem
         services = evidence.services(problem.mesh, problem.name)
-        callers = sorted({(problem.mesh, name) for each in services for name in each.callers})
-        verdicts = {passes_on[each] for each in callers if each in passes_on}
+        callers = sorted({(problem.mesh, name) for service in services for name in service.callers})
+        verdicts = {passes_on[sender] for sender in callers if sender in passes_on}
         is_excused = problem.code in _OF_INBOUNDS and verdicts == {True}
         affected = 0.0 if is_excused else _affected_rate(effect)
         upstream = [entry for caller in callers for entry in by_caller.get(caller, ())]
@@ -60,7 +61,7 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
             and not _was_tolerated(evidence, cause, call, effect)
         ]
         if candidates:
-            causes[id(effect)] = max(candidates, key=lambda each: each[0])[1]
+            causes[id(effect)] = max(candidates, key=lambda pair: pair[0])[1]
         elif is_excused and not any(
             cause is effect or _was_tolerated(evidence, cause, call, effect) for cause, call in upstream
         ):
@@ -72,7 +73,7 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
         while id(root) in causes and id(root) not in passed:
             passed.add(id(root))
             root = causes[id(root)]
-        if root is probable_cause or id(root) in causes:  # in a circle, nobody is known to be innocent
+        if root is probable_cause or id(root) in causes:  # a cycle has no known root cause
             roots.append(probable_cause)
         else:
             root.add_calls(probable_cause)
@@ -146,7 +147,7 @@ def _was_tolerated(evidence: Evidence, cause: ProbableCause, call: Call, effect:
 
 
 def _newest_episodes(evidence: Evidence) -> dict[Call, Episode]:
-    """Map each call to the open episode with which it last got worse."""
+    """Map each call to its open episode (a period of bad calls) that got worse most recently."""
 
     def collect() -> dict[Call, Episode]:
         episodes: dict[Call, list[Episode]] = defaultdict(list)
@@ -173,7 +174,7 @@ def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:
 def _failures_by_caller(edges: Iterable[tuple[Edge, Values]]) -> dict[_Caller, tuple[float, float]]:
     """Map each reporting service to its failures per second, without cancellations, and the time of the last one."""
     totals: dict[_Caller, tuple[float, float]] = {}
-    for (source, _), values in (each for each in edges if each[1].last_error):
+    for (source, _), values in (entry for entry in edges if entry[1].last_error):
         failed, failed_at = totals.get((source.mesh, source.name), (0.0, 0.0))
         failed += sum(rate for failure, rate in values.failures if failure.reason != Reason.CANCELLED)
         totals[source.mesh, source.name] = failed, max(failed_at, values.last_error)

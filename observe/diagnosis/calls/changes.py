@@ -85,7 +85,9 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             continue  # it follows from a change of proxies
         else:
             action = _action(key.kind, old, new)
-        if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
+        if action is not None and (
+            versions := tuple(version for version in (old, new) if version is not None)
+        ):
             # A copy from another cluster, or from Kubernetes, would be written again.
             is_copy = event.actor.startswith(OTHER_CLUSTERS) or SOURCE_KIND in versions[-1].labels
             # A guard's write may be a rescue, and undoing that would bring the harm back.
@@ -119,8 +121,13 @@ def _transition(old: Resource | None, new: Resource | None) -> Action | None:
 
 def _rejected(insight: Resource | None, streams: int) -> set[tuple[str, str]]:
     """Return the type and name of each xDS resource that a proxy rejected on its last `streams` xDS streams."""
-    statuses = (each.status for each in (insight.spec.subscriptions[-streams:] if insight else ()))
-    return {(each.type, each.name) for status in statuses if status for each in rejections_of(status)}
+    statuses = (stream.status for stream in (insight.spec.subscriptions[-streams:] if insight else ()))
+    return {
+        (rejection.type, rejection.name)
+        for status in statuses
+        if status
+        for rejection in rejections_of(status)
+    }
 
 
 def _is_same_envoy(insight: Resource | None) -> bool:
@@ -144,4 +151,4 @@ def causes_among(changes: Sequence[Noted]) -> list[Noted]:
 
 def _is_serving(insight: Resource | None) -> bool:
     streams = insight.spec.subscriptions if insight is not None else ()
-    return any(each.connect_time and not each.disconnect_time and not each.state for each in streams)
+    return any(stream.connect_time and not stream.disconnect_time and not stream.state for stream in streams)

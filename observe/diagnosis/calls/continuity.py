@@ -1,4 +1,4 @@
-"""Give a cause the beginning and the end that the episodes of its edge show (ADR 207). Pure; times are Unix seconds."""
+"""Date the start and end of a cause from its edge's episodes of bad calls (ADR 207). Pure; times are Unix seconds."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def _slowdown_before(evidence: Evidence, values: Values, timeouts: Episode) -> E
 
 
 def note_past_calls(cause: ProbableCause, edge: Edge, values: Values) -> None:
-    """Note in a cause if the last calls of its edge stand in for the window."""
+    """If the edge's rates come from its last calls instead of the current window, record their time in the cause."""
     if values.duration_s:
         cause.last_call = values.last_seen
         cause.periods_s = {call_of(edge): values.duration_s}
@@ -98,7 +98,7 @@ def _recovering_since(evidence: Evidence, episodes: Sequence[Episode]) -> float:
 
 
 def _quiet_s(evidence: Evidence, edge: Edge, episode: Episode) -> float:
-    """If an edge began with an episode, return the pause since the last call on the edges that it has replaced."""
+    """If an edge's first calls were already bad, return the seconds since the last call on the edges it replaced."""
     edges = evidence.traffic.edges
     if edges[edge].first_seen < episode.worse_since:
         return 0.0
@@ -107,7 +107,7 @@ def _quiet_s(evidence: Evidence, edge: Edge, episode: Episode) -> float:
 
 
 def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:
-    """Return whether a cause only rests on past calls, and its subject is gone."""
+    """Return whether a cause rests only on past calls, and its subject has since changed, left or gone idle."""
     idle_s = evidence.traffic.now - cause.last_call
     if not cause.last_call or idle_s < evidence.window_s:
         return False

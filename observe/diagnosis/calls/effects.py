@@ -78,10 +78,12 @@ def fold(evidence: Evidence, candidates: Sequence[ProbableCause]) -> list[Probab
     by_service: dict[tuple[str, str], list[ProbableCause]] = defaultdict(list)
     for candidate in candidates:
         by_service[candidate.problem.mesh, candidate.problem.service].append(candidate)
-    general = [each for each in candidates if each.problem.code in _GENERAL]
-    covered = {key for each in candidates for key in each.covers}
+    general = [cause for cause in candidates if cause.problem.code in _GENERAL]
+    covered = {key for cause in candidates for key in cause.covers}
     gone = {
-        (each.problem.mesh, each.problem.name) for each in candidates if each.problem.code == "no-instances"
+        (cause.problem.mesh, cause.problem.name)
+        for cause in candidates
+        if cause.problem.code == "no-instances"
     }
     causes = {}
     for effect in candidates:
@@ -89,7 +91,9 @@ def fold(evidence: Evidence, candidates: Sequence[ProbableCause]) -> list[Probab
     for effect in candidates:
         if causes[id(effect)] is None and effect.problem.service:
             siblings = by_service[effect.problem.mesh, effect.problem.service]
-            causes[id(effect)] = next((each for each in siblings if _is_side_effect(effect, each)), None)
+            causes[id(effect)] = next(
+                (sibling for sibling in siblings if _is_side_effect(effect, sibling)), None
+            )
     roots = []
     for candidate in candidates:
         problem, root = candidate.problem, candidate
@@ -125,27 +129,30 @@ def _direct_cause(
     problem = effect.problem
     related = list(by_service[problem.mesh, problem.service]) if problem.service else []
     if problem.code == "name-not-resolved":  # the name of a service goes with its last instance
-        related += [each for call in effect.calls for each in by_service[call.mesh, call.service]]
+        related += [cause for call in effect.calls for cause in by_service[call.mesh, call.service]]
     if problem.code in _TLS:  # the caller's certificate may be at fault
         callers = (
-            each for call in effect.calls if call.caller for each in by_service[call.caller_mesh, call.caller]
+            cause
+            for call in effect.calls
+            if call.caller
+            for cause in by_service[call.caller_mesh, call.caller]
         )
         related += [
-            each
-            for each in callers
-            if _EFFECTS.get(each.problem.code) is _TLS and each.problem.type == "Dataplane"
+            cause
+            for cause in callers
+            if _EFFECTS.get(cause.problem.code) is _TLS and cause.problem.type == "Dataplane"
         ]
-    members = [each for name in _members(evidence, problem) for each in by_service[problem.mesh, name]]
-    direct = (each for each in (*general, *related, *members) if _is_effect(problem, each.problem))
+    members = [cause for name in _members(evidence, problem) for cause in by_service[problem.mesh, name]]
+    direct = (cause for cause in (*general, *related, *members) if _is_effect(problem, cause.problem))
     on_the_way = (
-        each
-        for each in (general if effect.crosses_zones else ())
-        if each.problem.code in ("ingress-down", "zone-unreachable") and each.problem.zone == problem.zone
+        cause
+        for cause in (general if effect.crosses_zones else ())
+        if cause.problem.code in ("ingress-down", "zone-unreachable") and cause.problem.zone == problem.zone
     )
     alike = (
-        each
-        for each in members
-        if each.problem.code == problem.code and problem.zone in (each.problem.zone, evidence.zone)
+        cause
+        for cause in members
+        if cause.problem.code == problem.code and problem.zone in (cause.problem.zone, evidence.zone)
     )
     return next(chain(direct, on_the_way, alike), None)
 
@@ -165,7 +172,7 @@ def _is_side_effect(effect: ProbableCause, cause: ProbableCause) -> bool:
 
     if cause.problem.severity in ("info", "unknown") or are_apart(effect.problem, cause.problem):
         return False
-    failing = sum(each.failed + each.retried for each in cause.calls.values())
+    failing = sum(rates.failed + rates.retried for rates in cause.calls.values())
     return is_secondary(effect) and not is_secondary(cause) and failing > 0 and failing >= effect.failed / 2
 
 

@@ -89,7 +89,13 @@ class Rates(msgspec.Struct, frozen=True, gc=False):
 
 
 class Onset(NamedTuple):
-    """Calls got worse between the Unix times `since` and `by`, after `quiet_s` seconds without any call."""
+    """The interval in which calls got worse.
+
+    Attributes:
+        since: Its start, in Unix seconds.
+        by: Its end, in Unix seconds.
+        quiet_s: For how long there were no calls before it.
+    """
 
     since: float
     by: float
@@ -147,7 +153,7 @@ class ProbableCause:
     @property
     def failed(self) -> float:
         """The calls that fail for this cause, per second."""
-        return sum(each.failed for each in self.calls.values())
+        return sum(rates.failed for rates in self.calls.values())
 
     def copy(self) -> ProbableCause:
         """Return a cause to which effects can be added without changing this one."""
@@ -269,12 +275,12 @@ class Evidence:
     @cached_property
     def rejecting_since(self) -> Mapping[ResourceKey, float]:
         """The Unix time at which each proxy last began to reject an xDS resource, if the history still shows it."""
-        return {each.key: each.time_s for each in self.changes if each.mark == "rejects"}
+        return {noted.key: noted.time_s for noted in self.changes if noted.mark == "rejects"}
 
     @cached_property
     def lag_s(self) -> float:
         """The number of seconds that it can take until the traffic reports of all proxies reflect a change."""
-        intervals = [each.interval_s for each in self.traffic.reporting.values() if each.detailed]
+        intervals = [report.interval_s for report in self.traffic.reporting.values() if report.detailed]
         return min(2 * max(intervals, default=self.window_s) + 1, self.window_s)
 
     @cached_property
@@ -328,8 +334,8 @@ class Evidence:
         """Return the service that a call was meant for, or None. A service tag may resolve to a remote service."""
         named = self.services(target.mesh, service_name(target))
         if target.kind in ("MeshExternalService", "MeshMultiZoneService"):
-            return next((each for each in named if each.type == target.kind), None)
-        in_zone = next((each for each in named if each.zone == (target.zone or self.zone)), None)
+            return next((service for service in named if service.type == target.kind), None)
+        in_zone = next((service for service in named if service.zone == (target.zone or self.zone)), None)
         return in_zone or (named[0] if named and target.kind == TAGGED else None)
 
     def instances(self, service: ServiceSummary | None) -> list[ProxySummary]:
@@ -341,7 +347,7 @@ class Evidence:
         """Return the Dataplanes of a service that this control plane knows."""
         key = service and (service.mesh, *service.proxies)
         return self.once(
-            ("dataplanes", key), lambda: [self.resource(each) for each in self.instances(service)]
+            ("dataplanes", key), lambda: [self.resource(proxy) for proxy in self.instances(service)]
         )
 
     def resource(self, proxy: ProxySummary) -> Resource:
@@ -356,9 +362,11 @@ class Evidence:
         everywhere = self.topology.proxies.values()
         proxies = self.once(
             ("role", role, zone),
-            lambda: [each for each in everywhere if (each.role, each.zone) == (role, zone)],
+            lambda: [proxy for proxy in everywhere if (proxy.role, proxy.zone) == (role, zone)],
         )
-        return [each for each in proxies if each.mesh == mesh] or [each for each in proxies if not each.mesh]
+        return [proxy for proxy in proxies if proxy.mesh == mesh] or [
+            proxy for proxy in proxies if not proxy.mesh
+        ]
 
     def did_you_mean(self, mesh: str, name: str) -> str:
         """Return "; did you mean SERVICE?" if a service has a similar name, else ""."""
@@ -482,15 +490,15 @@ def of_service(mesh: str, name: str, *actions: str) -> Suspects:
 
 def any_of(*suspects: Suspects) -> Suspects:
     """Return a filter for the changes that any of some filters selects."""
-    filters = [each for each in suspects if each is not nothing]
+    filters = [change_filter for change_filter in suspects if change_filter is not nothing]
 
     def selects(noted: Noted) -> bool:
-        return any(each(noted) for each in filters)
+        return any(change_filter(noted) for change_filter in filters)
 
-    indexed = [each for each in filters if isinstance(each, IndexedSuspects)]
+    indexed = [change_filter for change_filter in filters if isinstance(change_filter, IndexedSuspects)]
     if len(indexed) < len(filters):
         return selects
-    return IndexedSuspects(list({term for each in indexed for term in each.terms}), selects)
+    return IndexedSuspects(list({term for change_filter in indexed for term in change_filter.terms}), selects)
 
 
 def service_name(target: Target) -> str:
@@ -512,5 +520,7 @@ def named(policy: Resource) -> str:
 
 def did_you_mean(name: str, known: Iterable[str]) -> str:
     """Return "; did you mean NAME?" with the most similar other name, or ""."""
-    close = difflib.get_close_matches(name[:200], [each for each in known if each != name], n=1, cutoff=0.65)
+    close = difflib.get_close_matches(
+        name[:200], [other for other in known if other != name], n=1, cutoff=0.65
+    )
     return f"; did you mean {close[0]}?" if close else ""

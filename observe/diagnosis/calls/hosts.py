@@ -36,8 +36,8 @@ _OF_SERVER = (
 _OF_CALLER = (*_UNDELIVERED, "caller-isolated", "external-unreachable", "zone-unreachable")
 
 
-class _Meaning(NamedTuple):
-    """How a condition is listed.
+class _ConditionRule(NamedTuple):
+    """How a host condition is reported as a problem.
 
     Attributes:
         remedy: It replaces that of the code, unless it is empty.
@@ -54,11 +54,11 @@ class _Meaning(NamedTuple):
 
 
 _FIND_LEAK = "stop the client that leaks connections, or "
-_MEANINGS: Mapping[str, _Meaning] = {
-    Condition.STORAGE: _Meaning(
+_MEANINGS: Mapping[str, _ConditionRule] = {
+    Condition.STORAGE: _ConditionRule(
         "cache-not-written", "warning", "has a runner that cannot persist its cache or token", "", (), ()
     ),
-    Condition.OPA: _Meaning(
+    Condition.OPA: _ConditionRule(
         "opa-broken",
         "error",
         "has an OPA that cannot apply its policies",
@@ -66,7 +66,7 @@ _MEANINGS: Mapping[str, _Meaning] = {
         ("opa-failed", "opa-denied"),
         (),
     ),
-    Condition.REDIRECTION: _Meaning(
+    Condition.REDIRECTION: _ConditionRule(
         "redirection-broken",
         "error",
         "has broken traffic redirection",
@@ -80,13 +80,13 @@ _MEANINGS: Mapping[str, _Meaning] = {
         ),
         at_caller=(),
     ),
-    Condition.CRASH_LOOP: _Meaning(
+    Condition.CRASH_LOOP: _ConditionRule(
         "proxy-offline",
         "error",
         "has an Envoy that keeps ending",
         "see Envoy's log in the runner's work directory, and the kernel's log; check the memory of the host",
     ),
-    Condition.RESOLVER: _Meaning(
+    Condition.RESOLVER: _ConditionRule(
         "name-not-resolved",
         "warning",
         "is on a host whose resolver fails",
@@ -94,19 +94,19 @@ _MEANINGS: Mapping[str, _Meaning] = {
         at_server=PASSED_ON,
         at_caller=("name-not-resolved",),
     ),
-    Condition.LOCAL_PORTS: _Meaning(
+    Condition.LOCAL_PORTS: _ConditionRule(
         "instance-unreachable",
         "error",
         "is on a host that has no local port left for new connections",
         _FIND_LEAK + "widen net.ipv4.ip_local_port_range on this host",
     ),
-    Condition.OPEN_FILES: _Meaning(
+    Condition.OPEN_FILES: _ConditionRule(
         "instance-unreachable",
         "error",
         "has an Envoy that has no file descriptor left for new connections",
         _FIND_LEAK + "raise the runner's limit of open files (LimitNOFILE)",
     ),
-    Condition.CONNTRACK: _Meaning(
+    Condition.CONNTRACK: _ConditionRule(
         "instance-unreachable",
         "error",
         "is on a host whose connection tracking table is full",
@@ -116,10 +116,14 @@ _MEANINGS: Mapping[str, _Meaning] = {
 
 
 class _Host(NamedTuple):
-    """One condition of one proxy. `services` are the names of all its services."""
+    """One host condition of one proxy.
+
+    Attributes:
+        services: The names of all the proxy's services.
+    """
 
     cause: ProbableCause
-    meaning: _Meaning
+    meaning: _ConditionRule
     proxy: ProxySummary
     services: Sequence[str]
 
@@ -158,7 +162,7 @@ def _absorb(host: _Host, effect: ProbableCause) -> None:
 
 
 def _at_servers(evidence: Evidence, effect: ProbableCause, hosts: Sequence[_Host]) -> list[_Host]:
-    """Return the hosts that explain a problem of their service; none if another instance has it, too."""
+    """Return the host conditions that explain their service's problem; none if another instance has it, too."""
     problem = effect.problem
     hosts = [
         host for host in hosts if problem.code in host.meaning.at_server and host.proxy.zone == problem.zone
@@ -175,7 +179,7 @@ def _at_servers(evidence: Evidence, effect: ProbableCause, hosts: Sequence[_Host
 
 
 def _at_callers(effect: ProbableCause, callers: Mapping[tuple[str, str], Sequence[_Host]]) -> list[_Host]:
-    """Return the hosts that explain the failures of their calls; none if those of another service fail, too."""
+    """Return the callers' host conditions that explain failing calls; none if a caller without one fails, too."""
     if effect.problem.code == "name-not-resolved" and not effect.is_counted:
         return []  # a name of the mesh, for which the runner asks no resolver
     guilty = []

@@ -55,8 +55,8 @@ def diagnose(
     of_hosts, inferred = explain_by_hosts(evidence, merge_causes([*uncounted, *counted]))
     causes = fold_chains(evidence, [*of_hosts, *effects.fold(evidence, inferred)])
     causes = explain_by_load(evidence, causes)
-    causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
-    problems = [problem for each in causes if (problem := _problem(evidence, each))]
+    causes.sort(key=lambda cause: (-cause.failed, cause.problem.severity != "error"))
+    problems = [problem for cause in causes if (problem := _problem(evidence, cause))]
     return by_urgency(
         [
             *_by_change(problems),
@@ -84,16 +84,16 @@ def merge_causes(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
             (problem.code, problem.type, problem.mesh, problem.name, problem.zone) if is_of_calls else problem
         )
         by_cause[key].append(cause)
-    for group in (each for each in by_cause.values() if len(each) > 1):
+    for group in (equal for equal in by_cause.values() if len(equal) > 1):
         first = group[0]
         for cause in group[1:]:
             first.absorb(cause)
-        suspects = [*dict.fromkeys(each.suspects for each in group)]
-        details = [*dict.fromkeys(each.problem.detail for each in group if each.problem.detail)]
-        instances = tuple(sorted({name for each in group for name in each.problem.instances}))
+        suspects = [*dict.fromkeys(member.suspects for member in group)]
+        details = [*dict.fromkeys(member.problem.detail for member in group if member.problem.detail)]
+        instances = tuple(sorted({name for member in group for name in member.problem.instances}))
         first.suspects = any_of(*suspects[:SUSPECTS_MAX])
-        first.crosses_zones = all(each.crosses_zones for each in group)
-        first.covers = {key for each in group for key in each.covers}
+        first.crosses_zones = all(member.crosses_zones for member in group)
+        first.covers = {key for member in group for key in member.covers}
         first.problem = replace(first.problem, instances=instances, detail="; ".join(details[:DETAILS_MAX]))
     return [group[0] for group in by_cause.values()]
 
@@ -112,11 +112,11 @@ def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
         if not others or first.change is None:
             yield first
             continue
-        group, services = [first, *others], {each.service for each in (first, *others)}
+        group, services = [first, *others], {member.service for member in (first, *others)}
         merged = replace(
             first,
-            instances=tuple(sorted({name for each in group for name in each.instances}))[:INSTANCES_MAX],
-            calls=_worst([call for each in group for call in each.calls]),
+            instances=tuple(sorted({name for member in group for name in member.instances}))[:INSTANCES_MAX],
+            calls=_worst([call for member in group for call in member.calls]),
         )
         yield (
             merged
@@ -192,5 +192,5 @@ def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
 
 def _worst(calls: list[FailingCall]) -> tuple[FailingCall, ...]:
     return tuple(
-        sorted(calls, key=lambda each: (-each.error_rate, -each.retried_rate, each.caller))[:CALLS_MAX]
+        sorted(calls, key=lambda call: (-call.error_rate, -call.retried_rate, call.caller))[:CALLS_MAX]
     )

@@ -44,24 +44,28 @@ class Selection(NamedTuple):
             caller: If set, select only the problems that affect this service's calls to them.
         """
         calling = {caller} if caller else set(services)
-        known = (each for each in topology.services if mesh in ("", each.mesh) and each.name in calling)
-        return cls(services, calling | {name for each in known for name in each.callers}, bool(caller))
+        known = (
+            service for service in topology.services if mesh in ("", service.mesh) and service.name in calling
+        )
+        return cls(services, calling | {name for service in known for name in service.callers}, bool(caller))
 
     @classmethod
     def of_proxy(cls, topology: Topology, mesh: str, name: str) -> Selection:
         """Create a filter for the problems of one proxy, given its stored name. `mesh` is "" for a zone proxy."""
         keys = [key for key in topology.proxies if (key.mesh, key.name) == (mesh, name)]
-        services = {each.name for each in topology.services if each.mesh == mesh and name in each.proxies}
+        services = {
+            service.name for service in topology.services if service.mesh == mesh and name in service.proxies
+        }
         shown = name_in_zone(topology.sources[keys[0]][0]) if keys else name
         return cls(services, {topology.proxies[key].caller for key in keys} - {""}, instance=shown)
 
     def of(self, problems: Iterable[Diagnostic]) -> list[Diagnostic]:
         """Return the selected problems, in their order."""
-        return [each for each in problems if self._has(each)]
+        return [problem for problem in problems if self._has(problem)]
 
     def _has(self, problem: Diagnostic) -> bool:
-        is_made = [each.caller in self.callers for each in problem.calls]
-        is_received = [each.service in self.services for each in problem.calls]
+        is_made = [call.caller in self.callers for call in problem.calls]
+        is_received = [call.service in self.services for call in problem.calls]
         is_of_all = problem.type == "Mesh" or (problem.type, problem.code) == ("Zone", "traffic-unknown")
         if is_of_all and not (self.instance and problem.instances):
             return bool(self.services)

@@ -47,7 +47,7 @@ def _exceeds(observed: Proportion, share: float) -> bool:
 
 
 def harm_of(evidence: Evidence, edge: Edge, measure: Measure) -> Harm:
-    """Return how much a symptom has displaced an edge's successes: since the baseline, or at some instances."""
+    """Return the severity of a symptom on an edge, compared with the baseline and with the other instances."""
     since_baseline = harm_since(*splits_of(flow_of(evidence, edge), measure))
     if since_baseline == "error":
         return "error"

@@ -41,7 +41,7 @@ from observe.traffic.limits import REPORT_LATE_S
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
 START_S = 60.0  # for an Envoy to accept its listeners
-# For so long after its stream has ended, gracefully or not, a proxy is a problem only if calls fail.
+# For this long after a graceful and an abrupt disconnect, respectively, a proxy is a problem only if calls fail.
 STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _CUT_OFF = "is cut off from the control plane"
@@ -93,7 +93,9 @@ def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Itera
 
 def _is_named_by_outbound(evidence: Evidence, mesh: str, service: str) -> bool:
     proxies = evidence.topology.proxies.values()
-    wanted = evidence.once("wanted", lambda: {(each.mesh, name) for each in proxies for name in each.calls})
+    wanted = evidence.once(
+        "wanted", lambda: {(proxy.mesh, name) for proxy in proxies for name in proxy.calls}
+    )
     return (mesh, service) in wanted
 
 
@@ -106,8 +108,16 @@ def _may_be_for_other_zones(evidence: Evidence, problem: Diagnostic) -> bool:
 
 def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
     """Return whether a problem's MeshService awaits deletion or is left from a canary, and no outbound names it."""
-    services = (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone)
-    resources = (evidence.view.get(each.type, each.mesh, each.resource) for each in services if each.type)
+    services = (
+        namesake
+        for namesake in evidence.services(problem.mesh, problem.name)
+        if namesake.zone == problem.zone
+    )
+    resources = (
+        evidence.view.get(namesake.type, namesake.mesh, namesake.resource)
+        for namesake in services
+        if namesake.type
+    )
     # The outbound is probably for a MeshMultiZoneService of the same name, if there is one.
     is_multizone = any(
         service.role == "multizone" for service in evidence.services(problem.mesh, problem.name)
@@ -117,7 +127,7 @@ def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
 
 
 def _is_leftover(service: Resource) -> bool:
-    """Return whether a MeshService without proxies is one that no user has asked for."""
+    """Return whether a MeshService was created automatically, by the service generator or for a canary."""
     # The label of its grace period comes a moment later, and does not reach Global.
     return service.labels.get(MANAGED_BY) == SERVICE_GENERATOR or CANARY in service.labels
 
@@ -155,7 +165,11 @@ def _not_starting(evidence: Evidence) -> Iterator[ProbableCause]:
 
 def _unknown_names(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each proxy whose application keeps looking up a mesh host name that does not resolve."""
-    for proxy in (each for each in evidence.topology.proxies.values() if each.unknown_name and each.caller):
+    for proxy in (
+        candidate
+        for candidate in evidence.topology.proxies.values()
+        if candidate.unknown_name and candidate.caller
+    ):
         wanted = proxy.unknown_name.partition(".")[0]
         hint = (
             "; check its spelling, and the caller's reachableBackends"
@@ -193,7 +207,7 @@ def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
 
 def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
     """Return a filter for the changes that may have taken these proxies out of service."""
-    has_left = {evidence.resource(each).key: each.status == "offline" and each.since for each in proxies}
+    has_left = {evidence.resource(proxy).key: proxy.status == "offline" and proxy.since for proxy in proxies}
     # A proxy's joining cannot explain why it has disconnected.
     return IndexedSuspects(
         list(has_left),
@@ -203,18 +217,23 @@ def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
 
 def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
     service = next(
-        (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone), None
+        (
+            namesake
+            for namesake in evidence.services(problem.mesh, problem.name)
+            if namesake.zone == problem.zone
+        ),
+        None,
     )
     instances = evidence.instances(service)
-    names = {each.name: name_in_zone(evidence.resource(each)) for each in instances}
+    names = {instance.name: name_in_zone(evidence.resource(instance)) for instance in instances}
     states = {
-        "disconnected": [names[each.name] for each in instances if each.status == "offline"],
+        "disconnected": [names[instance.name] for instance in instances if instance.status == "offline"],
     }
     for proxy in instances:
         if proxy.status != "offline":
             reasons = [port.message for port in proxy.unready_reasons if port.reason != Reason.UNHEALTHY]
             states.setdefault(reasons[0] if reasons else "not ready", []).append(names[proxy.name])
-    detail = "; ".join(f"{state}: {format_names(each)}" for state, each in states.items() if each)
+    detail = "; ".join(f"{state}: {format_names(affected)}" for state, affected in states.items() if affected)
     problem = replace(problem, detail=detail, instances=tuple(sorted(names.values())))
     problem = _if_cut_off(evidence, problem, instances)
     suspects = any_of(
@@ -243,7 +262,7 @@ def _of_stopped_applications(evidence: Evidence, problem: Diagnostic) -> Probabl
 
 
 def _if_cut_off(evidence: Evidence, problem: Diagnostic, proxies: Sequence[ProxySummary]) -> Diagnostic:
-    """Say so if all these proxies have lost their streams without deregistering, and so may be running (ADR 65)."""
+    """Add to a problem that its proxies may still be running, if all disconnected without deregistering (ADR 65)."""
     insights = [evidence.topology.sources[evidence.resource(proxy).key][1] for proxy in proxies]
     is_lost = all(proxy.status == "offline" and proxy.since for proxy in proxies)
     if not proxies or not is_lost or any(insight and has_deregistered(insight) for insight in insights):
@@ -292,7 +311,7 @@ def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
         return False
     if proxy.status != "offline":
         return has_deregistered(insight)  # it drains
-    if any(each.silent for each in insight.spec.subscriptions[-1:]):
+    if any(stream.silent for stream in insight.spec.subscriptions[-1:]):
         return False
     age_s = evidence.traffic.now + evidence.age_s - since_s(proxy)
     return abs(age_s) < (STOPPED_S if has_deregistered(insight) else MOVE_S)
@@ -309,7 +328,7 @@ def _of_mesh(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
     mesh = problem.mesh
     kinds = ("MeshTrafficPermission",) if problem.code == "traffic-denied" else ("MeshTrust", "MeshIdentity")
     is_used = any(
-        key.mesh == mesh and each.status != "offline" for key, each in evidence.topology.proxies.items()
+        key.mesh == mesh and proxy.status != "offline" for key, proxy in evidence.topology.proxies.items()
     )
     suspects = any_of(
         of_resources(ResourceKey("Mesh", "", mesh)),
@@ -330,12 +349,14 @@ def _ingresses_down(evidence: Evidence) -> Iterator[ProbableCause]:
         if proxy.role == "ingress":
             ingresses[proxy.zone, proxy.mesh].append(proxy)
     for (zone, mesh), proxies in ingresses.items():
-        connected = [each for each in proxies if each.status != "offline"]
-        if all(_has_ceased(evidence, each) for each in connected) and any(each.since for each in proxies):
-            resources = [evidence.resource(each) for each in proxies]
+        connected = [ingress for ingress in proxies if ingress.status != "offline"]
+        if all(_has_ceased(evidence, ingress) for ingress in connected) and any(
+            ingress.since for ingress in proxies
+        ):
+            resources = [evidence.resource(ingress) for ingress in proxies]
             lack = "ingress that responds" if connected else "connected ingress"
             message = f"has no {lack}, so other zones cannot call its services"
-            names = tuple(name_in_zone(each) for each in resources)
+            names = tuple(name_in_zone(resource) for resource in resources)
             problem = diagnostic("ingress-down", ("Zone", mesh, zone, zone), message, "", "", names)
             yield ProbableCause(
                 problem,
@@ -357,7 +378,7 @@ def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
 def silence(evidence: Evidence) -> Iterator[Diagnostic]:
     """Report blind spots: connected proxies, and on Global whole zones, with missing or partial traffic reports."""
     traffic = evidence.traffic
-    used = {each.zone for each in evidence.topology.proxies.values() if each.status != "offline"}
+    used = {known.zone for known in evidence.topology.proxies.values() if known.status != "offline"}
     for zone in sorted(used & traffic.unknown_zones.keys()):
         message, remedy = "does not report its traffic to Global", "check the calls in that zone itself"
         problem = diagnostic(
@@ -394,7 +415,7 @@ def _is_new(evidence: Evidence, key: ResourceKey) -> bool:
     resource, insight = evidence.topology.sources[key]
     started_s, known = resource.created_ms / 1000, evidence.traffic.reporting.get(key)
     before = insight.spec.subscriptions[-2:-1] if insight is not None else ()
-    if any(each.state in ("draining", "goodbye") for each in before):
+    if any(stream.state in ("draining", "goodbye") for stream in before):
         started_s = since_s(evidence.topology.proxies[key])
     first_s = max(FIRST_REPORT_S, default_interval_s(len(evidence.topology.proxies)) + REPORT_LATE_S)
     return evidence.traffic.now - started_s < first_s and (known is None or known.heard_at < started_s)

@@ -73,7 +73,9 @@ class Symptom:
         """The Dataplane of the instance that failed, or all the destination's Dataplanes if that is unknown."""
         dataplanes = self.evidence.dataplanes(self.service)
         return [
-            each for each in dataplanes if self.failure.instance in (each.name, name_in_zone(each))
+            dataplane
+            for dataplane in dataplanes
+            if self.failure.instance in (dataplane.name, name_in_zone(dataplane))
         ] or dataplanes
 
     @cached_property
@@ -111,7 +113,7 @@ class Symptom:
     def crosses_zones(self) -> bool:
         """Whether the callers are in another zone than the destination. Unlike `is_remote`, it also works on Global."""
         callers = () if self.evidence.zone or not self.zone else self.callers
-        return self.is_remote or (bool(callers) and all(each.zone != self.zone for each in callers))
+        return self.is_remote or (bool(callers) and all(caller.zone != self.zone for caller in callers))
 
     @property
     def is_external(self) -> bool:

@@ -60,7 +60,11 @@ class DataplaneAnalysis:
         self._shapes: Counter[tuple[str, bytes]] = Counter()
 
     def update(self, view: View, context: AnalysisContext) -> DataplaneResults:
-        """Return the results for a snapshot. `context` provides the settings of the analyzers."""
+        """Return the analysis results for a view.
+
+        Args:
+            context: Provides the analyzers' settings.
+        """
         settings = replace(context, view=_NO_RESOURCES, now_s=0.0)
         if settings != self._settings:  # the zone has been named
             self._reset()
@@ -128,7 +132,7 @@ def _is_service_tag(ctx: Context, mesh: str, name: str) -> bool:
 
 @derivation
 def _service_ports(ctx: Context, kind: str, mesh: str, name: str) -> list[int]:
-    """A derivation of its own, so that a change of a service's status does not concern all its clients."""
+    """Return a service's ports. It is a separate derivation, so that a status change does not invalidate clients."""
     service = ctx.get(kind, mesh, name)
     return [] if service is None else [port.port for port in ports_of(service)]
 
@@ -141,7 +145,7 @@ def _ports_behind(ctx: Context, dataplane: Resource, ref: Any) -> list[int]:
 
 
 def _has_unresolved_outbound(ctx: Context, dataplane: Resource) -> bool:
-    """Return False if each outbound leads to a service's port. explanations/destinations.py examines the others."""
+    """Return whether an outbound may not lead to a service port. explanations/destinations.py examines those."""
     for outbound in dataplane.spec.networking.outbound:
         ref = outbound.backend_ref
         if ref is None:

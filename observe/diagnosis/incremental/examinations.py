@@ -50,7 +50,11 @@ class _Destination:
 
 
 class Examinations:
-    """The edges and causes of all degraded destinations. `window_s` is the length of the window of their rates."""
+    """The cached edges and causes of all degraded destinations.
+
+    Args:
+        window_s: The length of the rate window.
+    """
 
     def __init__(self, window_s: float) -> None:
         self._window_s = window_s
@@ -85,7 +89,7 @@ class Examinations:
             self._aliases[other].add(one)
 
     def note_changes(self, changes: Sequence[Noted], now: float) -> None:
-        """Learn of writes, after which the same failures may have another cause."""
+        """Mark for re-examination the destinations whose causes these changes may affect."""
         for destination in self._destinations.values() if changes else ():
             suspected = (cause.suspects(noted) for cause in destination.causes for noted in changes)
             if len(changes) > _CHANGES_MAX or any(suspected):
@@ -140,7 +144,12 @@ class Examinations:
     def examine(
         self, evidence: Evidence, names: frozenset[str]
     ) -> tuple[dict[Edge, Values], list[ProbableCause]]:
-        """Run the rules on `evidence`, which has the edges to `names`. Return the edges and causes of all names."""
+        """Run the rules for some destinations, and return the edges and causes of all, including cached ones.
+
+        Args:
+            evidence: Contains the edges to the destinations to examine.
+            names: Those destinations.
+        """
         traffic = evidence.traffic
         for name in names - self._destinations.keys():
             self._destinations[name] = _Destination()
@@ -203,7 +212,10 @@ def _causes_by_destination(evidence: Evidence) -> dict[str, list[ProbableCause]]
 
 
 def _extend_failures(edges: Iterable[Values], seconds: float) -> None:
-    """Move the time of the last failure along. Without a shift they have gone on, and chains.py compares such times."""
+    """Advance the last-failure time of edges that were not examined again.
+
+    Their counts have not shifted, so the failures have continued, and chains.py compares these times.
+    """
     for values in edges:
         # With a duration, the rates are those of a rarely called edge's last calls.
         if values.error_rate and not values.duration_s:

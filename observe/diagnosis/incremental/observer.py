@@ -78,14 +78,18 @@ class Observer:
             self._examinations = Examinations(self._window_s)
 
     async def observe_all(self) -> None:
-        """Ask for the rates of all edges."""
+        """Query all workers for the rates of all edges, and make them the latest observation."""
         self._examinations = Examinations(self._window_s)
         summary = await self._traffic.summary(self._query())
         self.latest = Observation(summary, None, await self._drained(summary))
         self.is_behind = self.is_partial = False
 
     async def observe_changes(self, changes: Sequence[Noted]) -> None:
-        """Survey the workers, and examine a round of destinations if one is due. `changes` are oldest first."""
+        """Query the workers for degraded destinations, and examine a batch of them if one is due.
+
+        Args:
+            changes: The recent changes, oldest first.
+        """
         query = self._query()
         survey = await self._traffic.survey(query)
         now = self._traffic.clock()

@@ -21,7 +21,14 @@ _PAUSES, _PAUSE_S_MIN, _PAUSE_S_MAX = 3, 20.0, 120.0
 
 
 class Backlog(NamedTuple):
-    """The open connections of an edge. Since `since` none has ended, and `rises` reports have had `added` more."""
+    """The growth of an edge's open TCP connections during a period in which none has closed.
+
+    Attributes:
+        level: The number of open connections.
+        since: The start of the period.
+        rises: The number of reports in which the level rose.
+        added: The sum of these rises.
+    """
 
     level: int
     since: float
@@ -30,7 +37,11 @@ class Backlog(NamedTuple):
     added: int = 0
 
     def is_piling_up(self, usual_rate: float) -> bool:
-        """Return whether it has grown unlike a pool, given how many connections of the edge usually end a second."""
+        """Return whether the connections have grown more than a connection pool would.
+
+        Args:
+            usual_rate: How many of the edge's connections usually close per second.
+        """
         if self.rises >= _RISES_MIN and self.added >= _ADDED_MIN:
             return True
         usual_ends = usual_rate * (self.risen_at - self.since)
@@ -38,7 +49,7 @@ class Backlog(NamedTuple):
 
     @property
     def patience_s(self) -> float:
-        """The time after its last rise for which it waits for another."""
+        """The seconds without a further rise after which the backlog is over."""
         if self.rises < 2:
             return _PAUSE_S_MAX
         pause_s = (self.risen_at - self.since) / (self.rises - 1)
@@ -48,7 +59,11 @@ class Backlog(NamedTuple):
 def follow_backlogs(
     before: Mapping[int, Backlog], active: Iterable[tuple[Series, int]], report: Sample
 ) -> dict[int, Backlog]:
-    """Return the backlogs of a proxy by row, after a report with the open connections `active`."""
+    """Return a proxy's connection backlogs by table row, updated with a report.
+
+    Args:
+        active: The open connections of each series.
+    """
     levels: dict[int, int] = {}
     for series, level in active:
         if series.key.target.protocol == "tcp" and series.key.target.kind != INBOUND:

@@ -58,7 +58,7 @@ def default_interval_s(proxies: int) -> float:
 
 
 class _LoadStream:
-    """An xds.server.load_reports.LoadHandle."""
+    """One proxy's load-report (LRS) stream. It implements xds.server.load_reports.LoadHandle."""
 
     def __init__(self, collector: Collector, key: ProxyKey) -> None:
         self._collector = collector
@@ -88,10 +88,17 @@ class _LoadStream:
 
 
 class Collector:
-    """A StatSink and a LoadSink of xds.server. view: returns the newest one. clock: Unix seconds.
+    """Counts the traffic reports of this worker's proxies. It implements the StatSink and LoadSink of xds.server.
 
-    reports, lost, capped: how many reports arrived, were missing between two others, and exceeded a limit.
-    on_calls: is told what each report shows to be in use, of proxies that load destinations on demand.
+    Args:
+        view: Returns the newest view.
+        clock: Returns Unix seconds.
+
+    Attributes:
+        reports: The number of reports received.
+        lost: The number of reports that were missing between two others.
+        capped: The number of reports that exceeded a limit.
+        on_calls: Called with the destinations in each report of a proxy that loads them on demand.
     """
 
     def __init__(self, config: Config, view: Callable[[], View], clock: Callable[[], float]) -> None:
@@ -121,7 +128,7 @@ class Collector:
             self.table.rename_zone(UNNAMED_ZONE, name)
 
     def follow_name(self) -> None:
-        """Keep the observed calls when the zone is named, because write checks and suggestions rely on them."""
+        """Move the observed calls to the zone's new name, if it has one. Write checks and suggestions rely on them."""
         zone = self.zone
         if zone != self._zone_of_table:
             self.table.rename_zone(self._zone_of_table, zone)
@@ -158,15 +165,15 @@ class Collector:
             for counter in known.get(name) or self._read(reporter, reader, name, start) if count else ():
                 sums[counter] = sums[counter] + count if counter in sums else count
         for name, level in islice(
-            (each for each in report.gauges if 0 < each[1] <= COUNT_MAX), STAT_SERIES_MAX
+            (gauge for gauge in report.gauges if 0 < gauge[1] <= COUNT_MAX), STAT_SERIES_MAX
         ):
             reporter.active += [
-                (each, level) for each in known.get(name) or self._read(reporter, reader, name, start)
+                (series, level) for series in known.get(name) or self._read(reporter, reader, name, start)
             ]
         self._end(reporter, start, sums, is_capped=wanted > room)
 
     def _read(self, reporter: Reporter, reader: Reader, name: bytes, start: float) -> tuple[Series, ...]:
-        """The series of a name that is not cached, or has none."""
+        """Resolve a statistic's name to its series after a cache miss, within the proxy's work budget."""
         if name in reporter.series:
             return ()
         reporter.allowance -= limits.WORK_OF_NEW_NAME
@@ -180,8 +187,8 @@ class Collector:
         else:
             keys = self._keys(reader, name)
         series = self._series(reporter, keys or (), start)
-        # Not what may have a destination, or find room, the next time.
-        is_final = keys == [each.key for each in series if each.key.target.kind != UNROUTED]
+        # Do not cache a name that may resolve to a destination, or find room in the table, the next time.
+        is_final = keys == [found.key for found in series if found.key.target.kind != UNROUTED]
         if is_final and len(reporter.series) < 2 * STAT_SERIES_MAX:
             reporter.series[name] = series
         return series
@@ -217,7 +224,7 @@ class Collector:
         return min(max(traffic.report_interval or limits.INTERVAL_S, spread_s), limits.INTERVAL_S_MAX)
 
     def source_of(self, key: ProxyKey) -> Source | None:
-        """Return the service as which a proxy calls."""
+        """Return the calling service of a proxy; None for a zone proxy or an unknown one."""
         proxy = self._view().get(*key)
         return source_of(proxy) if proxy is not None and proxy.kind == "Dataplane" else None
 
@@ -229,7 +236,11 @@ class Collector:
         loads: Iterable[Load],
         probes: Iterable[FailedProbe],
     ) -> None:
-        """Count a load report. next_s: when the next one is due."""
+        """Count a load report.
+
+        Args:
+            next_s: The seconds until the next report is due.
+        """
         seconds = min(max(seconds, 0.1), limits.REPORT_COVERS_S_MAX)
         if self.source_of(key) is None or (begun := self._begin(key, seconds)) is None:
             return
@@ -254,7 +265,7 @@ class Collector:
                     ):
                         sums[counter] = sums.get(counter, 0) + min(count, COUNT_MAX)
                 reporter.active += [
-                    (each, active) for each in self._series(reporter, [seen] if active else (), start)
+                    (series, active) for series in self._series(reporter, [seen] if active else (), start)
                 ]
         for probe in islice(probes, limits.EDGES_PER_SOURCE_MAX):
             for counter in self._series(reporter, reader.probe_keys(probe), start):
@@ -303,9 +314,11 @@ class Collector:
         view = self._view()
         proxy = DATAPLANE.get(view, *reporter.key[1:]) if reporter.source is not None else None
         if proxy is not None and is_on_demand(view, proxy):
-            keys = (each.key for each in chain(sums, (each for each, _ in reporter.active)))
+            keys = (series.key for series in chain(sums, (gauge for gauge, _ in reporter.active)))
             targets = {key.requested or key.target for key in keys}
-            places = (place for each in targets if each.mesh == proxy.mesh for place in places_of(view, each))
+            places = (
+                place for target in targets if target.mesh == proxy.mesh for place in places_of(view, target)
+            )
             self.on_calls(caller_of(proxy), dict.fromkeys(places, now))
 
     def _target(self, proxy: Resource, mesh: str, cluster: str, zone: str) -> Target | None:
@@ -316,8 +329,10 @@ class Collector:
             return target
         self._unknown_targets += 1
         gone = Target(TAGGED, mesh, tagged_service(cluster), zone=self.zone)
-        declared = ((each.tags or {}).get(SERVICE_TAG) for each in proxy.spec.networking.outbound)
-        was_called = any(self.table.has(source, gone._replace(protocol=each)) for each in ("http", "tcp"))
+        declared = ((outbound.tags or {}).get(SERVICE_TAG) for outbound in proxy.spec.networking.outbound)
+        was_called = any(
+            self.table.has(source, gone._replace(protocol=protocol)) for protocol in ("http", "tcp")
+        )
         return gone if was_called or gone.name in declared else None
 
     def _of_cluster(self, reader: Reader, cluster: str, zone: str, outcome: Outcome) -> list[Key]:
@@ -331,11 +346,11 @@ class Collector:
     def _series(self, reporter: Reporter, keys: Iterable[Key], start: float) -> tuple[Series, ...]:
         series = []
         for key in keys:
-            each = self.table.series(key, start)
-            if each is None or each.key != key:
+            found = self.table.series(key, start)
+            if found is None or found.key != key:
                 reporter.capped_at = self.clock()
-            if each is not None:
-                series.append(each)
+            if found is not None:
+                series.append(found)
         return tuple(series)
 
     def expire(self) -> None:
@@ -344,18 +359,22 @@ class Collector:
         self.follow_name()
         self.table.expire_counts(now)
         for key in [
-            key for key, each in self.reporters.items() if abs(now - each.due) > limits.REPORTER_KEPT_S
+            key
+            for key, reporter in self.reporters.items()
+            if abs(now - reporter.due) > limits.REPORTER_KEPT_S
         ]:
             del self.reporters[key]
 
     def current(self) -> list[Reporter]:
         """Return the proxies whose next report is not overdue."""
         now = self.clock()
-        return [each for each in self.reporters.values() if now < each.due]
+        return [reporter for reporter in self.reporters.values() if now < reporter.due]
 
     def is_large(self) -> bool:
         """Return whether `respond` takes too long for the event loop."""
-        series = sum(len(each.sample.series) for each in self.reporters.values() if each.sample is not None)
+        series = sum(
+            len(reporter.sample.series) for reporter in self.reporters.values() if reporter.sample is not None
+        )
         return len(self.table) + series >= limits.LARGE_SIZE
 
     def snapshot(self) -> Collector:
@@ -363,35 +382,39 @@ class Collector:
         self.follow_name()
         collector, now = copy.copy(self), self.clock()
         collector.clock, collector.table = lambda: now, self.table.snapshot(now)
-        collector.reporters = {key: copy.copy(each) for key, each in self.reporters.items()}
+        collector.reporters = {key: copy.copy(reporter) for key, reporter in self.reporters.items()}
         return collector
 
     def respond(self, query: Query) -> Part:
-        """Return this worker's part of the response."""
+        """Return this worker's counts for a traffic query."""
         now, current = self.clock(), self.current()
         # Once its next report is late, another worker may have got it.
-        punctual = (each for each in current if now < each.due - limits.REPORT_LATE_S + limits.SPAN_GAP_S)
-        newest = [each.sample for each in punctual if each.sample is not None]
+        punctual = (
+            reporter for reporter in current if now < reporter.due - limits.REPORT_LATE_S + limits.SPAN_GAP_S
+        )
+        newest = [reporter.sample for reporter in punctual if reporter.sample is not None]
         if query.finds_degraded:
             return self._survey(query, current, newest)
-        part = self.table.respond(query, newest, chain(*(each.active for each in current)), now)
+        part = self.table.respond(query, newest, chain(*(reporter.active for reporter in current)), now)
         part.started = self._started
-        sources = (each.source for each in current if each.source is not None)
-        part.proxies = list(Counter(each for each in sources if query.mesh in ("", each.mesh)).items())
+        sources = (reporter.source for reporter in current if reporter.source is not None)
+        part.proxies = list(Counter(source for source in sources if query.mesh in ("", source.mesh)).items())
         if query.window_s is not None and not query.series:
             start = now - query.window_s
             part.reporting = [
-                (key, each.reporting(start))
-                for key, each in self.reporters.items()
+                (key, reporter.reporting(start))
+                for key, reporter in self.reporters.items()
                 if query.mesh in ("", key[1]) or not key[1]
             ]
             self._add_names(part)
         return part
 
     def _survey(self, query: Query, current: Iterable[Reporter], newest: Iterable[Sample]) -> Part:
-        """Return this worker's part of a `Survey`."""
+        """Return the names of this worker's degraded destinations, without rates, as its part of a `Survey`."""
         # Failures just before the window can be the cause of those in it.
-        since = min([(query.at or self.clock()) - 2 * (query.window_s or 0), *(each.end for each in newest)])
+        since = min(
+            [(query.at or self.clock()) - 2 * (query.window_s or 0), *(sample.end for sample in newest)]
+        )
         if since < self.clock() - limits.RECENT_S:
             since -= limits.STEP_S  # such counts are kept by whole minutes
         degraded = list(self.table.degraded(since))
@@ -402,7 +425,9 @@ class Collector:
         for source, target in degraded:
             if target.kind == UNROUTED:
                 aliases += [(target.name, other.name) for other in self.table.targets_of(source)]
-        coverage = hash(frozenset((each.key, each.detailed, each.capped_at > since) for each in current))
+        coverage = hash(
+            frozenset((reporter.key, reporter.detailed, reporter.capped_at > since) for reporter in current)
+        )
         return Part(
             degraded=names, revisions=self.table.shifted_at.copy(), aliases=aliases, coverage=coverage
         )
@@ -432,7 +457,7 @@ class Collector:
         return proxies
 
     def _add_names(self, part: Part) -> None:
-        """Add what the view knows, and the join needs: who has an address, who serves what, who has which identity."""
+        """Add the facts that joining both ends of calls needs: instance names, served destinations and SPIFFE IDs."""
         view, proxies = self._view(), self._proxies()
         placed = cache(partial(self._names.placed, Names(view, self.zone)))
         identities: dict[Source, list[str]] = {}
@@ -451,7 +476,7 @@ class Collector:
                 if source not in identities:
                     dataplanes = _dataplanes(view, proxies.get(source, ()))
                     identities[source] = sorted(
-                        {each for one in dataplanes for each in self._names.identities(one)}
+                        {identity for one in dataplanes for identity in self._names.identities(one)}
                     )
                 values.identities = identities[source]
             last_calls = [history.last_calls for history in values.histories if history.last_calls]

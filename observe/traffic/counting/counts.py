@@ -39,15 +39,17 @@ _WHOLE = 1 << 26  # the weight of a report that is wholly within a window
 
 
 class Series:
-    """One object for each Key, so that it is hashed by its identity. It has what loops over all series need.
+    """A counter's identity. There is one object for each Key, so that it is hashed by identity.
+
+    Its attributes are precomputed for the loops over all series.
 
     Attributes:
-        row: Of its edge in the table.
+        row: Its edge's row in the table.
         failing: FAILURES or ATTEMPTS if it counts these, else "".
-        total: As which outcome it counts in the totals of its edge; None if it does not.
-        usual: As which outcome it counts in the baseline of its edge; None if it does not.
+        total: The outcome under which it counts in its edge's totals; None if it does not.
+        usual: The outcome under which it counts in its edge's baseline; None if it does not.
         signal: The symptom that it counts, if any.
-        notable: The least count that shows a problem, although nothing failed: a retry, a 429, a slow or no response.
+        notable: The lowest count that shows a problem without a failure: a retry, a 429, a slow or no response.
     """
 
     __slots__ = ("__weakref__", "failing", "key", "notable", "row", "signal", "total", "usual")
@@ -78,7 +80,7 @@ Sums = dict[Series, int]
 
 
 def pack_histogram(sum_us: float, counts: bytes) -> int:
-    """Return the count of a histogram as OTLP has it; 0 if it has other buckets, or impossible numbers."""
+    """Pack an OTLP histogram into one integer; 0 if it has other buckets, or impossible numbers."""
     buckets = int.from_bytes(counts.rstrip(b"\0"), "little") if len(counts) == 8 * _BUCKETS else 0
     if not buckets or buckets & _BEYOND or not 0 <= sum_us < _SUM_US_MAX:
         return 0
@@ -86,7 +88,7 @@ def pack_histogram(sum_us: float, counts: bytes) -> int:
 
 
 def unpack_latencies(count: int) -> tuple[int, Sequence[int]]:
-    """Return the sum of the latencies of a count, and its buckets without trailing zeros."""
+    """Return a packed count's latency sum in microseconds, and its buckets without trailing zeros."""
     buckets = count >> 192
     return count >> 64 & _TWO_LANES, array(
         "Q", buckets.to_bytes((buckets.bit_length() + 63) // 64 * 8, "little")
@@ -95,17 +97,17 @@ def unpack_latencies(count: int) -> tuple[int, Sequence[int]]:
 
 @cache
 def lowest_count_in(bucket: int) -> int:
-    """Return the lowest count that has a request in a bucket of latencies, or in a later one."""
+    """Return the lowest packed count that has a request in this latency bucket or a slower one."""
     return 1 << 64 * (3 + bucket)
 
 
 def halve(count: int) -> int:
-    """Return a count with each of its lanes halved."""
+    """Return a packed count with each of its 64-bit lanes halved."""
     return count >> 1 & _HALVES
 
 
 class Sample(NamedTuple):
-    """One report. A series may occur more than once."""
+    """The counts in one report from a proxy. A series may occur more than once."""
 
     start: float
     end: float
@@ -113,7 +115,7 @@ class Sample(NamedTuple):
     counts: Sequence[int]
 
     def add_to(self, sums: Sums, weight: int, rows: Container[int]) -> None:
-        """Add the counts of some rows."""
+        """Add this report's weighted counts for some table rows to the sums."""
         get = sums.get
         for series, count in zip(self.series, self.counts, strict=True):
             if series.row in rows:
@@ -121,7 +123,7 @@ class Sample(NamedTuple):
 
 
 class Means(NamedTuple):
-    """The fields of `TimeSeries` in one step, by row. Rows at the end may be missing."""
+    """The mean rates during one minute, indexed by table row; see `TimeSeries`. Trailing rows may be missing."""
 
     rate: Sequence[float] = ()
     error_rate: Sequence[float] = ()
@@ -130,7 +132,11 @@ class Means(NamedTuple):
 
 
 class _Minute(NamedTuple):
-    """The reports that ended in one step. counts: compressed."""
+    """The sum of the reports that ended in one minute.
+
+    Attributes:
+        counts: The count of each series, compressed.
+    """
 
     series: Sequence[Series]
     counts: bytes
@@ -138,7 +144,14 @@ class _Minute(NamedTuple):
 
 
 class Counts:
-    """on_minute: gets the sums of each step when it is complete. open: those of the present one."""
+    """Stores the last hour's counts: recent reports individually, and sums by minute.
+
+    Args:
+        on_minute: Called with the sums of each completed minute.
+
+    Attributes:
+        open: The sums of the current minute.
+    """
 
     def __init__(self, on_minute: Callable[[Sums], None]) -> None:
         self.open: Sums = {}
@@ -166,10 +179,12 @@ class Counts:
             self._on_minute(sums)
         self._step = step
         self._minutes = {
-            each: minute for each, minute in self._minutes.items() if step - STEPS <= each < step
+            kept_step: minute
+            for kept_step, minute in self._minutes.items()
+            if step - STEPS <= kept_step < step
         }
         recent_from = self._recent_from()
-        self._recent = deque(each for each in self._recent if recent_from <= each.end <= now)
+        self._recent = deque(sample for sample in self._recent if recent_from <= sample.end <= now)
 
     def snapshot(self) -> Counts:
         """Return a copy, only for reading, that later reports do not change."""
@@ -182,7 +197,8 @@ class Counts:
     ) -> tuple[Sums, float]:
         """Return the counts of some rows between two times, and the factor that makes them rates.
 
-        holding: the reports that stand for the time after them, too.
+        Args:
+            holding: The reports whose rates are extrapolated beyond their end.
         """
         sums: Sums = {}
         recent_from = self._recent_from()
@@ -199,7 +215,7 @@ class Counts:
         return sums, 1 / _WHOLE / (end - start)
 
     def by_step(self, step: int, now: float, holding: Sequence[Sample], rows: Container[int]) -> Means:
-        """Return the means of one step; only `rows` are certain to be complete."""
+        """Return the mean rates during one minute. Only those of the given rows are certain to be complete."""
         start = step * STEP_S
         if self._recent_from() <= start < now:
             return _by_row(*self.between(start, min(start + STEP_S, now), holding, rows))
@@ -219,7 +235,7 @@ def newest_rates(samples: Iterable[Sample], rows: Container[int]) -> tuple[Sums,
 
 def _compress(counts: Iterable[int]) -> bytes:
     return zlib.compress(
-        msgspec.msgpack.encode([each.to_bytes((each.bit_length() + 7) // 8) for each in counts]), 1
+        msgspec.msgpack.encode([count.to_bytes((count.bit_length() + 7) // 8) for count in counts]), 1
     )
 
 

@@ -96,7 +96,7 @@ _OF_APPLICATION = {
 
 
 class Outcome(NamedTuple):
-    """What each count of a series adds to the Values of its edge.
+    """The classified result of a request or connection, which decides the edge statistics to which it adds.
 
     Attributes:
         counts: Whether it is a request or connection; not so an attempt, or a latency alone.
@@ -116,12 +116,12 @@ class Outcome(NamedTuple):
     is_empty: bool = False
 
     def without_facts(self) -> Outcome:
-        """Return it with only the reason of its failure, and at most one retry."""
+        """Return a low-cardinality copy, without the failure's details and with at most one retry."""
         failure = self.failure and Failure(self.failure.reason, seen_by=self.failure.seen_by)
         return self._replace(failure=failure, retried=min(self.retried, 1))
 
     def without_places(self) -> Outcome:
-        """Return it without the instance and the addresses of its failure, which a deployment changes."""
+        """Return a copy without the failure's instance, version and addresses, which change with each deployment."""
         if self.failure is None:
             return self
         peer = self.failure.peer if self.failure.peer.startswith("spiffe:") else ""
@@ -143,7 +143,12 @@ class Outcome(NamedTuple):
 
 
 class Logged(NamedTuple):
-    """What Envoy logged. grpc: None if it is no gRPC call. details: in lower case, with "_" for spaces."""
+    """The access log fields from which an outcome is derived.
+
+    Attributes:
+        grpc: The gRPC status; None if it is not a gRPC call.
+        details: Envoy's details, in lower case and with "_" for spaces.
+    """
 
     status: int
     grpc: int | None
@@ -158,16 +163,24 @@ class Logged(NamedTuple):
 
     @staticmethod
     def parse(status: str, grpc: str, flags: str, attempts: str, details: str) -> Logged:
-        """Return the fields of a series; what is not a number of at most three digits counts as absent."""
+        """Parse the fields in a statistic's name.
+
+        A numeric field counts as absent unless it has one to three digits.
+        """
         code, grpc_code, tries = (
-            int(each) if len(each) <= 3 and each.isdecimal() else None for each in (status, grpc, attempts)
+            int(field) if len(field) <= 3 and field.isdecimal() else None
+            for field in (status, grpc, attempts)
         )
         text = details.replace(" ", "_").lower()
         return Logged(code or 0, grpc_code, frozenset(flags.split(",")) - {"-"}, tries or 1, text)
 
 
 def of_request(logged: Logged, *, is_last_hop: bool, is_inbound: bool = False) -> Outcome:
-    """Return the outcome of a request. is_last_hop: the response is not that of another proxy."""
+    """Return the outcome of a request.
+
+    Args:
+        is_last_hop: Whether the upstream is the server itself, and not another proxy.
+    """
     status, grpc = logged.status, logged.grpc
     has_left = bool(logged.flags & {"DC", "DR"}) or logged.details.endswith("remote_reset")
     reason = _of_proxy(logged)
@@ -243,7 +256,7 @@ def of_gateway_client(version: str, has_name: str, is_empty: str, flags: str, er
 
 
 def _of_proxy(logged: Logged) -> Reason | None:
-    """The reason if this proxy responded by itself, or ended the call."""
+    """Return the failure reason if this proxy sent a local reply or terminated the call; otherwise None."""
     details = logged.details
     if logged.is_drained:
         return Reason.DRAINED

@@ -11,7 +11,11 @@ from observe.traffic.edges import Shares, Values, added_up
 
 
 def add_rates(by_row: dict[int, Values], sums: Sums, factor: float) -> None:
-    """Add counts to the values of their rows. factor: makes them rates."""
+    """Add counts to the rates of their edges.
+
+    Args:
+        factor: Converts a count to a rate per second.
+    """
     latencies: dict[int, tuple[Values, int]] = {}
     crowded: dict[int, Values] = {}
     for series, count in sums.items():
@@ -63,7 +67,7 @@ def rates_of(counts: Mapping[Outcome, int], duration_s: float) -> Values:
 
 def _set_latencies(values: Values, count: int, factor: float) -> None:
     sum_us, buckets = unpack_latencies(count)
-    values.buckets = [each * factor for each in buckets]
+    values.buckets = [requests * factor for requests in buckets]
     values.latency_us, values.timed = sum_us * factor, sum(buckets) * factor
 
 
@@ -83,15 +87,16 @@ def _count(values: Values, outcome: Outcome, rate: float) -> None:
 
 
 def _limited(shares: Shares) -> Shares:
-    """The most frequent failures, and the others without their places."""
+    """Return the most frequent failures in full, and merge the others without instances, versions and addresses."""
     if len(shares) <= limits.SHARES_MAX:
         return shares
     shares = added_up(shares)
     others = [
-        (each._replace(instance="", address="", version=""), rate)
-        for each, rate in shares[limits.SHARES_MAX :]
+        (failure._replace(instance="", address="", version=""), rate)
+        for failure, rate in shares[limits.SHARES_MAX :]
     ]
     others = added_up(
-        (each if each.peer.startswith("spiffe:") else each._replace(peer=""), rate) for each, rate in others
+        (failure if failure.peer.startswith("spiffe:") else failure._replace(peer=""), rate)
+        for failure, rate in others
     )
     return shares[: limits.SHARES_MAX] + others

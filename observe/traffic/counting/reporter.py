@@ -15,7 +15,7 @@ from observe.traffic.edges import (
 
 
 class Reporter:
-    """What is known of one proxy. It is silent after `due`.
+    """The reporting state of one proxy. After `due`, its traffic counts as unknown.
 
     Attributes:
         source: None for a zone proxy.
@@ -51,13 +51,13 @@ class Reporter:
             self.spans = [*self.spans[:-1], (first, now)]  # snapshots share the list
             return (previous if now - previous > seconds / 2 else now - seconds), 0
         self.spans = [
-            *(each for each in self.spans[1 - limits.SPANS_MAX :] if each[1] < now),
+            *(span for span in self.spans[1 - limits.SPANS_MAX :] if span[1] < now),
             (now - seconds, now),
         ]
         return now - seconds, max(round((now - previous) / seconds) - 1, 0) if previous else 0
 
     def reporting(self, start: float) -> Reporting:
-        """Return how it has reported since a time."""
+        """Return the proxy's reporting status and coverage since a Unix time."""
         spans = [(max(first, start), last) for first, last in self.spans if last > start]
         heard = Reporting(
             self.spans[-1][1], self.due, self.detailed, capped_at=self.capped_at, interval_s=self.interval_s

@@ -1,4 +1,4 @@
-"""From the name of a statistic (xds/envoy/messages/traffic_stats.py) to the series that it counts for. Pure.
+"""Maps the name of an Envoy statistic (xds/envoy/messages/traffic_stats.py) to the series that it adds to. Pure.
 
 The name comes from a proxy, and may be anything. The source is always that of the proxy's stored resource, a
 destination must exist in the view, and all other facts must have the form of what they claim to be.
@@ -45,9 +45,12 @@ _OF_HOSTS = frozenset({
 
 
 class Key(NamedTuple):
-    """A series. Without `part` it counts for the edge and its version, else only for that entry of that mapping.
+    """The labels that identify a series of counts.
 
-    requested: the destination that the caller addressed, if a route led to another one.
+    Attributes:
+        part: ("instances" or "callers", name) if it counts only for that breakdown of the edge; None if it counts for
+            the edge and its version.
+        requested: The destination that the caller addressed, if a route led to another one.
     """
 
     source: Source
@@ -58,17 +61,19 @@ class Key(NamedTuple):
     requested: Target | None = None
 
     def without_facts(self) -> Key:
-        """Return the series that takes the counts if there is no room for this one."""
+        """Return the low-cardinality key that takes the counts if there is no room for this one."""
         part = self.part and (self.part[0], "")
         return Key(self.source, self.target, self.outcome.without_facts(), "", part)
 
 
 class Reader(NamedTuple):
-    """Reads the names of one proxy.
+    """Parses the statistic names of one proxy.
 
-    service: as which it calls; None for a zone proxy.
-    target: returns the destination of (mesh, cluster, zone of the endpoint); mesh is "" for a proxy of all meshes.
-    host_name: returns the host name by which this proxy reaches a destination; "" if it has addresses for it.
+    Attributes:
+        service: The proxy's calling service; None for a zone proxy.
+        target: Returns the destination for a mesh, a cluster and an endpoint's zone. The mesh is "" for a proxy that
+            all meshes share.
+        host_name: Returns the host name by which this proxy reaches a destination; "" if it has addresses for it.
     """
 
     proxy: Resource
@@ -93,7 +98,7 @@ class Reader(NamedTuple):
             return []
         if kind == "tls":
             return self._handshake(fields[0], outcomes.of_gateway_client(*fields[1:]))
-        side, named, cluster, endpoint, peer, logged = ("" if each == "-" else each for each in fields)
+        side, named, cluster, endpoint, peer, logged = ("" if field == "-" else field for field in fields)
         is_held = side == sides.PASSTHROUGH and (peer if kind == "dial" else named) in _HOLDING_CHAINS
         has_upstream = bool(endpoint if side == sides.INBOUND else cluster)
         outcome = _outcome(kind, side, logged, has_upstream=has_upstream, is_named=bool(named))
@@ -126,12 +131,16 @@ class Reader(NamedTuple):
         return [Key(self.source(target), target, outcome) for outcome in (call, attempt)]
 
     def source(self, target: Target, *, passes_on: bool = False) -> Source:
-        """Return the source of the proxy's calls to a destination. passes_on: they arrived at a zone listener."""
+        """Return the source of the proxy's calls to a destination.
+
+        Args:
+            passes_on: Whether the calls arrived at a zone ingress or egress listener.
+        """
         kind = self.proxy.kind
         if kind == "Dataplane":
             if not passes_on and self.service is not None:
                 return self.service
-            kinds = {each.type for each in self.proxy.spec.networking.listeners or ()}
+            kinds = {listener.type for listener in self.proxy.spec.networking.listeners or ()}
             is_egress = "ZoneIngress" not in kinds or target.kind == "MeshExternalService"
             kind = "ZoneEgress" if is_egress else "ZoneIngress"
         return Source(
@@ -148,7 +157,11 @@ class Reader(NamedTuple):
         protocol: str,
         ends: tuple[str, str] = ("", ""),
     ) -> list[Key] | None:
-        """ends: the address and the peer of a failure."""
+        """Return the series of an outgoing call; None if its destination is unknown.
+
+        Args:
+            ends: The address and the peer of a failure.
+        """
         mesh, failure, is_zone = self.proxy.mesh, outcome.failure, side == sides.ZONE
         if is_zone and self.proxy.kind == "Dataplane" and not self.proxy.spec.networking.listeners:
             return []
@@ -211,7 +224,10 @@ class Reader(NamedTuple):
         return failure
 
     def _inbound(self, port: str, outcome: Outcome, peer: str | None, address: str) -> list[Key] | None:
-        """Three series, whose numbers grow with the callers plus the instances, and not with their product."""
+        """Return the series of an inbound call: its total, by instance, and by caller if a peer is given.
+
+        Their number thus grows with the sum of callers and instances, and not with their product.
+        """
         source = self.service
         target = None if source is None else inbound_at(self.proxy, source, port, self.zone)
         if source is None or target is None:
@@ -240,7 +256,11 @@ class Reader(NamedTuple):
 
 @lru_cache(maxsize=1_000)
 def _outcome(kind: str, side: str, text: str, *, has_upstream: bool, is_named: bool) -> Outcome | None:
-    """None if the statistic adds nothing to what others count. text: the fields of Logged."""
+    """Return a statistic's outcome; None if it is malformed, or other statistics already count it.
+
+    Args:
+        text: The fields of Logged, separated by semicolons.
+    """
     if len(fields := text.split(";", len(Logged._fields) - 1)) < len(Logged._fields):
         return None
     logged, is_inbound = Logged.parse(*fields), side == sides.INBOUND

@@ -45,7 +45,7 @@ def find_shifts(levels: Sums, report: Sums) -> list[Series]:
 
 
 def _matters(series: Series, count: int) -> bool:
-    """Return whether it is a shift if a series appears or disappears with this count."""
+    """Return whether a count is large enough for the appearance or disappearance of its series to be significant."""
     return count & LANE >= _FAILURES_MIN if series.failing else _is_significant(count & LANE, 0)
 
 

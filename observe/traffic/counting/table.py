@@ -39,13 +39,16 @@ from observe.traffic.failures import Reason
 from observe.traffic.history.histories import Histories, SavedHistory
 
 Totals = dict[int, Counter[Outcome]]
-"""By row, the counts of each outcome without its facts."""
+"""The count of each outcome, without failure details, by table row."""
 
 
 class Table:
-    """added, dropped: how often a new edge got a row, and found none.
+    """One worker's traffic counts, with a row for each pair of caller and destination.
 
-    shifted_at: by the name of a destination, when the counts of an edge to it last shifted (shifts.py).
+    Attributes:
+        added: How often a new edge got a row.
+        dropped: How often there was no room for one.
+        shifted_at: By destination name, when the counts of an edge to it last changed significantly (shifts.py).
     """
 
     def __init__(self, edges_max: int = limits.EDGES_MAX) -> None:
@@ -65,7 +68,7 @@ class Table:
         self._totals: Totals = {}
         self._counts = Counts(lambda sums: _add_totals(self._totals, sums))
         self._series: dict[Source, WeakValueDictionary[Key, Series]] = {}  # they live as long as their counts
-        self._series_count = 0  # at least as many as there are
+        self._series_count = 0  # an upper bound
         self._observed: dict[Source, list[Span]] = {}
         self._dropped_at = 0.0
 
@@ -79,7 +82,7 @@ class Table:
         return len(self._last)
 
     def edges(self, seen_after: float = 0.0) -> Iterator[tuple[Source, Target, int]]:
-        """Each edge with its row."""
+        """Yield the source, target and row of each edge that was seen after a Unix time."""
         for source, rows in self._rows.items():
             yield from ((source, target, row) for target, row in rows.items() if self._last[row] > seen_after)
 
@@ -92,7 +95,11 @@ class Table:
         return target in self._rows.get(source, ())
 
     def series(self, key: Key, start: float) -> Series | None:
-        """Return the series of a key; if full, that of `key.without_facts()`, or None. start: of the report."""
+        """Return a key's series, creating it if needed. At a limit, return that of `key.without_facts()`, or None.
+
+        Args:
+            start: The start time of the report.
+        """
         row = self._row(key.source, key.target, start, start)
         if row is None:
             return None
@@ -114,7 +121,12 @@ class Table:
         return None
 
     def add(self, source: Source | None, sample: Sample, active: Iterable[tuple[Series, int]]) -> None:
-        """Count the report of one proxy. source: None for a zone proxy. active: the open requests of each series."""
+        """Count one proxy's report.
+
+        Args:
+            source: The calling service; None for a zone proxy.
+            active: The open requests of each series.
+        """
         start, end, last = sample.start, sample.end, self._last
         if source is not None:
             self._observe(source, [(start, end)])
@@ -138,7 +150,7 @@ class Table:
             elif count >= series.notable:
                 self._last_notable[row] = end
         self._counts.add(sample)
-        # The end of such an outage is no shift of the counts, but the absence of one.
+        # An intermittent outage ends when its counts stop shifting, so it must be examined after every report.
         self.shifted_at.update(dict.fromkeys(self.histories.add(sample), end))
 
     def note_backlog(self, row: int, since: float, now: float, due: float) -> None:
@@ -253,7 +265,12 @@ class Table:
     def respond(
         self, query: Query, newest: Sequence[Sample], active: Iterable[tuple[Series, int]], now: float
     ) -> Part:
-        """Return the edges that a query asks for. newest, active: of each proxy that still reports."""
+        """Return the edges that a query selects.
+
+        Args:
+            newest: The latest report of each proxy that still reports.
+            active: The open requests of those proxies, by series.
+        """
         self._counts.expire(now)
         if query.series:
             return self._by_step(query, newest, now)
@@ -293,14 +310,16 @@ class Table:
             targets=list(positions),
             rows=list(rows.items()),
             seen=seen,
-            observed=[each for each in self._observed.items() if query.mesh in ("", each[0].mesh)],
+            observed=[entry for entry in self._observed.items() if query.mesh in ("", entry[0].mesh)],
         )
 
     def _asked(self, query: Query, now: float) -> Iterator[tuple[Source, Target, int]]:
         degraded = None if query.degraded is None else query.degraded | {query.service}
         for source, rows in self._rows.items():
             is_whole = degraded is None or source.name == query.service
-            for target in rows if is_whole else [each for each in rows if each.name in (degraded or ())]:
+            for target in (
+                rows if is_whole else [candidate for candidate in rows if candidate.name in (degraded or ())]
+            ):
                 # The other ends of a service's calls explain them, whatever their names.
                 explains = query.window_s is not None and (
                     target.kind == INBOUND or source.kind in ZONE_PROXIES
@@ -322,8 +341,8 @@ class Table:
             (
                 source,
                 {
-                    positions.setdefault(each, len(positions)): last[row]
-                    for each, row in rows.items()
+                    positions.setdefault(target, len(positions)): last[row]
+                    for target, row in rows.items()
                     if last[row] > after
                 },
             )

@@ -19,7 +19,10 @@ _PERIODS, _PERIOD_S, _PERIOD_SUCCESSES_MIN = 3, 30.0, 10
 # A request is slow if it takes this many times as long as the usual median, and at least this much longer.
 _SLOW_FACTOR, _SLOW_ADDED_MS = 2.0, 140.0
 ROUTED = Outcome(counts=False, status="routed")
-"""In the history of a source's unrouted requests: its other calls, without which their share would always be 1."""
+"""The pseudo-outcome that counts a source's routed calls in the history of its unrouted requests.
+
+Without it, their share would always be 1.
+"""
 _NEVER = len(LATENCY_BOUNDS_MS) + 1
 
 
@@ -89,13 +92,13 @@ class Baseline:
         )
 
     def affected(self, signal: Signal) -> int:
-        """Return the number of calls that have a signal."""
+        """Return the number of baseline calls with a symptom."""
         if signal == SLOW:
             return self.slow_in(sum(self.counts.values()))
         return sum(count & LANE for outcome, count in self.counts.items() if outcome.signal() == signal)
 
     def slow_in(self, count: int) -> int:
-        """Return how many requests of a count are slow, compared with this baseline."""
+        """Return how many requests in a packed count are slow compared with this baseline."""
         return sum(unpack_latencies(count)[1][self._slow_bucket :])
 
     def _end_period(self) -> None:

@@ -37,7 +37,7 @@ _LAST_CALLS = 20
 
 
 class EdgeHistory:
-    """The baseline and the episodes of one edge.
+    """One edge's baseline, and its episodes: the periods in which its calls were worse than the baseline.
 
     Attributes:
         origin: The end of its first report. Copies keep it, so that they are not counted twice.
@@ -81,7 +81,11 @@ class EdgeHistory:
         self._undecided: Baseline | None = None
 
     def add(self, start: float, end: float, counted: Counted, routed: int = 0) -> None:
-        """Count the report between `start` and `end`. `routed` is the number of its ROUTED calls."""
+        """Add a report to the baseline or to the episodes.
+
+        Args:
+            routed: The number of its ROUTED calls.
+        """
         elapsed_s = max(end - (self.last_call or start), 0.0)
         self.gap_s = elapsed_s if elapsed_s > self.gap_s else (self.gap_s + elapsed_s) / 2
         self.last_call = end
@@ -186,7 +190,11 @@ class EdgeHistory:
         return [copy.copy(episode) for episode in (*self.episodes.values(), *ended)]
 
     def _slow_in(self, count: int, calls: int) -> int:
-        """Return the number of slow requests among the calls of a report, whose counts add up to `count`."""
+        """Return the number of slow requests in a report.
+
+        Args:
+            count: The sum of the report's packed counts.
+        """
         slow = self.baseline.slow_in(count)
         if slow >= calls:
             return slow
@@ -201,7 +209,7 @@ class EdgeHistory:
     def _follow(
         self, start: float, end: float, elapsed_s: float, affected: dict[Signal, int], calls: int
     ) -> None:
-        """Update the episodes with a report, and begin those of its new signals."""
+        """Update the open episodes with a report, and begin one for each new symptom."""
         for signal, episode in list(self.episodes.items()):
             was_real = _is_real(episode)
             episode.observe(start, end, affected.get(signal, 0), calls)

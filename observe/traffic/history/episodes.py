@@ -95,12 +95,12 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
 
     @property
     def share(self) -> float:
-        """The share of its calls that have the signal."""
+        """The fraction of the episode's calls that have its symptom."""
         return self.affected / self.calls if self.calls else 0.0
 
     @property
     def overall_share(self) -> float:
-        """The same share, including the calls after `last_affected`."""
+        """The fraction of calls with the symptom, including the calls after `last_affected`."""
         return (self.affected + self.later_affected) / (self.calls + self.later_calls)
 
     def observe(self, start: float, end: float, affected: int, calls: int) -> None:
@@ -125,7 +125,7 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
         return self.is_confirmed and now < self.last_affected + _PAUSES * self.pause_s and self.pause_s > 0
 
     def continue_from(self, earlier: Episode) -> None:
-        """Make this episode the return of one that has ended."""
+        """Treat this episode as a relapse of an earlier one, whose start time it inherits."""
         pause_s = self.by - earlier.last_affected
         # The caller of a TCP service only sees that its connections got no response.
         is_failure = self.signal.is_error or self.signal == _UNANSWERED

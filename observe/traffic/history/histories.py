@@ -152,7 +152,11 @@ class Histories:
         return history.is_unresolved(now)
 
     def respond(self, row: int, values: Values, window_s: float, now: float) -> None:
-        """Add the history of a row to its `values`, which have the rates of the last `window_s` seconds."""
+        """Add an edge's baseline, episodes and usual load to a query result.
+
+        Args:
+            values: The edge's rates during the window; changed in place.
+        """
         if meter := self._meters.get(row):
             values.load = meter.load
         history = self._by_row.get(row)

@@ -28,7 +28,11 @@ _LINE = msgspec.json.Decoder(SavedHistory)
 
 
 class HistoryKeeper:
-    """Saves and copies the histories of one worker's table. `workers` is None if there are no others."""
+    """Saves one worker's edge histories, and copies them to the other workers.
+
+    Args:
+        workers: Reaches the other workers; None if there are none.
+    """
 
     def __init__(self, table: Table, file: Path, workers: Workers | None) -> None:
         self._table = table
@@ -64,7 +68,7 @@ class HistoryKeeper:
         return bool(saved)
 
     def respond(self, histories: list[SavedHistory]) -> bool:
-        """Handle COPY_HISTORIES."""
+        """Restore the histories that a worker has sent with COPY_HISTORIES."""
         for saved in histories[: limits.HISTORIES_SHARED_MAX]:
             self._table.restore(saved)
         return True

@@ -35,14 +35,19 @@ class Level(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return value >= max(SURGE_FACTOR * self.usual, self.usual + added_min)
 
     def plus(self, other: Level) -> Level:
-        """Return the sum with what another worker knows."""
+        """Return the sum of this level and another worker's."""
         since = min(self.since or other.since, other.since or self.since)
         return Level(
             self.usual + other.usual, since, self.peak + other.peak, max(self.peak_at, other.peak_at)
         )
 
     def after(self, value: float, added_min: float, start: float, end: float, age_s: float) -> Level:
-        """Return the level after a period with a mean `value`. `age_s` is the time since the first period began."""
+        """Return the level after one more period.
+
+        Args:
+            value: The mean during that period.
+            age_s: The time since the first period began.
+        """
         weight = min((end - start) / min(age_s, _MEMORY_S), 1.0)
         if weight == 1.0 or not self.is_exceeded_by(value, added_min):
             return Level(self.usual + weight * (value - self.usual))
@@ -58,12 +63,12 @@ class Load(msgspec.Struct, array_like=True, frozen=True, gc=False):
     active: Level = Level()
 
     def plus(self, other: Load | None) -> Load:
-        """Return the sum with what another worker knows."""
+        """Return the sum of this load and another worker's."""
         return self if other is None else Load(self.rate.plus(other.rate), self.active.plus(other.active))
 
 
 class LoadMeter:
-    """Adds up the reports of an edge's proxies.
+    """Measures an edge's usual call rate and open connections from its proxies' reports.
 
     Attributes:
         load: None until the first period has ended.

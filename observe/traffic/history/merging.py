@@ -72,7 +72,7 @@ def _as_requested(edge: Edge, values: Values) -> list[Edge]:
 
 
 def _without_copies(histories: list[History]) -> list[History]:
-    """Return the newest history of each origin, and those that have gone on beside it with episodes of their own."""
+    """Deduplicate copied histories: keep the newest of each origin, and those that were continued separately."""
     if len(histories) < 2:
         return histories
     newest: dict[float, History] = {}
@@ -119,7 +119,7 @@ def _is_open(episode: Episode) -> bool:
 
 
 def _last_calls(values: Values, histories: Sequence[History]) -> Values | None:
-    """Return `values` with the counts of the last calls instead of the window's; None unless they are more."""
+    """Return an edge's statistics with its last calls in place of the window's; None unless those are more numerous."""
     parts = [history.last_calls for history in histories if history.last_calls is not None]
     if not parts or sum(map(_activity, parts)) <= _activity(values):
         return None

@@ -20,7 +20,7 @@ _ALPHA = 0.01
 def narrow_to_callers(
     evidence: Evidence, edge: Edge, failure: Failure, cause: ProbableCause
 ) -> ProbableCause:
-    """Return a cause that names the calling instances, if a failure spares their siblings; else `cause` itself."""
+    """Return a cause that names the calling instances, if only some of them have a failure; else the given cause."""
     source, target = edge
     if target.kind == INBOUND or not (callers := _affected_callers(evidence, edge, failure.reason)):
         return cause

@@ -52,7 +52,7 @@ def while_connecting(symptom: Symptom) -> Symptom | None:
 
 
 def undelivered(symptom: Symptom) -> ProbableCause | None:
-    """Return a cause if calls without a response have not failed at the destination's proxy; None if unknown."""
+    """Return a cause if unanswered calls never reached the destination's proxy, or it is down; None if unknown."""
     evidence, failure = symptom.evidence, symptom.failure
     is_direct = not (failure.via or symptom.is_external or symptom.crosses_zones)
     if failure.seen_by != CALLER or symptom.target.kind == INBOUND or not is_direct:

@@ -1,4 +1,4 @@
-"""Tell calls that have taken the place of successes from those that only come on top. Pure (ADR 205).
+"""Distinguish bad calls that have replaced successes from those that are merely additional traffic. Pure (ADR 205).
 
 A healthy service has 404s, redirects, expired tokens and clients that leave. A crawler can raise their share at will,
 but takes no success away. So they only count as far as the successes have fallen, both in share and in rate.
@@ -20,7 +20,7 @@ from observe.traffic.comparison import (
     compare_with_limit,
 )
 
-# Successes count as halved from this part of the reference on. One bad instance of two leaves about 0.5.
+# Successes count as halved at or below this fraction of the reference. One bad instance of two leaves about 0.5.
 HALVED = 0.6
 # The lost successes must account for this part of the additional bad calls.
 _DISPLACED = 0.6
@@ -39,7 +39,13 @@ Harm = Literal["error", "warning", "unknown"] | None
 
 
 class Split(NamedTuple):
-    """The numbers of calls during a period: with one symptom (`bad`), successful (`good`), and all (`calls`)."""
+    """The call counts of a period, split by one symptom.
+
+    Attributes:
+        bad: The calls with the symptom.
+        good: The successful calls.
+        calls: All calls.
+    """
 
     bad: float
     good: float
@@ -48,7 +54,7 @@ class Split(NamedTuple):
 
     @property
     def proportion(self) -> Proportion:
-        """The bad calls among all. If another fault ends the successes, the usual noise is no larger a share."""
+        """The bad calls among all calls. Its share does not grow if another problem makes the successes fail."""
         return Proportion(self.bad, self.calls)
 
     @property
@@ -80,7 +86,7 @@ def splits_of(flow: Flow, measure: Measure) -> tuple[Split, Split]:
 
 
 def alpha_for(baseline: Split, alpha: float = ALPHA) -> float:
-    """Return the significance level for a symptom: `alpha` if a baseline has it, and else a more lenient one."""
+    """Return the significance level for a symptom: the given one, or a laxer one if it is absent from the baseline."""
     # The strict level is for a constant background, which has a chance of a false alarm in every window.
     return alpha if baseline.bad else max(alpha, _ALPHA_OF_NEW)
 
@@ -122,7 +128,7 @@ def has_displaced(now: Split, before: Split) -> bool:
     """Return whether the bad calls per second have risen at the expense of the good ones."""
     gained = now.bad_rate.per_second - before.bad_rate.per_second
     if gained <= before.bad_rate.per_second / 2:
-        return False  # the users have gone to bed, and the crawlers have not
+        return False  # user traffic has dropped, as at night, while crawler traffic has not
     has_risen = compare_rates(before.bad_rate, now.bad_rate, ANY_FALL, _ALPHA_OF_RATE).is_worse
     if before.bad and not has_risen:
         return False  # the few calls of a crawler vary by chance

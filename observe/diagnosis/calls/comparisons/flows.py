@@ -48,7 +48,7 @@ class Flow:
 
     @cached_property
     def _current(self) -> list[Values]:
-        """The edges, except those whose last calls stand in for the window although the calls have moved on."""
+        """The edges' values, except for past calls on edges whose traffic has since moved to another edge."""
         edges = [self.evidence.traffic.edges[edge] for edge in self.edges]
         newest = max(edges, key=lambda values: values.last_seen)
         start = newest.last_seen - max(self.evidence.window_s, newest.duration_s)

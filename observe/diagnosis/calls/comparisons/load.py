@@ -1,4 +1,4 @@
-"""Say whose calls, retries or connections rose when a problem began. Pure (ADR 252)."""
+"""Find the callers whose calls, retries or connections surged when a problem began. Pure (ADR 252)."""
 
 from __future__ import annotations
 
@@ -37,7 +37,12 @@ _Service = tuple[str, str]
 
 
 class _Surge(NamedTuple):
-    """A clause for the detail of a problem, and one for its remedy; the latter is "" if the surge is no suspect."""
+    """The description of a load surge.
+
+    Attributes:
+        evidence: A clause for the problem's detail.
+        remedy: A clause for its remedy; "" if the surge is not a suspected cause.
+    """
 
     evidence: str
     remedy: str

@@ -62,13 +62,16 @@ class Instance(NamedTuple):
 
 
 class Outliers(NamedTuple):
-    """The instances that are worse than their siblings, and the harm at the worst of them."""
+    """The instances that do worse than the others of their service, and the severity at the worst of them."""
 
     instances: Sequence[Instance] = ()
     harm: Harm = None
 
     def name_in(self, cause: ProbableCause) -> None:
-        """Let a cause name these instances, if there are any, and suspect their changes."""
+        """Name these instances in a cause.
+
+        Unless it lies in the configuration, restrict its suspected changes to them.
+        """
         if not self.instances:
             return
         dataplanes = [instance.dataplane for instance in self.instances]
@@ -176,7 +179,7 @@ def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float, *, is_
     busiest = evidence.once(
         ("busiest", edge[1]),
         lambda: max(
-            (each.sample for each in instances.values()), key=lambda s: s.successes, default=Sample()
+            (instance.sample for instance in instances.values()), key=lambda s: s.successes, default=Sample()
         ),
     )
     served = instances[name].sample.successes if name in instances else 0.0
@@ -238,7 +241,7 @@ def _versions(dataplane: Resource) -> set[str]:
 
 
 def bystanders(evidence: Evidence, edge: Edge, failed: Mapping[str, float]) -> set[str]:
-    """Return the instances at which one kind of failure is only the background to that at a far worse instance.
+    """Return the instances whose failures of one kind are negligible compared with those of the worst instance.
 
     Args:
         failed: The number of these failures at each instance.

@@ -88,7 +88,7 @@ def _unexplained(symptom: Symptom) -> ProbableCause:
 def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
     service = symptom.service
     if symptom.is_external:
-        return _egress_down(symptom) or _taken_out(symptom) or _unresolved_name(symptom)
+        return _egress_down(symptom) or _all_ejected(symptom) or _unresolved_name(symptom)
     if cause := missing_ingress(symptom):
         return cause
     if service is None or (service.status == "empty" and not symptom.is_remote):
@@ -100,16 +100,18 @@ def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
             cause.suspects = any_of(cause.suspects, of_routes_to(symptom))
         return cause
     elsewhere = [
-        each for each in symptom.evidence.services(service.mesh, service.name) if each.role == "service"
+        namesake
+        for namesake in symptom.evidence.services(service.mesh, service.name)
+        if namesake.role == "service"
     ]
     if service.status in ("offline", "empty") or (
-        service.role == "multizone" and all(each.status in ("offline", "empty") for each in elsewhere)
+        service.role == "multizone" and all(namesake.status in ("offline", "empty") for namesake in elsewhere)
     ):
         where = f" in zone {service.zone}" if symptom.is_remote else ""
         return ProbableCause(symptom.problem("no-healthy-endpoint", f"has no healthy endpoint{where}", ""))
     if symptom.is_remote or service.role == "multizone":
-        return _taken_out(symptom) if service.role == "multizone" else _zone_unreachable(symptom)
-    return _empty_subset(symptom) or _taken_out(symptom)
+        return _all_ejected(symptom) if service.role == "multizone" else _zone_unreachable(symptom)
+    return _empty_subset(symptom) or _all_ejected(symptom)
 
 
 def of_routes_to(symptom: Symptom) -> Suspects:
@@ -131,13 +133,17 @@ def _empty_subset(symptom: Symptom) -> ProbableCause | None:
         if ref.get("name") == name and ref.get("tags")
     ]
     for caller in symptom.callers[:1]:
-        subsets += [(caller, each.tags) for each in caller.spec.networking.outbound if each.service == name]
-    serving = [set(each.tags) for each in evidence.instances(symptom.service) if each.serves(name)]
+        subsets += [
+            (caller, outbound.tags)
+            for outbound in caller.spec.networking.outbound
+            if outbound.service == name
+        ]
+    serving = [set(proxy.tags) for proxy in evidence.instances(symptom.service) if proxy.serves(name)]
     for author, tags in subsets:
         wanted = sorted(f"{tag}={value}" for tag, value in tags.items() if tag != SERVICE_TAG)
-        if wanted and not any(each.issuperset(wanted) for each in serving):
+        if wanted and not any(instance_tags.issuperset(wanted) for instance_tags in serving):
             present = sorted(
-                {tag for each in serving for tag in each if tag.partition("=")[0] in tags}
+                {tag for instance_tags in serving for tag in instance_tags if tag.partition("=")[0] in tags}
                 - {f"{SERVICE_TAG}={name}"}
             )
             message = f"has no instance with {', '.join(wanted)}, to which {named(author)} sends calls"
@@ -151,7 +157,7 @@ def _empty_subset(symptom: Symptom) -> ProbableCause | None:
     return None
 
 
-def _taken_out(symptom: Symptom) -> ProbableCause | None:
+def _all_ejected(symptom: Symptom) -> ProbableCause | None:
     """Return a cause if the caller's health checks or outlier detection may have removed all endpoints, or None."""
     for kind, path, code, message in (
         (
@@ -220,17 +226,17 @@ def _egress_down(symptom: Symptom) -> ProbableCause | None:
     is_gone = (
         failure.reason == Reason.NO_ENDPOINTS
         and is_needed
-        and all(each.status == "offline" for each in egresses)
+        and all(egress.status == "offline" for egress in egresses)
     )
     if not egresses or not (is_dialled or is_gone):
         return None
     subject = "Zone", "", evidence.zone, evidence.zone
-    names = tuple(each.name for each in egresses if each.status == "offline") or (failure.instance,)
+    names = tuple(egress.name for egress in egresses if egress.status == "offline") or (failure.instance,)
     problem = diagnostic(
         "egress-down", subject, "has an egress that cannot be reached", describe(failure), "", names
     )
     return ProbableCause(
-        problem, of_resources(*(evidence.resource(each).key for each in egresses)), is_configured=True
+        problem, of_resources(*(evidence.resource(egress).key for egress in egresses)), is_configured=True
     )
 
 
@@ -238,7 +244,8 @@ def _endpoints(symptom: Symptom) -> list[tuple[str, int]]:
     service = symptom.service
     resource = symptom.evidence.view.get(service.type, service.mesh, service.resource) if service else None
     return [
-        (each.address, each.port) for each in getattr(resource and resource.spec, "endpoints", None) or ()
+        (endpoint.address, endpoint.port)
+        for endpoint in getattr(resource and resource.spec, "endpoints", None) or ()
     ]
 
 
@@ -314,8 +321,8 @@ def _denied(symptom: Symptom) -> ProbableCause:
     detail, covers = describe(symptom.failure), set[ResourceKey]()
     for policy in () if symptom.failure.policy else policies:
         words = {
-            each.rpartition("/")[2]
-            for each in _strings(item_of(policy).spec.get("from") or item_of(policy).spec.get("rules"))
+            text.rpartition("/")[2]
+            for text in _strings(item_of(policy).spec.get("from") or item_of(policy).spec.get("rules"))
         }
         typos = (
             word
@@ -329,7 +336,11 @@ def _denied(symptom: Symptom) -> ProbableCause:
     if not symptom.failure.policy and revoked_instances(evidence.view, mesh):
         detail += "; the caller may also be a revoked instance, which no permission admits"
     suspects = evidence.of_policies([PERMISSION], symptom.servers or symptom.callers)
-    if denying := [each.key for each in policies if symptom.failure.policy in (each.name, each.display_name)]:
+    if denying := [
+        permission.key
+        for permission in policies
+        if symptom.failure.policy in (permission.name, permission.display_name)
+    ]:
         suspects = of_resources(*denying)
     return ProbableCause(
         symptom.problem("permission-denied", "is denying calls", detail), suspects, True, covers=covers
@@ -353,7 +364,7 @@ def _of_instance(code: str, message: str) -> Callable[[Symptom], ProbableCause |
             return _unreachable_outside(symptom)
         # Only the destination's proxy knows whether a response was the application's. Its report is yet to come.
         is_unconfirmed = symptom.failure.seen_by == CALLER and code != "wrong-protocol"
-        if is_unconfirmed and any(symptom.evidence.reports_reasons(each.key) for each in symptom.servers):
+        if is_unconfirmed and any(symptom.evidence.reports_reasons(server.key) for server in symptom.servers):
             cause = _unexplained(symptom)
             cause.is_unconfirmed = True
             return cause
@@ -400,7 +411,10 @@ def _rate_limited(symptom: Symptom) -> ProbableCause:
 
 def _of_opa(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
     def rule(symptom: Symptom) -> ProbableCause:
-        proxies = [*symptom.servers, *(each for each in symptom.callers if each.spec.networking.gateway)]
+        proxies = [
+            *symptom.servers,
+            *(caller for caller in symptom.callers if caller.spec.networking.gateway),
+        ]
         names = " and ".join(map(named, symptom.evidence.policies("MeshOPA", proxies)[:3])) or "a MeshOPA"
         suspects = symptom.evidence.of_policies(["MeshOPA"], proxies)
         return ProbableCause(symptom.problem(code, message.format(names)), suspects, is_configured=True)

@@ -48,7 +48,7 @@ from xds.model.inputs.protocols import service_protocol
 from xds.model.routes import CATCH_ALL
 
 Json = Mapping[str, Any]
-# For so long after its last call, a destination or a gateway counts as being in use.
+# A destination or gateway counts as in use for this long after its last call.
 WANTED_S = 900.0
 DRAINED_S = 120.0  # for so long, the open connections of a listener that was removed may still carry calls
 
@@ -87,7 +87,7 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
             yield _uncounted(
                 ProbableCause(problem, suspects, is_configured=True, covers={dataplane.key}), source, target
             )
-    for source, target in _edges(each for each in seen.items() if evidence.service(each[0]) is None):
+    for source, target in _edges(entry for entry in seen.items() if evidence.service(entry[0]) is None):
         if _is_looked_up(evidence, source, target):
             yield _uncounted(without_instances(evidence, target), source, target)
     yield from _closed_gateways(evidence, seen)
@@ -111,9 +111,10 @@ def _is_missing_for_global(
     ref = outbound.backend_ref
     zones = ("", dataplane.zone) if ref is not None and ref.name else None
     return bool(target.port) or not any(
-        each.mesh == target.mesh and target.name in (each.name, each.name.partition(".")[0], each.resource)
-        for each in evidence.topology.services
-        if zones is None or each.zone in zones
+        service.mesh == target.mesh
+        and target.name in (service.name, service.name.partition(".")[0], service.resource)
+        for service in evidence.topology.services
+        if zones is None or service.zone in zones
     )
 
 
@@ -133,18 +134,20 @@ def _closed_gateways(
     }
     for source in sorted(used):
         dataplanes = evidence.callers(source)
-        proxies = (proxy_in(evidence.view, each) for each in dataplanes)
-        if dataplanes and all(each.gateway == "BUILTIN" and each.gateway_meta is None for each in proxies):
+        proxies = (proxy_in(evidence.view, dataplane) for dataplane in dataplanes)
+        if dataplanes and all(proxy.gateway == "BUILTIN" and proxy.gateway_meta is None for proxy in proxies):
             subject = "Service", source.mesh, source.name, evidence.zone or dataplanes[0].zone
             message = "refuses all connections, because no MeshGateway selects its proxies"
-            names = tuple(each.display_name for each in dataplanes)
-            routes = (each for kind in ROUTE_KINDS for each in evidence.view.list(kind, source.mesh))
+            names = tuple(dataplane.display_name for dataplane in dataplanes)
+            routes = (route for kind in ROUTE_KINDS for route in evidence.view.list(kind, source.mesh))
             yield ProbableCause(
                 diagnostic("gateway-closed", subject, message, "", source.name, names),
-                any_of(of_resources(*(each.key for each in dataplanes)), _of_gateway(dataplanes[0])),
+                any_of(
+                    of_resources(*(dataplane.key for dataplane in dataplanes)), _of_gateway(dataplanes[0])
+                ),
                 is_configured=True,
                 is_counted=False,
-                covers={each.key for each in routes if target_of(item_of(each))["kind"] == "MeshGateway"},
+                covers={route.key for route in routes if target_of(item_of(route))["kind"] == "MeshGateway"},
             )
 
 
@@ -201,13 +204,15 @@ def _removed_outbounds(
         if change.actor.startswith("proxy ") or proxy.status == "offline":
             continue
         dataplane, source = evidence.resource(proxy), Source(proxy.mesh, proxy.caller)
-        ports = {each.port for each in dataplane.spec.networking.outbound}
+        ports = {current.port for current in dataplane.spec.networking.outbound}
         for outbound in (
-            each for each in noted.versions[0].spec.networking.outbound if each.port not in ports
+            former for former in noted.versions[0].spec.networking.outbound if former.port not in ports
         ):
             target, fault = _resolve(evidence, dataplane, outbound)
             name = service_name(target)
-            times = (callers.get(source, 0.0) for each, callers in seen.items() if service_name(each) == name)
+            times = (
+                callers.get(source, 0.0) for called, callers in seen.items() if service_name(called) == name
+            )
             last_seen = max(times, default=0.0)
             was_used = -evidence.lag_s / 2 < last_seen - noted.time_s < DRAINED_S
             if fault or not was_used or now < last_seen + evidence.lag_s or _has_restarted(evidence, noted):
@@ -222,7 +227,7 @@ def _removed_outbounds(
 def _has_restarted(evidence: Evidence, noted: Noted) -> bool:
     """Return whether a proxy has restarted since a change to its Dataplane, perhaps with another application."""
     later = evidence.newest_changes(noted.time_s)
-    return any(each.key == noted.key and each.change.action == "joined" for each in later)
+    return any(entry.key == noted.key and entry.change.action == "joined" for entry in later)
 
 
 def _of_gateway(dataplane: Resource) -> Suspects:
@@ -232,8 +237,8 @@ def _of_gateway(dataplane: Resource) -> Suspects:
         noted.key[:2] == ("MeshGateway", dataplane.mesh)
         and any(
             has_tags(selector.match or {}, tags)
-            for each in noted.versions
-            for selector in each.spec.selectors
+            for gateway in noted.versions
+            for selector in gateway.spec.selectors
         )
     )
 
@@ -265,7 +270,7 @@ def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
 
 
 def _is_looked_up(evidence: Evidence, source: Source, target: Target) -> bool:
-    """Return whether a caller keeps looking up a service's host name in vain."""
+    """Return whether a caller's DNS lookups of a service's host name keep failing."""
     proxies = (evidence.topology.proxies[dataplane.key] for dataplane in evidence.callers(source))
     return any(proxy.unknown_name.startswith(f"{service_name(target)}.") for proxy in proxies)
 
@@ -342,11 +347,11 @@ def _declared(
                 others.pop()
             others.append(dataplane)
     return {
-        (source, repr((zone, each.backend_ref or each.tags))): (dataplane, each)
+        (source, repr((zone, outbound.backend_ref or outbound.tags))): (dataplane, outbound)
         for (source, zone), dataplanes in declaring.items()
         for dataplane in dataplanes
-        for each in dataplane.spec.networking.outbound
-        if (each.tags or {}).get(MESH, source.mesh) == source.mesh
+        for outbound in dataplane.spec.networking.outbound
+        if (outbound.tags or {}).get(MESH, source.mesh) == source.mesh
     }
 
 
@@ -373,10 +378,14 @@ def _resolve(evidence: Evidence, dataplane: Resource, outbound: Outbound) -> tup
 
 
 def _fault(evidence: Evidence, mesh: str, ref: Json, services: Sequence[Resource]) -> str:
-    """Return why a backendRef's service or port does not exist, or "". `services` are the resources it resolves to."""
+    """Return why a backendRef's service or port does not exist, or "".
+
+    Args:
+        services: The resources to which the reference resolves.
+    """
     kind, labels, name = ref["kind"], ref.get("labels") or {}, _name_in(ref)
     if not services:
-        if kind == "MeshService" and any(not each.type for each in evidence.services(mesh, name)):
+        if kind == "MeshService" and any(not namesake.type for namesake in evidence.services(mesh, name)):
             return f"there is no MeshService {name}, only a service with that tag, which is referred to without a port"
         what = f"with the labels {_pairs(labels)}" if labels else name
         return f"there is no {kind} {what}{evidence.did_you_mean(mesh, name)}"
@@ -404,8 +413,8 @@ def route_rules(evidence: Evidence, source: Source, target: Target) -> Iterator[
         # The rules of TCP routes are merged into one list of backends.
         rules = setting.value if kind == "MeshHTTPRoute" else [{"default": {"backendRefs": setting.value}}]
         routes = evidence.policies(kind, evidence.callers(source))
-        for rule in (each for each in rules if isinstance(each, Mapping)):
-            authors = (each for each in routes if _refs(rule) in map(_refs, _rules(each)))
+        for rule in (entry for entry in rules if isinstance(entry, Mapping)):
+            authors = (route for route in routes if _refs(rule) in map(_refs, _rules(route)))
             yield next(authors, setting.policy), rule
 
 
@@ -436,7 +445,9 @@ def _is_catch_all(route: Resource, rule: Json) -> bool:
 
 def routed_to(reader: Reader, mesh: str, service: str) -> set[str]:
     """Return the names of the backends to which routes send calls to a service. An empty `mesh` means all meshes."""
-    routes = (each for kind in ROUTE_KINDS for each in reader.list(kind) if mesh in ("", each.mesh))
+    routes = (
+        resource for kind in ROUTE_KINDS for resource in reader.list(kind) if mesh in ("", resource.mesh)
+    )
     backends: set[str] = set()
     for route in routes:
         for entry in item_of(route).spec.get("to") or ():
@@ -460,7 +471,7 @@ def _name_in(ref: Json) -> str:
 
 def backends_of(rule: Json) -> list[Json]:
     """Return the backends of a route's rule that get a share of its calls."""
-    return [each for each in _refs(rule) if each.get("weight", 1)]
+    return [ref for ref in _refs(rule) if ref.get("weight", 1)]
 
 
 def _refs(rule: Json) -> list[Json]:
@@ -474,7 +485,7 @@ def _rules(route: Resource) -> Iterator[Json]:
 def _routes_with_missing_backends(evidence: Evidence) -> Mapping[str, set[str]]:
     """Map each mesh to the destinations that have a route rule without a usable backend. "" means any destination."""
     suspected: dict[str, set[str]] = defaultdict(set)
-    for route in (each for kind in ROUTE_KINDS for each in evidence.view.list(kind)):
+    for route in (resource for kind in ROUTE_KINDS for resource in evidence.view.list(kind)):
         for entry in item_of(route).spec.get("to") or ():
             if any(_missing_backends(evidence, route, rule) for rule in entry.get("rules") or ()):
                 suspected[route.mesh].add(_name_in(entry["targetRef"]))
@@ -483,7 +494,10 @@ def _routes_with_missing_backends(evidence: Evidence) -> Mapping[str, set[str]]:
 
 def _missing_backends(evidence: Evidence, route: Resource, rule: Json) -> str:
     """Return why a route rule has no usable backend, or "" if it has one, which then gets all the traffic."""
-    if any(each["type"] == "RequestRedirect" for each in (rule.get("default") or {}).get("filters") or ()):
+    if any(
+        route_filter["type"] == "RequestRedirect"
+        for route_filter in (rule.get("default") or {}).get("filters") or ()
+    ):
         return ""
     if _refs(rule) and not backends_of(rule):
         return "all backends of a rule have the weight 0"
@@ -503,11 +517,13 @@ def _missing_backends(evidence: Evidence, route: Resource, rule: Json) -> str:
         candidates = resolve_backend(
             evidence.view, item_of(route).meta, {**ref, "sectionName": ""}, evidence.zone
         )
-        services = [service for each in candidates if (service := evidence.view.get(*each.meta.key))]
+        services = [
+            service for candidate in candidates if (service := evidence.view.get(*candidate.meta.key))
+        ]
         port = ref.get("port") or 0
         targets = (
-            Target(each.kind, each.mesh, each.display_name, each.namespace, port, each.zone)
-            for each in services
+            Target(backend.kind, backend.mesh, backend.display_name, backend.namespace, port, backend.zone)
+            for backend in services
         )
         faults.append(_fault(evidence, route.mesh, ref, services) or min(map(of_protocol, targets)))
     return faults[0] if faults and all(faults) else ""

@@ -67,7 +67,7 @@ def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
             slow = slower_than(pooled(outliers.instances).buckets, SLOW_MS)
             message = "has instances that respond much more slowly than the others"
             detail = f"{slow.share:.0%} of their calls take over {format_latency(SLOW_MS)}"
-            cause = _in_destination(symptom, message, [each.dataplane for each in outliers.instances])
+            cause = _in_destination(symptom, message, [instance.dataplane for instance in outliers.instances])
             outliers.name_in(cause)
         elif limit_ms := _exceeded_ms(flow.now, flow.before):
             slow = slower_than(flow.now.buckets, limit_ms)
@@ -78,7 +78,7 @@ def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
             cause = _locate(symptom, slow.events, limit_ms)
         elif share := _lasting_delay_share(symptom):
             detail = f"{share:.0%} of the calls take over {format_latency(SLOW_MS)}"
-            cause = _on_the_way(symptom)
+            cause = _delay_between_proxies(symptom)
         else:
             continue
         cause.problem = replace(cause.problem, severity="warning", detail=detail)
@@ -101,12 +101,16 @@ def _timed_edges(evidence: Evidence) -> Iterator[tuple[Edge, Values]]:
 
 
 def overdue(symptom: Symptom, code: str, message: str) -> ProbableCause:
-    """Return the cause of calls that got no response in time. It has `code` if the application is at fault."""
+    """Return the cause of calls that got no response in time.
+
+    Args:
+        code: The diagnostic code to use if the application is at fault.
+    """
     return _injected_delay(symptom, symptom.servers) or undelivered(symptom) or symptom.waited(code, message)
 
 
 def _exceeded_ms(now: Sample, before: Sample) -> float:
-    """Return a latency that far more calls exceed than before, or 0. Long polls that come on top do not count."""
+    """Return a latency in ms that far more calls exceed than before, or 0. Additional long polls do not count."""
     found = compare_latencies(now.buckets, _of_successes(before), _SLOWDOWNS)
     if found.is_worse:
         limit_ms = float(found.subject)
@@ -166,7 +170,7 @@ def _locate(symptom: Symptom, slow: float, limit_ms: float) -> ProbableCause:
     evidence = symptom.evidence
     instances = instances_of(evidence, (symptom.source, symptom.target)).values()
     # An instance that accounts for half of the time is at fault.
-    slow_at = [(each, slower_than(each.sample.buckets, limit_ms / 2).events) for each in instances]
+    slow_at = [(server, slower_than(server.sample.buckets, limit_ms / 2).events) for server in instances]
     received = Rate(sum(count for _, count in slow_at), evidence.window_s)
     is_on_the_way = (
         _is_timed_by_servers(symptom)
@@ -176,7 +180,7 @@ def _locate(symptom: Symptom, slow: float, limit_ms: float) -> ProbableCause:
         cause = _in_destination(symptom, "responds much more slowly than usual", symptom.servers)
         Outliers([instance for instance, count in slow_at if count]).name_in(cause)
         return cause
-    return _on_the_way(symptom)
+    return _delay_between_proxies(symptom)
 
 
 def _is_timed_by_servers(symptom: Symptom) -> bool:
@@ -203,7 +207,7 @@ def _lasting_delay_share(symptom: Symptom) -> float:
     return 0.0
 
 
-def _on_the_way(symptom: Symptom) -> ProbableCause:
+def _delay_between_proxies(symptom: Symptom) -> ProbableCause:
     problem = symptom.problem(
         "slow-network", "responds quickly, but its calls are delayed between the proxies"
     )

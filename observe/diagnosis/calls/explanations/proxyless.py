@@ -24,7 +24,7 @@ def proxyless_closed(symptom: Symptom) -> ProbableCause | None:
     failure = symptom.failure
     if failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR) and failure.grpc_status != _PERMISSION_DENIED:
         return None
-    servers = [each for each in symptom.servers[:1] if is_proxyless(each.labels)]
+    servers = [server for server in symptom.servers[:1] if is_proxyless(server.labels)]
     if not servers:
         return None
     evidence = symptom.evidence

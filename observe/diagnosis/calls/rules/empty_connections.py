@@ -53,7 +53,10 @@ def _at_caller(evidence: Evidence, edge: Edge, values: Values) -> Iterator[Proba
 
 
 def _at_instances(evidence: Evidence, edge: Edge, values: Values) -> Iterator[ProbableCause]:
-    """The caller's proxy passes TCP on, for example because only some instances declare HTTP."""
+    """Yield a cause for each instance whose HTTP inbound receives only connections without a request.
+
+    The caller's proxy forwards plain TCP here, for example because only some instances declare HTTP.
+    """
     for inbound, received in inbounds_of(evidence, edge).items():
         if received.rate or not received.empty_rate or Flow(evidence, [inbound]).before.calls:
             continue

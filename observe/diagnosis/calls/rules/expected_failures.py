@@ -1,4 +1,4 @@
-"""Judge the failures that a healthy mesh has, too: a policy does its job, or a client errs. Pure (ADR 206)."""
+"""Rate the failures that a healthy mesh also has: rejections by a policy, and client errors. Pure (ADR 206)."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | No
 
 
 def _has_halved_successes(now: Split) -> bool:
-    """Return whether about half of the calls or more have failed, and too many for the bad luck of a small share."""
+    """Return whether about half of the calls or more have failed, and enough of them to rule out chance."""
     return now.proportion.share >= 1 - HALVED and now.bad >= _ABORTS_MIN
 
 

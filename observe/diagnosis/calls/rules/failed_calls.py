@@ -85,8 +85,14 @@ def _of_edge(
     """
     if evidence.profiles.for_edge(edge, values).tolerates(values, duration_s(evidence, values)):
         return
-    shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
-    shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
+    shares = [
+        (failure_kind, Rates(total, rate, 0.0))
+        for failure_kind, rate in values.failures[:FAILURES_PER_EDGE_MAX]
+    ]
+    shares += [
+        (failure_kind, Rates(total, 0.0, rate))
+        for failure_kind, rate in values.retried[:FAILURES_PER_EDGE_MAX]
+    ]
     shares = _without_background(evidence, edge, shares)
     outliers = _outliers(evidence, edge, values, shares)
     for failure, rates in shares:
@@ -181,10 +187,12 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
         return False  # both ends have long reported these calls
     recently = evidence.traffic.now - evidence.lag_s
     has_changed = values.errors_resumed > recently or values.last_seen > values.last_error
-    if failing := [each for each in inbounds if each.failures]:
-        has_recovered = all(_has_ended(evidence, each) and not is_ongoing(each.episodes) for each in failing)
+    if failing := [inbound for inbound in inbounds if inbound.failures]:
+        has_recovered = all(
+            _has_ended(evidence, inbound) and not is_ongoing(inbound.episodes) for inbound in failing
+        )
         return has_changed and has_recovered and cause.problem.code in PASSED_ON
-    has_left_window = any(each.last_error > recently - evidence.window_s for each in inbounds)
+    has_left_window = any(inbound.last_error > recently - evidence.window_s for inbound in inbounds)
     return cause.is_unconfirmed and (has_changed or has_left_window)
 
 

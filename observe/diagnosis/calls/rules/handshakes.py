@@ -79,7 +79,7 @@ def _severity(evidence: Evidence, edge: Edge) -> Severity | None:
     refused = flow.count_now(failing_for(Reason.CERTIFICATE_REFUSED))
     if Split(refused, 0.0, refused, now.duration_s).is_mostly_bad:
         return "error"
-    # Nor do they know a host name.
+    # Scanners do not know a valid host name either.
     named = now.bad - flow.count_now(failing_for(Reason.HANDSHAKE_FAILED))
     has_worked = before.good > before.bad
     if (has_worked and round(named) > 1) or Split(named, 0.0, named, now.duration_s).is_mostly_bad:

@@ -1,4 +1,4 @@
-"""Find successes that have given way to outcomes that no proxy counts as failures. Pure (ADR 205)."""
+"""Find successes that have turned into 4xx, redirects or missing responses, which are not failures. Pure (ADR 205)."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def piled_up_connections(evidence: Evidence) -> Iterator[ProbableCause]:
 
 
 def _if_mostly_refused(symptom: Symptom) -> Severity | None:
-    """Judge refusals that have displaced no known successes, such as those of a service that has never worked."""
+    """Return the severity of 4xx responses that replaced no known successes, as for a service that has never worked."""
     edge = symptom.source, symptom.target
     now, before = splits_of(flow_of(symptom.evidence, edge), _refused_rate)
     if _is_denied_elsewhere(symptom):
@@ -116,7 +116,7 @@ def _if_mostly_refused(symptom: Symptom) -> Severity | None:
 
 
 def _is_denied_elsewhere(symptom: Symptom) -> bool:
-    """Return whether another zone has responded to all calls of a service as a proxy does that denies it."""
+    """Return whether a service's calls to another zone get 403 or PERMISSION_DENIED, with no known success."""
     if not (symptom.is_remote and symptom.evidence.zone and symptom.source.kind == "Service"):
         return False
     failure = symptom.failure
