@@ -165,10 +165,7 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["dataplaneConfig"] = redirection_of(options)
     if options.cache_dir is not None or can_read_token(envoy_version):
         request["features"].append(RENEWAL_FEATURE)
-    if options.redirection is not None and host_status.path().exists():
-        request["features"].append(PORT_PROBES_FEATURE)
-    if can_cap_rto():
-        request["features"].append(RTO_MAX_FEATURE)
+    request["features"] += _host_features(options)
     if options.in_pod:
         request["features"] += (BALANCED_FEATURE, LINGERING_FEATURE)
     if options.otel:
@@ -195,6 +192,14 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
     features = dict.fromkeys(request["features"], True) | dict(options.features)
     request["features"] = [name for name, is_announced in features.items() if is_announced]
     return request
+
+
+def _host_features(options: Options) -> Iterator[str]:
+    """Yield the features that depend on the host's reconciler and kernel."""
+    if options.redirection is not None and host_status.path().exists():
+        yield PORT_PROBES_FEATURE
+    if can_cap_rto():
+        yield RTO_MAX_FEATURE
 
 
 def redirection_of(options: Options) -> dict[str, Any]:
@@ -285,7 +290,9 @@ async def _from_any(
                 return await ask(context, address)
             except (Failed, _Retry, _WrongPort) as error:
                 errors[address] = error
-        reasons = [f"{address}: {failure or type(failure).__name__}" for address, failure in errors.items()]
+        reasons = [
+            f"{address}: {str(failure) or type(failure).__name__}" for address, failure in errors.items()
+        ]
         is_unverified = all(
             isinstance(failure.__cause__, ssl.SSLCertVerificationError) for failure in errors.values()
         )
