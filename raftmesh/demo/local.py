@@ -16,6 +16,9 @@ from raftmesh.demo.cluster import HOST, ZONE_PORTS, Cluster, Replica
 from raftmesh.demo.processes import Process, stop_all
 from raftmesh.demo.proxies import MESH, Service, make_service, mesh_service
 
+# Marks a directory that a demo has created, and that the next one may replace.
+MARKER = ".raftmesh-demo"
+
 
 class UpError(Exception):
     """The mesh cannot be started; the message says what to change."""
@@ -55,6 +58,7 @@ def make_directory(directory: Path, *, keep: bool = False) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # it contains the private key of a CA
         if directory.lstat().st_uid != os.geteuid() or directory.stat().st_uid != os.geteuid():
             raise PermissionError(errno.EACCES, "it belongs to another user", str(directory))
+        (directory / MARKER).touch()
         (directory / "logs").mkdir(exist_ok=True)
     except OSError as error:
         raise UpError(

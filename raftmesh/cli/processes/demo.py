@@ -130,6 +130,10 @@ async def show_traffic(mesh: Demo, replicas: Sequence[Replica]) -> None:
             await asyncio.sleep(LINE_EVERY_S)
             line = traffic.tally.line(time.monotonic())
             write_raw(f"\r\x1b[K{line}" if sys.stdout.isatty() else f"{line}\n")
+            for replica in replicas:
+                if not replica.process.running:
+                    print(f"\n{replica.name} has exited; restarting it", flush=True)
+                    await replica.process.start()
 
 
 def raftmesh() -> str:

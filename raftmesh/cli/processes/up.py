@@ -21,7 +21,7 @@ from raftmesh.cli.parameters import FILE
 from raftmesh.cli.processes import demo, zone_demo
 from raftmesh.cli.processes.demo import Demo
 from raftmesh.demo.cluster import ZONE_PORTS
-from raftmesh.demo.local import LocalMesh, UpError, fixed_ports
+from raftmesh.demo.local import MARKER, LocalMesh, UpError, fixed_ports
 from raftmesh.demo.scenario import ScenarioFailed
 from raftmesh.demo.zones import LocalZones
 
@@ -56,6 +56,10 @@ def up(script: bool, given_directory: str, ports: str | None, zones_count: int |
     directory = (
         Path(given_directory) if given_directory else default_directory("fixed" if is_fixed else "auto")
     )
+    if given_directory and any(directory.glob("*")) and not (directory / MARKER).exists():
+        raise CommandError(
+            f"--dir {directory}: has files that the demo would delete; use an empty or a new directory"
+        )
     try:
         mesh, body = _demo(directory.absolute(), zones_count, script=script, is_fixed=is_fixed)
         return asyncio.run(_run(mesh, body, script=script))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -11,8 +13,10 @@ from pathlib import Path
 import pytest
 
 from chaos.waiting import eventually
+from raftmesh.cli import main
 from raftmesh.cli.processes.up import default_directory
 from raftmesh.demo.local import LocalMesh, UpError
+from raftmesh.demo.processes import Process
 from raftmesh.demo.zones import LocalZones
 
 
@@ -26,6 +30,27 @@ def test_what_cannot_be_replaced_is_told_with_a_remedy(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(UpError, match=r"file/mesh: .*--dir"):
         LocalMesh(tmp_path / "file" / "mesh", ports=range(LocalMesh.PORTS))
+
+
+def test_a_directory_with_other_files_is_not_deleted(tmp_path: Path) -> None:
+    (tmp_path / "notes.txt").touch()
+    assert main(["up", "--script", "--dir", str(tmp_path)]) != 0
+    assert (tmp_path / "notes.txt").exists()
+
+
+@pytest.mark.long
+@pytest.mark.process
+async def test_a_killed_replica_is_restarted_as_the_hint_says(tmp_path: Path) -> None:
+    log = tmp_path / "up.log"
+    command = [sys.executable, "-m", "raftmesh.cli", "up", "--ports=auto", "--dir", str(tmp_path / "mesh")]
+    demo = Process("up", command, log)
+    await demo.start()
+    try:
+        hint = await eventually(lambda: re.search(r"kill -9 (\d+)", log.read_text()), within_s=180)
+        os.kill(int(hint[1]), signal.SIGKILL)
+        await eventually(lambda: "replica-1 has exited; restarting it" in log.read_text())
+    finally:
+        await demo.stop()
 
 
 def test_the_keys_of_its_authority_are_private(tmp_path: Path) -> None:
