@@ -1,4 +1,4 @@
-"""What the servers and clients of a cluster need to know about its key rotation (cp/key_rotation/). Pure."""
+"""Read the state of the cluster's key rotation (cp/key_rotation/) for its servers and clients. There is no I/O."""
 
 from __future__ import annotations
 
@@ -35,9 +35,10 @@ def announced_ca(view: View, server: str) -> tuple[str, int]:
 
 
 def session_secret(view: View) -> str:
-    """Return a value that sessions of the web UI must contain, and that no disk from before a rotation has.
+    """Return the secret that web UI sessions must contain, or "" if the keys were never rotated.
 
-    Their own key may be derived from the local token, which stays the same until the replica restarts.
+    No disk from before a rotation has it. The sessions' encryption key is not enough, because it may be derived from
+    the local token, which stays the same until the replica restarts.
     """
     newest = USER.newest(view) if KEY_ROTATION.stored(view) is not None else None
     return hashlib.sha256(newest[1]).hexdigest()[:32] if newest else ""

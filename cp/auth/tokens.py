@@ -140,7 +140,10 @@ class Keys:
         return any(self._is_marked(reader, f"{prefix}-{kid}") for prefix in (self.prefix, self.public_prefix))
 
     def _is_serial_retiring(self, reader: Reader, serial: int) -> bool:
-        """A zone that began standalone can have a key with the serial number of Global's, which then decides."""
+        """Return whether a key rotation will delete the shared signing key with this serial number.
+
+        A zone that began standalone can have a key with the same number as Global's. Global's key then decides.
+        """
         public = f"{self.public_prefix}-{serial}"
         is_of_global = reader.get(self.kind, self.mesh, public) is not None
         return self._is_marked(reader, public if is_of_global else f"{self.prefix}-{serial}")

@@ -30,7 +30,7 @@ ANONYMOUS = User("mesh-system:anonymous", (UNAUTHENTICATED,))
 
 
 ONLY_MESH = "mesh-system:only-mesh:"
-"""With the name of a mesh, the group that hides all other meshes from its members. It grants nothing."""
+"""The prefix of the group `<prefix><mesh>`, which hides all other meshes from its members. It grants nothing."""
 
 
 @lru_cache(maxsize=256)
