@@ -1,4 +1,4 @@
-"""Join tokens of proxies: each use gives one machine a dataplane token for its own name (ADR 59). Pure functions.
+"""Exchange a proxy's join token for a dataplane token that is bound to its name (ADR 59). There is no I/O.
 
 A join token is signed with the key of its mesh, and revoked like a dataplane token. Two types of records exist
 until it has expired: one counts its uses, and one for each name says which machine has it. A use writes both in one
@@ -42,7 +42,7 @@ from mesh.transactions import put_of, require_unchanged
 from raftstore.types import Txn
 
 USES_MAX = 10_000
-# Of a join token, by default and at most; of each machine's token, by default.
+# The default and maximum lifetimes of a join token, and the default lifetime of the dataplane tokens that it yields.
 VALID_S, VALID_S_MAX = 3600, 30 * 24 * 3600
 TOKEN_VALID_S = 30 * 24 * 3600
 NAME_PREFIX = re.compile(r"[a-z0-9._-]{0,200}")
@@ -55,7 +55,13 @@ class CannotEnroll(Exception):
 
 
 class Join(msgspec.Struct, frozen=True):
-    """The claim `Join`. claims, valid_s: of each machine's token. zone: whose log counts the uses."""
+    """The claim `Join` of a proxy's join token.
+
+    Attributes:
+        claims: The claims of the dataplane token that each host gets.
+        valid_s: The lifetime of that dataplane token.
+        zone: The zone whose log counts the uses.
+    """
 
     claims: dict[str, Any]
     valid_s: float
@@ -65,7 +71,12 @@ class Join(msgspec.Struct, frozen=True):
 
 
 class Enrollment(NamedTuple):
-    """The token, which may be handed out once the transaction is applied. txn: None if an earlier request's was."""
+    """The result of exchanging a join token.
+
+    Attributes:
+        token: The new token. It may be handed out only after the transaction is applied.
+        txn: The transaction that records the use, or None if an earlier request has recorded it.
+    """
 
     token: str
     txn: Txn | None
@@ -78,7 +89,7 @@ def of_joins(mesh: str) -> Keys:
 
 
 def default_prefix(claims: Mapping[str, Any]) -> str:
-    """`SERVICE-`, for the first service of a dataplane token; "" if it has none."""
+    """Return the default proxy name prefix, `SERVICE-`, for a token's first service; "" if it has none."""
     return "".join(f"{service.lower()}-" for service in sorted(services_of(claims))[:1])
 
 
@@ -99,9 +110,16 @@ def verify_join_token(reader: Reader, mesh: str, token: str, now_s: float) -> tu
 
 
 def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: str, now_s: int) -> Enrollment:
-    """Return a token for the machine with this Dataplane. Raises InvalidToken, CannotEnroll, NoSigningKey.
+    """Exchange a join token for a token that admits this Dataplane.
 
-    secret: random; a request with the same one and the same join token is a repetition, and no further use.
+    Args:
+        secret: A random value from the host. A request with the same secret and join token is a retry, and does not
+            count as another use.
+
+    Raises:
+        InvalidToken: The join token is invalid, or the token that the host got for it is revoked.
+        CannotEnroll: The join token is used up or does not admit this Dataplane, or the name is taken.
+        NoSigningKey: The mesh has no usable signing key.
     """
     mesh, name = dataplane.mesh, dataplane.name
     own, join = verify_join_token(reader, mesh, token, now_s)
@@ -280,7 +298,10 @@ def expired_records(reader: Reader, now_s: float) -> Iterator[Resource]:
 
 
 def _check_dataplane(reader: Reader, join: Join, dataplane: Resource) -> None:
-    """Check it as its stream will be, so that a mistake costs no use; its name as for a token that has none."""
+    """Raise CannotEnroll if the proxy's xDS stream would be rejected, so that a mistake wastes no use of the token.
+
+    The name must have the join token's prefix, and is checked as for a token that is valid under any name.
+    """
     if not f"{dataplane.name}-".startswith(join.name_prefix):
         raise CannotEnroll(
             f"the name {dataplane.name!r} must begin with {join.name_prefix!r}; use a join token for this service, "
@@ -294,7 +315,7 @@ def _check_dataplane(reader: Reader, join: Join, dataplane: Resource) -> None:
 
 
 def _claims(join: Join, name: str, holder: JoinedName, now_s: int) -> dict[str, Any]:
-    """A repetition gets a token that counts as a renewal of the first."""
+    """Return the claims of an enrolled proxy's token. The token for a retry counts as a renewal of the first one."""
     times = {"iat": holder.issued_s, RENEWED: now_s, "nbf": now_s - SKEW_S, "exp": int(now_s + join.valid_s)}
     return join.claims | {"Name": name, "jti": holder.id} | times
 

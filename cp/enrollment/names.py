@@ -1,4 +1,4 @@
-"""Notes that an enrolled machine has registered its proxy, whose name is free once it is gone (ADR 244)."""
+"""Record that an enrolled host has registered its proxy, so that the name can be reused after it leaves (ADR 244)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mesh.view import View
 
 
 def note_registration(context: Context, key: ResourceKey, view: View, now: float) -> Result:
-    """Write the services of an insight's proxy to the record of its name, once."""
+    """Return the write that adds a newly registered proxy's services to its name reservation; None if none is due."""
     suffix = name_suffix(key.mesh, key.name)
     holder = JOINED_NAME.get(view, suffix)
     dataplane = view.get(*proxy_key(key))

@@ -1,4 +1,4 @@
-"""The problems of proxies that are refused, and the join tokens on which new machines still depend. Pure."""
+"""Report diagnostics for rejected proxies, and for join tokens that are running out of uses. There is no I/O."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from mesh.records.refusals import REFUSAL_VALID_S, Refusal
 from mesh.records.values import JoinTokenUses
 from mesh.resource import Resource
 
-# A join token is announced with one in so many of its uses left. One with fewer uses is meant to be used up.
+# A join token is reported when at most 1/USES_NOTICE of its uses are left. One that allows fewer uses than this is
+# meant to be used up.
 USES_NOTICE = 5
 
 
@@ -52,7 +53,7 @@ def _insight(refusal: Refusal, reader: Reader) -> Resource | None:
 
 
 def current_refusals(reader: Reader, now_s: float) -> Iterator[Refusal]:
-    """Yield the refusals that still last, as far as the log knows."""
+    """Yield the recent recorded rejections of proxies that have not been admitted since."""
     return (refusal for refusal in REFUSAL.values(reader) if is_current(refusal, reader, now_s))
 
 
@@ -88,7 +89,7 @@ def join_tokens_in_use(reader: Reader) -> Iterator[tuple[str, JoinTokenUses]]:
 
 
 def describe_join_token(token_id: str, uses: JoinTokenUses) -> str:
-    """Return the words by which an operator recognizes a join token."""
+    """Describe a join token by its ID and name prefix, for diagnostics."""
     return f"the join token {token_id}, for the names {uses.name_prefix}*"
 
 

@@ -52,7 +52,7 @@ def expired_tokens(reader: Reader, mesh: str, now_s: float) -> Iterator[ExpiredT
 
 
 def readmission_record(reader: Reader, mesh: str, ids: Iterable[str], now_s: float, until_s: int) -> Resource:
-    """Return the record that accepts these tokens until a time, and earlier ones for the rest of their time."""
+    """Return the record that waives the expiry of these tokens until `until_s`, and keeps unexpired earlier waivers."""
     suffix = of_proxies(mesh).revocations
     readmitted = dict.fromkeys(ids, until_s)
     for token_id, end_s in (READMITTED_TOKENS.get(reader, suffix) or {}).items():
