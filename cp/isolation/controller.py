@@ -1,4 +1,4 @@
-"""Turns what blocks or fails in one worker into records of the log, and lets halted meshes run again.
+"""Record the resources that block or break configuration generation in a worker, and resume halted meshes.
 
     a mesh is halted        find the resource, quarantine it, resume
     a derivation fails      find the resource and report it, for as long as it fails
@@ -50,7 +50,10 @@ MESH_QUARANTINED = "its Mesh is quarantined"
 
 
 def halt_quarantined_meshes(view: View, breakers: Breakers) -> None:
-    """Nothing can be derived without a Mesh, so one that has no substitute keeps its mesh halted."""
+    """Halt each mesh whose Mesh resource is quarantined without a substitute, and resume it when that is resolved.
+
+    No configuration can be derived without the Mesh.
+    """
     present = failures(view).values()
     meshes = {f.key.name for f in present if f.key.kind == "Mesh" and f.quarantined and not f.substitute}
     for mesh in meshes:
@@ -61,7 +64,7 @@ def halt_quarantined_meshes(view: View, breakers: Breakers) -> None:
 
 
 class FailureController(Collector):
-    """See the module. It is also the collector of the metrics about failures."""
+    """Quarantines or reports the resources that break configuration generation, and collects metrics about them."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -109,12 +112,12 @@ class FailureController(Collector):
             return now
 
     async def _reconcile(self) -> float | None:
-        """Returns the time of the event loop at which to do it again."""
+        """Handle halted meshes and failing derivations. Return the event-loop time of the next run, or None."""
         for mesh, reason in list(self._breakers.halted.items()):
             if reason != MESH_QUARANTINED:
                 await self._release(mesh, reason)
         now_s = asyncio.get_running_loop().time()
-        for mesh in [each for each, until_s in self._unexplained_until_s.items() if until_s <= now_s]:
+        for mesh in [name for name, until_s in self._unexplained_until_s.items() if until_s <= now_s]:
             del self._unexplained_until_s[mesh]
             self._breakers.tolerant.discard(mesh)
         await self._find_causes(now_s)
@@ -158,7 +161,7 @@ class FailureController(Collector):
             return False
 
     async def _quarantine(self, offender: Offender, view: View) -> bool:
-        """Returns False if nothing more can be done."""
+        """Quarantine an offending resource, and return whether the search for further ones should continue."""
         resource = offender.resource
         stored = self._live.view.get(*resource.key)
         known = failures(self._live.view).get(resource.key)
@@ -173,7 +176,7 @@ class FailureController(Collector):
         return self._breakers.halted.get(offender.experiment.mesh) != MESH_QUARANTINED
 
     def _earlier_versions(self, resource: Resource) -> Iterator[Resource]:
-        """As far as the history has them, newest first."""
+        """Yield the last few earlier versions of a resource that the history retains, newest first."""
         for _ in range(limits.EARLIER_VERSIONS_MAX):
             try:
                 earlier = self._live.history.at(resource.version - 1).get(*resource.key)
@@ -187,7 +190,9 @@ class FailureController(Collector):
         """The proxies of a mesh: first those of this worker, then all that have ever connected."""
         streams = (connection.stream for connection in self._connections)
         nodes = {
-            each.node.id: each.node for each in streams if each.node and each.node.id.startswith(f"{mesh}.")
+            stream.node.id: stream.node
+            for stream in streams
+            if stream.node and stream.node.id.startswith(f"{mesh}.")
         }
         for kind in ("ZoneIngress", "ZoneEgress") if mesh == SHARED else ("Dataplane",):
             for insight in view.list(INSIGHT_OF_KIND[kind], mesh):
@@ -215,8 +220,11 @@ class FailureController(Collector):
                 self._failing_since_s[key] = asyncio.get_running_loop().time() + limits.FAILURE_SETTLE_S
 
     async def _cause_of(self, mesh: str, error: str) -> Failure | None:
-        """The failure of the resource that causes an error; else of the Mesh, or of a zone proxy. None if the
-        error is an overrun, and its cause has been quarantined."""
+        """Find the resource that causes a derivation error, and return its failure record.
+
+        If none is identified, the Mesh or a zone proxy is blamed. Return None if there is none of those, or if the
+        error is an exceeded work budget whose cause has now been quarantined.
+        """
         if FAILED_WITH not in error and await self._quarantine_one(mesh):
             return None
         view = effective(self._live.view)
@@ -235,7 +243,7 @@ class FailureController(Collector):
     # --- records --------------------------------------------------------------------------
 
     async def _update_records(self) -> None:
-        """Write what this worker has to report; delete what it reported and has ended, and what is outdated."""
+        """Store this worker's current failures. Delete its resolved ones, and all outdated failure records."""
         wanted = {failure.key: failure for failure in self._causes.values()}
         generated = self._breakers.of_generators
         for key, error in islice((generated or {}).items(), limits.GENERATED_FAILURES_MAX):
@@ -255,7 +263,12 @@ class FailureController(Collector):
     async def _write(
         self, key: ResourceKey, failure: Failure | None, expected: Failure | None = None
     ) -> bool:
-        """Replace the record about a resource; delete it for None, if it is still `expected`. Raises StoreError."""
+        """Write or delete a resource's failure record, and return whether that was applied. Raises StoreError.
+
+        Args:
+            failure: The new record, or None to delete it.
+            expected: If set, nothing is written unless this record is still stored.
+        """
         record, view = record_key(key), self._live.view
         if expected is not None and expected not in recorded_failures(view):
             return False
@@ -267,7 +280,7 @@ class FailureController(Collector):
 
 
 def _is_substitute(failure: Failure, resource: Resource) -> bool:
-    """Whether what blocks is the substitute of a resource that is quarantined already."""
+    """Return whether an offending resource is itself the substitute for a quarantined one."""
     return bool(failure.substitute) and encode_value(resource).decode() == failure.substitute
 
 

@@ -9,7 +9,7 @@ TICK_S = 0.25
 # allows, and well below the timeouts of the pings of proxies.
 STALL_S = 4.0
 
-# The same in a sandboxed run. It is less, so that what was interrupted once does not pass there by chance.
+# The same limit in a sandboxed run. It is lower, so that work which was interrupted once does not pass there by chance.
 SANDBOX_STALL_S = 3.0
 
 # A process in which no Python code has run for this long is stuck in native code, and is ended by the kernel. A full
@@ -20,8 +20,8 @@ NATIVE_STALL_S = 10.0
 # first view of a very large cluster takes some seconds.
 RESTART_AFTER_S = 60.0
 
-# A worker's event loop shows this often that it turns. A worker that has neither done so nor used CPU time for FROZEN_S
-# is killed by its supervisor. By then its proxies have left it, because their pings time out after 8 s.
+# A worker's event loop sends a heartbeat at this interval. The supervisor kills a worker that has neither sent one nor
+# used CPU time for FROZEN_S. By then its proxies have disconnected, because their pings time out after 8 s.
 HEARTBEAT_S, FROZEN_S = 1.0, 10.0
 
 # A sandboxed run that has not ended after this much wall time proves nothing.
@@ -30,8 +30,8 @@ SANDBOX_WALL_S = 600
 # A failure must last this long before its cause is sought: many end with the next change.
 FAILURE_SETTLE_S = 1.0
 
-# If twice within this time no resource is the cause of an overrun, those of the mesh count as ordinary failures
-# for as long.
+# If a mesh is halted twice within this time and no resource is found to be the cause, its exceeded work budgets count
+# as ordinary failures for the same time.
 TOLERANT_S = 60.0
 
 # Different errors of one mesh whose causes are sought, and generated resources whose failures are recorded.

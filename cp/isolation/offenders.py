@@ -53,7 +53,7 @@ async def find_offender(sandbox: Sandbox, experiment: Experiment, view: View) ->
         else:
             passing = middle
         middle = (passing + failing) // 2
-    # Once more, so that a failure that comes and goes blames nobody.
+    # Repeat the run, so that no resource is blamed for an intermittent failure.
     confirmed = await sandbox(experiment, partial(_without, view, suspects[failing:])) if suspects else None
     if confirmed is None or (not passing and await sandbox(experiment, partial(_without, view, suspects))):
         return None
@@ -68,7 +68,10 @@ async def find_offender(sandbox: Sandbox, experiment: Experiment, view: View) ->
 async def _proxy_or_other(
     sandbox: Sandbox, experiment: Experiment, view: View, proxy: Resource, offender: Resource
 ) -> Resource:
-    """Decide between a proxy and what it fails with. A proxy must not get a policy of its whole mesh quarantined."""
+    """Return the resource to blame for a proxy's failure: the proxy, its Mesh, or the one that bisection found.
+
+    One unusual proxy must not get a mesh-wide policy quarantined.
+    """
     plain = experiment._replace(subjects=(NodeInfo(f"{proxy.mesh}.{proxy.name}"),))
     if offender is proxy:  # it is the first that makes anything of the Mesh be derived
         bare = _bare(proxy)
@@ -89,17 +92,19 @@ async def _proxy_or_other(
 async def choose_substitute(
     sandbox: Sandbox, offender: Offender, view: View, earlier: Sequence[Resource]
 ) -> Failure:
-    """Return the failure that quarantines a resource, with the best substitute that passes; else with the last one."""
+    """Return a resource's quarantine record, with the first substitute that passes a sandboxed run, else the last."""
     failures = [
-        failure_of(offender.resource, offender.error, each)
-        for each in substitutes(offender.resource, earlier)
+        failure_of(offender.resource, offender.error, substitute)
+        for substitute in substitutes(offender.resource, earlier)
     ]
     # Later resources may be at fault as well, and must not count against the substitute.
     node = offender.experiment.subjects[0]
     rank = partial(_rank, offender.experiment.mesh, None if node is None else view.get(*_key_of(node)))
     if len(failures) > 1 and await sandbox(offender.experiment, partial(_without, view, [offender.resource])):
         own = rank(offender.resource)
-        view = _without(view, [each for each in filter(_is_suspect, view.unordered()) if rank(each) > own])
+        view = _without(
+            view, [suspect for suspect in filter(_is_suspect, view.unordered()) if rank(suspect) > own]
+        )
     for failure in failures[:-1]:
         if not await sandbox(offender.experiment, partial(_with_substitute, view, failure)):
             return failure
@@ -112,7 +117,7 @@ def _key_of(node: NodeInfo) -> ResourceKey:
 
 
 def _is_suspect(resource: Resource) -> bool:
-    """Whether somebody can change or delete it."""
+    """Return whether a resource may be blamed for a failure, which requires that users can change or delete it."""
     kind = KINDS[resource.kind]
     return bool(kind.path) and not kind.read_only
 
@@ -128,7 +133,7 @@ def _rank(mesh: str, proxy: Resource | None, resource: Resource) -> tuple[int, i
 
 
 def _without(view: View, resources: Sequence[Resource]) -> View:
-    return view.with_changes(view.index, [(each.key, None) for each in resources])[0]
+    return view.with_changes(view.index, [(resource.key, None) for resource in resources])[0]
 
 
 def _with_substitute(view: View, failure: Failure) -> View:
@@ -136,6 +141,6 @@ def _with_substitute(view: View, failure: Failure) -> View:
 
 
 def _bare(proxy: Resource) -> Resource:
-    """A Dataplane of the same mesh that has nothing of this one."""
+    """Return a minimal Dataplane in the same mesh, to test whether the failure depends on this proxy."""
     networking = {"address": "192.0.2.1", "inbound": [{"port": 80, "tags": {SERVICE_TAG: "sandbox"}}]}
     return decode({"type": "Dataplane", "mesh": proxy.mesh, "name": "sandbox", "networking": networking})

@@ -94,7 +94,11 @@ async def _wait(child: int) -> int:
 
 
 def _run_child(config: Config, experiment: Experiment, view: Callable[[], View], report: mmap.mmap) -> None:
-    """Never returns. The report holds what is being derived, for the parent to read after a crash."""
+    """Run an experiment in the forked child, and exit.
+
+    Args:
+        report: Shared memory that names the subject being derived, for the parent to read after a crash.
+    """
     status, subject = os.EX_SOFTWARE, 0
     sampler = Sampler(SANDBOX_STALL_S)
 
@@ -120,7 +124,7 @@ def _run_child(config: Config, experiment: Experiment, view: Callable[[], View],
 
 
 def _detach() -> None:
-    """Give up all that the child shares with the worker."""
+    """Detach the forked child from the worker's file descriptors, signal handlers, logging and garbage collection."""
     gc.disable()  # a collection would copy every page, and finalise the worker's objects
     logging.disable()
     signal.set_wakeup_fd(-1)
@@ -138,7 +142,7 @@ def _detach() -> None:
 
 
 def _derive(config: Config, experiment: Experiment, view: View) -> Iterator[tuple[int, str]]:
-    """(position of a subject, "") before it is derived, and (position, error) if it fails in the tested way."""
+    """Derive each subject. Yield (its position, "") first, and (position, error) if it fails in the tested way."""
     breakers, slices = Breakers(), list[Callable[[], None]]()
     if experiment.error:
         breakers.tolerant.add(experiment.mesh)
@@ -167,7 +171,7 @@ def _derive(config: Config, experiment: Experiment, view: View) -> Iterator[tupl
 
 def _generate(config: Config, view: View, breakers: Breakers, mesh: str) -> None:
     """Run the generators of one mesh."""
-    for other in {"", *(each.mesh for each in view.unordered())} - {mesh}:
+    for other in {"", *(stored.mesh for stored in view.unordered())} - {mesh}:
         breakers.halt(other, "is not tried")
     generators = Generators(config, view, breakers)
     while generators.step():

@@ -1,4 +1,4 @@
-"""The watchdog of a worker: names what blocks it, and interrupts that or ends the process.
+"""Detect code that blocks a worker, log its stack, and interrupt it or terminate the process.
 
 It counts CPU time, with timers of the kernel, so a process that is suspended, or starved by its neighbours, is never
 taken for stuck. The supervisor finds one that is frozen (cp/isolation/liveness.py).
@@ -51,7 +51,7 @@ def _exit() -> None:
 
 
 class Watchdog:
-    """One for each process. Use it on the main thread.
+    """Detects and interrupts CPU-bound stalls. Create one per process, and use it on the main thread.
 
     Args:
         activity: A file that only this worker and its successors use.
@@ -70,7 +70,7 @@ class Watchdog:
         self._is_reported = False
 
     def breakers(self) -> Breakers:
-        """Return the breakers for a new worker of this process. The mesh that ended its predecessor is halted."""
+        """Return a new worker's per-mesh circuit breakers. A mesh that crashed or hung its predecessor is halted."""
         breakers = Breakers(self._note)
         if self._suspect is not None:
             breakers.halt(self._suspect, ENDED)
@@ -97,7 +97,7 @@ class Watchdog:
                 self._file = None
 
     async def send_heartbeats(self) -> None:
-        """Show the supervisor that the event loop turns, until cancelled."""
+        """Touch the activity file periodically, to show the supervisor that the event loop is running."""
         while True:
             if self._file is not None:
                 with contextlib.suppress(OSError):
@@ -156,9 +156,10 @@ class Sampler:
         self._cpu_s: dict[int, float] = {}
 
     def overdue(self, interrupted: FrameType | None) -> list[tuple[int, Meter, FrameType]]:
-        """(thread, meter, innermost frame) of the functions to interrupt; that of this thread comes last.
+        """Return (thread, meter, innermost frame) for each function over its CPU limit, the calling thread's last.
 
-        interrupted: the frame in which this thread received the signal.
+        Args:
+            interrupted: The frame in which the calling thread received the signal.
         """
         frames: dict[int, FrameType | None] = {**sys._current_frames()}
         del frames[threading.get_ident()]
@@ -181,7 +182,7 @@ def _cpu_s(thread: int, before_s: float) -> float:
     if thread == threading.get_ident():
         return time.thread_time()
     # Not pthread_getcpuclockid, which may crash if the thread has just ended. This is how Linux numbers these clocks.
-    native = next((each.native_id for each in threading.enumerate() if each.ident == thread), None)
+    native = next((running.native_id for running in threading.enumerate() if running.ident == thread), None)
     if native is not None and sys.platform == "linux":
         with contextlib.suppress(OSError):
             return time.clock_gettime(~native << 3 | 6)
@@ -189,8 +190,10 @@ def _cpu_s(thread: int, before_s: float) -> float:
 
 
 def _innermost_meter(frame: FrameType | None) -> Meter | None:
-    """The meter of the function that a frame belongs to; None if there is none, or while the engine updates its graph,
-    which must not be interrupted."""
+    """Return the work meter of the innermost metered function on a stack.
+
+    Return None if there is none, or while the engine updates its graph, which must not be interrupted.
+    """
     is_inside = False
     while frame is not None:
         code = frame.f_code
@@ -207,14 +210,19 @@ def stack_of(frame: FrameType | None) -> str:
     """Return the innermost frames, as files, lines and functions."""
     frames = list(traceback.walk_stack(frame))[:FRAMES_LOGGED_MAX] if frame is not None else []
     return "\n".join(
-        f"  {each.f_code.co_filename}:{line} in {each.f_code.co_qualname}" for each, line in frames
+        f"  {caller.f_code.co_filename}:{line} in {caller.f_code.co_qualname}" for caller, line in frames
     )
 
 
 @contextlib.contextmanager
 def run_ticks(tick: Callable[[FrameType | None], None], native_s: float) -> Iterator[None]:
-    """Call `tick` on the main thread, with the frame that it interrupts, after each TICK_S of CPU time. If that is
-    not possible for `native_s`, write the stacks to standard error and end the process with SIGVTALRM."""
+    """During the block, call `tick` on the main thread after each TICK_S of CPU time.
+
+    Args:
+        tick: Receives the interrupted frame.
+        native_s: If no tick can run for this much CPU time, the stacks are written to standard error, and SIGVTALRM
+            terminates the process.
+    """
     is_ticking = False
 
     def handle(number: int, frame: FrameType | None) -> None:
