@@ -82,12 +82,12 @@ def new_rotation(
 
 
 def keeping(rotation: KeyRotation, sentence: str) -> KeyRotation:
-    """Return the rotation with one more key that it does not replace."""
+    """Return the rotation with a note for the operator about a key that it does not replace."""
     return replace(rotation, kept=(*rotation.kept, sentence))
 
 
 def describe_ca(mesh: str, identity: str) -> str:
-    """Return the words for the CA of a MeshIdentity, or for "" of `Mesh.mtls`."""
+    """Describe a MeshIdentity's CA for messages; for the identity "", the CA of `Mesh.mtls`."""
     return f'the CA of MeshIdentity "{identity}" of mesh {mesh}' if identity else f"the CA of mesh {mesh}"
 
 
@@ -169,7 +169,7 @@ def replaced_keys(rotation: KeyRotation) -> Iterator[str]:
 
 
 def lost_credentials(rotation: KeyRotation, view: View, now_s: float) -> Iterator[str]:
-    """Yield who will need a new credential, because nothing can give it one."""
+    """Describe the users, clients and proxies whose credentials a key rotation cannot replace automatically."""
     yield "all users: a new token or login"
     if "api" in rotation.servers:
         yield "all clients with a CA file: the new cluster/ca.pem of a replica's data directory"

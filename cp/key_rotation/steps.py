@@ -65,7 +65,11 @@ _STEPS = get_args(RotationStep)
 
 @dataclass(frozen=True)
 class Progress:
-    """A running rotation at one moment. `now_s` is in Unix seconds."""
+    """Plans the next step of a running key rotation.
+
+    Attributes:
+        now_s: The current time in Unix seconds.
+    """
 
     rotation: KeyRotation
     view: View
@@ -94,7 +98,7 @@ class Progress:
         return planned
 
     def _add_signing_key(self) -> Plan | None:
-        """Give one more type of token a new key; None if all have one."""
+        """Plan a new signing key for the next token type, and mark its old keys as retiring; None if all are done."""
         mark = str(self.rotation.id)
         for keys in token_types(self.view):
             old = [secret for secret in private_keys(self.view, keys) if secret.key in self.rotation.old_keys]
@@ -152,7 +156,7 @@ class Progress:
         return planned
 
     def _resume(self, state: MeshState, run: RolloutRun) -> Plan | None:
-        """Pass new options on to a rollout, and end its pause for the other zones once they have had their time."""
+        """Plan the resumption of a CA rollout whose options have changed, or whose pause for other zones is over."""
         rollout = rollout_of(self.view, state.mesh)
         ignored = self.rotation.ignore_proxies
         # A run that another user has resumed may contain anything, and must not get an administrator's rights.
