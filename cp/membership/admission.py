@@ -80,7 +80,7 @@ def verify_secret(
 
 
 def awaits_vote(reader: Reader, member: Member) -> bool:
-    """Return whether an observer has joined in order to become a voter."""
+    """Return whether a member is an observer that has joined in order to be promoted to a voter."""
     joining = JOINING_REPLICA.get(reader, member.id)
     return member.role == "observer" and joining is not None and joining.is_voter
 

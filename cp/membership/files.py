@@ -134,7 +134,7 @@ def has_log(config: Config) -> bool:
 
 @contextlib.contextmanager
 def _locked(directory: Path) -> Iterator[None]:
-    """Keep two requests, perhaps to different workers, from creating two CAs."""
+    """Lock the member's directory, so that concurrent requests, even to different workers, cannot create two CAs."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

@@ -41,25 +41,25 @@ class HostState(msgspec.Struct, frozen=True):
 
 
 class Join(NamedTuple):
-    """Join through the member at this address."""
+    """The decision to join the cluster through the member at this address."""
 
     address: str
 
 
 class Found(NamedTuple):
-    """Found the cluster, which these empty hosts will join."""
+    """The decision to bootstrap a new cluster, which these empty hosts will join."""
 
     hosts: tuple[str, ...]
 
 
 class Wait(NamedTuple):
-    """Ask again."""
+    """The decision to neither join nor bootstrap a cluster yet, but to query the hosts again."""
 
     reason: str
 
 
 class Formation:
-    """The rounds of one empty host.
+    """Decides, in rounds of queries to its peers, whether a host without data joins a cluster or bootstraps one.
 
     Attributes:
         state: The response that this host gives to others.
@@ -83,7 +83,12 @@ class Formation:
         return sorted(self._listed_at)
 
     def decide(self, states: Mapping[str, HostState], failures: Mapping[str, str]) -> Join | Found | Wait:
-        """Finish a round, in which each address has either given its state, or failed for a reason."""
+        """Decide whether to join a cluster, bootstrap one or wait, from one round of queries.
+
+        Args:
+            states: The responses, by address.
+            failures: The error for each address that gave no valid response.
+        """
         self._answered |= states.keys()
         self.state = HostState(self.state.host_id)
         if members := {address: state for address, state in states.items() if state.ca_id}:

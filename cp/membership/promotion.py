@@ -42,7 +42,11 @@ RESERVED_S = 60
 
 
 class Promotion(NamedTuple):
-    """An observer that becomes a voter. `replaces` is the ID of the voter that is removed for it, or ""."""
+    """An observer that is due to become a voter.
+
+    Attributes:
+        replaces: The ID of the voter that is removed in exchange, or "".
+    """
 
     member: Member
     replaces: str = ""
@@ -108,7 +112,11 @@ def _has_caught_up(member: Member, status: Status) -> bool:
 
 @dataclass
 class Promoter:
-    """The state of one period of leadership. `unreachable_since` has times of the event loop, by member."""
+    """Promotes joining replicas during one period of leadership.
+
+    Attributes:
+        unreachable_since: The event-loop time since which each member has been disconnected.
+    """
 
     context: Context
     unreachable_since: dict[str, float] = field(default_factory=dict)
