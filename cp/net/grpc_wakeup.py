@@ -51,7 +51,7 @@ def poller() -> object:
 
 def sockets_of(poller: object) -> list[socket.socket]:
     """Return the socket pair through which a poller wakes the event loop. Raises Moved if it is not found."""
-    held = [each for each in gc.get_referents(poller) if isinstance(each, socket.socket)]
+    held = [referent for referent in gc.get_referents(poller) if isinstance(referent, socket.socket)]
     if len(held) != SOCKETS:
         raise Moved(_moved(f"{POLLER} holds {len(held)} sockets, not {SOCKETS}"))
     return held

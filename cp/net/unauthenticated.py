@@ -53,7 +53,7 @@ class UnauthenticatedConnections:
             close: Aborts the connection.
         """
         network = network_of(address)
-        of_network = [key for key, each in self._open.items() if each.network == network]
+        of_network = [key for key, connection in self._open.items() if connection.network == network]
         if len(of_network) >= CONNECTIONS_PER_ADDRESS_MAX:
             self._close(of_network[0], "its address has too many such connections")
         elif len(self._open) >= CONNECTIONS_MAX:
