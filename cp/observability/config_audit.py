@@ -27,7 +27,12 @@ NAMES_LOGGED_MAX = 20
 
 
 class Auditor:
-    """Audits the proxies of one worker, one every `interval_s` seconds. source_of: the source of a mesh."""
+    """Compares the configuration of this worker's proxies, one at a time, with one that is derived from scratch.
+
+    Args:
+        source_of: Returns a mesh's configuration source.
+        interval_s: The pause before each audit.
+    """
 
     def __init__(
         self,
@@ -96,8 +101,8 @@ class Auditor:
 
     def _log(self, node: NodeInfo, differences: list[Difference]) -> None:
         names = ", ".join(
-            f"{each.type_url.rpartition('.')[2]} {each.name} ({each.what})"
-            for each in differences[:NAMES_LOGGED_MAX]
+            f"{difference.type_url.rpartition('.')[2]} {difference.name} ({difference.what})"
+            for difference in differences[:NAMES_LOGGED_MAX]
         )
         more = (
             f" and {len(differences) - NAMES_LOGGED_MAX} more" if len(differences) > NAMES_LOGGED_MAX else ""

@@ -1,4 +1,4 @@
-"""The targets of each Prometheus on one view, kept up to date: follows the view, without I/O.
+"""Keep the scrape targets of each Prometheus server up to date as resources change. There is no I/O.
 
 Only what depends on a change is derived again, and a response is encoded once per change, however many clients wait
 for it. Its version is a hash of its content: a client that moves to another replica gets no second copy.
@@ -26,7 +26,12 @@ Place = tuple[str, str]
 
 
 class Response(NamedTuple):
-    """A DiscoveryResponse in JSON, and its version. groups: the same targets in the JSON of `http_sd_configs`."""
+    """The encoded scrape targets for one Prometheus server.
+
+    Attributes:
+        body: A DiscoveryResponse as JSON.
+        groups: The same targets as JSON for `http_sd_configs`.
+    """
 
     version: str
     body: bytes
@@ -34,7 +39,7 @@ class Response(NamedTuple):
 
 
 class Discovery:
-    """The targets of all proxies."""
+    """The Prometheus scrape targets of all proxies, updated incrementally."""
 
     def __init__(self, view: View) -> None:
         self._engine = Engine(view)
@@ -71,7 +76,7 @@ class Discovery:
         return self._engine.pending
 
     def response(self, client: str) -> Response:
-        """The targets of the Prometheus with this id. One that no MeshMetric names gets those that are for all."""
+        """Return the scrape targets for a Prometheus client ID. One that no MeshMetric names gets the default set."""
         group = client if client in self._engine.get(clients) else ""
         if group not in self._responses:
             self._responses[group] = _encoded(self._by_client.get(group, {}))
@@ -107,13 +112,13 @@ def _encoded(places: dict[Place, tuple[Target, ...]]) -> Response:
             "@type": TYPE_URL,
             "mesh": mesh,
             "service": targets[0].service,
-            "targets": [_target(name, each) for each in targets],
+            "targets": [_target(name, target) for target in targets],
         }
         for (mesh, name), targets in sorted(places.items())
     ]
     version = hashlib.blake2b(orjson.dumps(resources), digest_size=16).hexdigest()
     body = {"version_info": version, "resources": resources, "type_url": TYPE_URL}
-    groups = [_group(*place, each) for place, targets in sorted(places.items()) for each in targets]
+    groups = [_group(*place, target) for place, targets in sorted(places.items()) for target in targets]
     return Response(version, orjson.dumps(body), orjson.dumps(groups))
 
 

@@ -120,7 +120,7 @@ class MonitoringAssignments:
             raise bad_request(str(error), "Could not parse fetch-timeout") from error
 
     async def _newer(self, client: str, version: str, wait_s: float) -> bytes | None:
-        """The targets of a client when they differ from the version that it has; None if they do not in time."""
+        """Wait until a client's scrape targets differ from its version, and return them as JSON; None on a timeout."""
         while self._discovery is None:  # the first request waits for its response, whatever its timeout
             await self._moved.wait()
         try:
@@ -137,7 +137,7 @@ class MonitoringAssignments:
 
 
 def _client(body: Any) -> tuple[str, str]:
-    """(id of the client, version that it has) of a DiscoveryRequest. Raises Problem."""
+    """Return the node ID and `version_info` of a DiscoveryRequest. Raises Problem."""
     try:
         discovery_request = from_json("envoy.service.discovery.v3.DiscoveryRequest", body)
     except (TypeError, ValueError) as error:

@@ -1,4 +1,4 @@
-"""Where the metrics of each proxy are scraped, as derivations.
+"""Derive each proxy's Prometheus scrape targets.
 
 A proxy has the listeners of its MeshMetric, or without one that of the field `metrics` of its mesh; the same order
 decides here. A MeshMetric adds its labels to the metrics themselves; those of a mesh are added by Prometheus.
@@ -24,8 +24,11 @@ UNKNOWN_SERVICE = "unknown"
 
 
 class Target(NamedTuple):
-    """One address that a Prometheus scrapes. client: the id of that Prometheus, "" for all without targets of their
-    own."""
+    """One address that Prometheus scrapes.
+
+    Attributes:
+        client: The Prometheus client ID, or "" for all clients without targets of their own.
+    """
 
     client: str
     scheme: str
@@ -36,7 +39,11 @@ class Target(NamedTuple):
 
 
 class Endpoint(NamedTuple):
-    """What a MeshMetric says about one Prometheus. client: as in Target."""
+    """A Prometheus backend of a MeshMetric.
+
+    Attributes:
+        client: The Prometheus client ID, or "" for all clients without targets of their own.
+    """
 
     client: str
     scheme: str
@@ -47,8 +54,10 @@ class Endpoint(NamedTuple):
 @derivation
 def clients(ctx: Context) -> frozenset[str]:
     """Return the ids of all Prometheus servers that a MeshMetric names."""
-    backends = [each for policy in ctx.list(KIND.name) for each in policy.spec.default.backends or ()]
-    return frozenset(each.prometheus.client_id for each in backends if each.prometheus is not None) - {
+    backends = [backend for policy in ctx.list(KIND.name) for backend in policy.spec.default.backends or ()]
+    return frozenset(
+        backend.prometheus.client_id for backend in backends if backend.prometheus is not None
+    ) - {
         None,
         "",
     }
@@ -60,21 +69,21 @@ def endpoints_of(ctx: Context, mesh: str, names: tuple[str, ...]) -> tuple[Endpo
     config = decode_config(KIND, single_config(ctx, KIND.name, mesh, names) or "{}")
     if not config.backends:
         return None
-    endpoints = [each.prometheus for each in config.backends if each.prometheus is not None]
+    endpoints = [backend.prometheus for backend in config.backends if backend.prometheus is not None]
     return tuple(
         Endpoint(
-            each.client_id or "",
-            "https" if each.tls is not None and each.tls.mode == "ProvidedTLS" else "http",
-            each.port,
-            each.path,
+            endpoint.client_id or "",
+            "https" if endpoint.tls is not None and endpoint.tls.mode == "ProvidedTLS" else "http",
+            endpoint.port,
+            endpoint.path,
         )
-        for each in endpoints
+        for endpoint in endpoints
     )
 
 
 @derivation
 def targets_of(ctx: Context, mesh: str, name: str) -> tuple[Target, ...]:
-    """Where the metrics of one Dataplane are scraped."""
+    """Return a Dataplane's Prometheus scrape targets."""
     resource = DATAPLANE.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return ()
@@ -86,7 +95,8 @@ def targets_of(ctx: Context, mesh: str, name: str) -> tuple[Target, ...]:
     endpoints = endpoints_of(ctx, mesh, matched.key) if matched.key else None
     if endpoints is not None:
         return tuple(
-            Target(each.client, each.scheme, f"{host}:{each.port}", each.path, service) for each in endpoints
+            Target(endpoint.client, endpoint.scheme, f"{host}:{endpoint.port}", endpoint.path, service)
+            for endpoint in endpoints
         )
     scrape = scrape_of(ctx, mesh, name)
     if scrape is None:
@@ -100,7 +110,7 @@ def _service(dataplane: Dataplane, labels: Mapping[str, str]) -> str:
 
 
 def _labels(ctx: Context, resource: Resource) -> Pairs:
-    """All tags, also those of inbounds that are ignored, as in Kuma."""
+    """Return a proxy's tags as Prometheus labels. As in Kuma, those of ignored inbounds are included."""
     networking = resource.spec.networking
     tag_sets = [inbound.tags or {} for inbound in networking.inbound]
     if networking.gateway is not None:
