@@ -120,7 +120,7 @@ def leaf_lifetime_s(backend: CertificateAuthorityBackend) -> float:
 
 
 def ca_settings(backend: CertificateAuthorityBackend) -> tuple[int, float]:
-    """(bits of the RSA key, lifetime in seconds) for a new builtin CA."""
+    """Return the RSA key size in bits, and the lifetime in seconds, for a new builtin CA."""
     conf, _ = read_conf(AuthorityConf, backend.conf)
     wanted = conf.ca_cert or CaCert()
     try:

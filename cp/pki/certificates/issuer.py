@@ -67,10 +67,11 @@ class Handle:
         self._forget(self)
 
     def update(self, rotating: bytes = b"", is_routine: bool = False) -> bool:
-        """Take the certificate of the entry. Returns whether a secret changed.
+        """Rebuild the proxy's SDS secrets from its current certificate, and return whether they changed.
 
-        rotating: the CAs to trust instead of that of the certificate, while it is being replaced.
-        is_routine: whether that rotation keeps open connections.
+        Args:
+            rotating: During a CA rotation, the roots (PEM) to trust instead of those of the certificate's CA.
+            is_routine: Whether that rotation keeps open connections.
         """
         identity, leaf, signer = self.entry.identity, self.entry.leaf, self.entry.signer
         updated = []
@@ -84,9 +85,13 @@ class Handle:
 
 
 class Issuer:
-    """Implements xds.model.identity.provider.IdentityProvider. Used on the loop; `close` when the worker stops.
+    """Issues and renews the certificates of a worker's proxies, as an xds.model.identity.provider.IdentityProvider.
 
-    clock: for the times in certificates; the view's by default. source_dir: `general.dataSourceDir`.
+    Use it on the event loop, and call `close` when the worker stops.
+
+    Args:
+        clock: Supplies the times in certificates. The default is the view's clock.
+        source_dir: The setting `general.dataSourceDir`.
     """
 
     def __init__(
@@ -98,7 +103,7 @@ class Issuer:
         remotely: IssueRemotely | None = None,
     ) -> None:
         self._live = live
-        self._files = SourceFiles(source_dir, self._look_again)
+        self._files = SourceFiles(source_dir, self._reload_all_signers)
         self._clock = clock or live.clock
         self._now_s = self._clock.latest
         self._schedule = RenewalSchedule()
@@ -128,9 +133,9 @@ class Issuer:
     def is_current(self, mesh: str, dataplane: str) -> bool:
         """Return whether a proxy has a certificate of the present CA, if it needs one from this worker."""
         return all(
-            each.entry.signer is not None
-            and each.entry.signer == self._schedule.signer(each.entry.identity.issuer)
-            for each in self._of_proxy.get((mesh, dataplane), ())
+            handle.entry.signer is not None
+            and handle.entry.signer == self._schedule.signer(handle.entry.identity.issuer)
+            for handle in self._of_proxy.get((mesh, dataplane), ())
         )
 
     def open(self, identity: Identity, on_change: Callable[[], None]) -> Handle:
@@ -159,7 +164,7 @@ class Issuer:
         entry = handle.entry
         self._schedule.close(entry)
         self._handles.pop(entry, None)
-        if others := [each for each in self._of_proxy.pop(_proxy_of(entry), ()) if each is not handle]:
+        if others := [other for other in self._of_proxy.pop(_proxy_of(entry), ()) if other is not handle]:
             self._of_proxy[_proxy_of(entry)] = others
 
     def close(self) -> None:
@@ -182,8 +187,8 @@ class Issuer:
                     self._look(view, issuer)
             self._arm()
 
-    def _look_again(self) -> None:
-        """Check all meshes: a file may have changed."""
+    def _reload_all_signers(self) -> None:
+        """Reload the CAs of all meshes, because a file may have changed."""
         for issuer in self._schedule.issuers:
             self._look(self._live.view, issuer)
         self._arm()
@@ -229,7 +234,7 @@ class Issuer:
             self._timer.cancel()
             self._timer = None
         times = [self._schedule.next_retry_s(), _timer_s(self._schedule.next_renewal_s(), now_s)]
-        if known := [each for each in times if each is not None]:
+        if known := [time_s for time_s in times if time_s is not None]:
             self._timer = loop.call_at(max(min(known), loop.time()), self._arm)
 
     async def _issue(self, entry: Entry, signer: Signer) -> None:
@@ -272,7 +277,8 @@ def _proxy_of(entry: Entry) -> tuple[str, str]:
 def signer_of(reader: Reader, issuer: str, read_file: ReadFile, known: Signer | None = None) -> Signer | None:
     """Return the signer of an issuer (`Identity.issuer`); None if it is gone. Raises the errors of `backend_of`.
 
-    known: the current signer, which is returned if nothing changed.
+    Args:
+        known: The current signer, which is returned if nothing has changed.
     """
     mesh = issuer.partition("/")[0]
     backend = backend_of_issuer(reader, issuer, read_file)
@@ -294,7 +300,7 @@ def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backe
 
 
 def key_type(reader: Reader, mesh: str) -> KeyType:
-    """ECDSA, unless a MeshTLS of the mesh names only ciphers that require RSA."""
+    """Return the key type for a mesh's certificates: ECDSA, unless a MeshTLS lists only ciphers that require RSA."""
     for policy in MESH_TLS.list(reader, mesh):
         for config in policy.spec.configs:
             ciphers = config.tls_ciphers or ()
@@ -304,7 +310,7 @@ def key_type(reader: Reader, mesh: str) -> KeyType:
 
 
 def _timer_s(at_s: float | None, now_s: float) -> float | None:
-    """The event-loop time at which to check whether it is `at_s`; both are Unix seconds. None stays None."""
+    """Convert a deadline in Unix seconds to an event-loop time, at most WALL_CLOCK_LOOK_S ahead. None stays None."""
     if at_s is None:
         return None
     return asyncio.get_running_loop().time() + min(max(at_s - now_s, 0.0), WALL_CLOCK_LOOK_S)

@@ -43,7 +43,7 @@ def kept_certificate(config: Config) -> dict[str, Any] | None:
 
 def restore_certificate(records: Iterable[Record], data_dir: Path) -> Path | None:
     """Write the newest certificate among the records of a backup to a data directory. Returns its path, or None."""
-    kept = [each for each in records if SERVER_CERTIFICATE.matches(each.key)]
+    kept = [stored for stored in records if SERVER_CERTIFICATE.matches(stored.key)]
     if not kept:
         return None
     newest = max(kept, key=lambda record: record.version)

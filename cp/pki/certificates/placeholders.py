@@ -28,7 +28,7 @@ class _Secrets:
 
 
 def _empty_file(_: str) -> bytes:
-    """Contents of files are not needed for names."""
+    """Return empty contents for any file, because placeholder secrets only need names."""
     return b""
 
 

@@ -52,7 +52,11 @@ def identity_cas(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
     """Yield the absent CAs of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
     for identity in MESH_IDENTITY.list(reader, mesh):
         bundled, names = bundled_of(identity), ca_secret_names(identity)
-        if bundled is None or bundled.ca is not None or any(SECRET.get(reader, mesh, each) for each in names):
+        if (
+            bundled is None
+            or bundled.ca is not None
+            or any(SECRET.get(reader, mesh, secret) for secret in names)
+        ):
             continue
         try:
             domain = trust_domain(identity, zone)

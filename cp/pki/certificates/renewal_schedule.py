@@ -28,7 +28,7 @@ RENEW_AFTER_S_MIN = 1.0
 
 @dataclass(frozen=True)
 class Signer:
-    """The CA of a mesh with the key type of its certificates. Compared by what certificates depend on."""
+    """A mesh's CA and the key type of its certificates. Equal signers need no certificate to be reissued."""
 
     backend: Backend
     key: KeyType
@@ -37,9 +37,13 @@ class Signer:
 
 @dataclass(eq=False)
 class Entry:
-    """One proxy. `leaf`: its certificate; `signer`: the issuer of it; renew_s: when to replace it (Unix seconds).
+    """One proxy's certificate state in the renewal schedule.
 
-    waits: it was due while its mesh had no CA, or it has no name for a certificate.
+    Attributes:
+        leaf: Its current certificate.
+        signer: The signer of that certificate.
+        renew_s: When to replace it, in Unix seconds.
+        waits: Whether a certificate was due while the mesh had no CA, or the proxy had no URI to certify.
     """
 
     identity: Identity
@@ -51,7 +55,7 @@ class Entry:
 
 
 class RenewalSchedule:
-    """All entries of one worker."""
+    """Tracks when each of a worker's proxies needs a new certificate."""
 
     def __init__(self) -> None:
         self._signers: dict[str, Signer] = {}
@@ -89,7 +93,7 @@ class RenewalSchedule:
             self._signers.pop(entry.identity.issuer, None)
         # Closed entries would keep their keys until their renewal, which may be days away.
         if len(self._renewals) > 2 * sum(map(len, self._entries.values())):
-            self._renewals = [each for each in self._renewals if each[2].open and each[2].renew_s == each[0]]
+            self._renewals = [item for item in self._renewals if item[2].open and item[2].renew_s == item[0]]
             heapq.heapify(self._renewals)
 
     def set_signer(self, issuer: str, signer: Signer | None) -> None:
@@ -128,7 +132,7 @@ class RenewalSchedule:
         self._queue.done(entry)  # due again at once if the CA changed meanwhile
 
     def failed(self, entry: Entry, clock_s: float) -> float:
-        """Issuing failed. Returns the seconds until the next attempt; a new CA makes it due earlier."""
+        """Record a failed issuance, and return the seconds until the retry. A new CA makes it due earlier."""
         return self._queue.failed(entry, clock_s)
 
     def next_renewal_s(self) -> float | None:
@@ -136,5 +140,5 @@ class RenewalSchedule:
         return self._renewals[0][0] if self._renewals else None
 
     def next_retry_s(self) -> float | None:
-        """When the next waiting entry is due (by clock_s)."""
+        """Return the monotonic time at which the next queued issuance is due, or None."""
         return self._queue.next_s()

@@ -41,6 +41,6 @@ def renew_own(directory: Path, name: str, hosts: Sequence[str], now: datetime.da
 
 
 def is_due(certificate: x509.Certificate, now: datetime.datetime) -> bool:
-    """Whether two thirds of its lifetime have passed."""
+    """Return whether a certificate needs renewal, because two thirds of its lifetime have passed."""
     begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     return now >= end - (end - begin) / 3

@@ -134,7 +134,7 @@ def trust_anchors(config: Config, cert: Path) -> bytes:
 
 
 class RenewingContext(AlertingContext):
-    """A server's context that presents the certificate which its files have now. Open connections are not affected."""
+    """A server-side TLS context that reloads its certificate when the files change. Open connections are unaffected."""
 
     _files: tuple[Path, ...] = ()
     _loaded: object = None

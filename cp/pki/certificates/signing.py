@@ -20,14 +20,23 @@ class NotSigned(ValueError):
 
 
 class Remote(NamedTuple):
-    """A CA whose key is elsewhere. roots: PEM of what peers trust; its certificates must lead to one."""
+    """An external CA, which keeps its own private key.
+
+    Attributes:
+        roots: The roots (PEM) that peers trust. Issued certificates must chain to one of them.
+    """
 
     external: External
     roots: bytes
 
 
 class Order(NamedTuple):
-    """A certificate that is needed. now_s: Unix seconds. offset_s: how far the system clock is ahead."""
+    """The parameters of a certificate to request from an external CA.
+
+    Attributes:
+        now_s: The cluster's time in Unix seconds.
+        offset_s: How far the system clock is ahead of that time.
+    """
 
     mesh: str
     now_s: float
@@ -42,14 +51,14 @@ IssueRemotely = Callable[[Remote, Order], Awaitable[Leaf]]
 
 
 def ca_of(backend: Backend) -> Ca | Remote:
-    """Return what signs for a backend. Raises InvalidCa."""
+    """Return a backend's local CA, or the reference to its external one. Raises InvalidCa."""
     if backend.external is None:
         return Ca(backend.pair)
     return Remote(backend.external, backend.pair.certificate)
 
 
 class Signing:
-    """Used on the loop; `close` when the worker stops."""
+    """Signs certificates in threads or by an external CA. Use it on the event loop, and `close` it on shutdown."""
 
     def __init__(self, clock: Clock, remotely: IssueRemotely | None = None) -> None:
         self._clock = clock

@@ -82,10 +82,12 @@ class _Read:
 
 
 class SourceFiles:
-    """Contents of files for the event loop: `read` never blocks.
+    """A cache of the files that resources refer to. `read` never blocks, and unused files are not read.
 
-    directory: `general.dataSourceDir`. on_change is called when the caller should call `read` again: a file was read
-    for the first time or has changed, or some time has passed. Unused files are not read.
+    Args:
+        directory: The setting `general.dataSourceDir`.
+        on_change: Called when the caller should `read` again: a file was first loaded or has changed, or some time has
+            passed.
     """
 
     def __init__(self, directory: str, on_change: Callable[[], None]) -> None:

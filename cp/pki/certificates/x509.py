@@ -61,7 +61,11 @@ class Pair:
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """An issued pair, and when it expires (Unix seconds). intermediates_end_s: of an external CA, or 0."""
+    """An issued certificate with its key and validity period, in Unix seconds.
+
+    Attributes:
+        intermediates_end_s: The earliest expiry of an external CA's intermediates, or 0.
+    """
 
     pair: Pair
     not_before_s: float
@@ -70,7 +74,7 @@ class Leaf:
 
 
 class Ca:
-    """A pair that can sign. Raises InvalidCa for invalid ones."""
+    """A CA certificate with its private key. The constructor raises InvalidCa if they cannot sign."""
 
     def __init__(self, pair: Pair) -> None:
         if len(pair.certificate) > CERTIFICATES_BYTES_MAX:
@@ -94,7 +98,9 @@ class Ca:
         self.is_self_signed = self.certificate.subject == self.certificate.issuer
         # Sent with each leaf, for peers that only know the root.
         self._intermediates = b"".join(
-            each.public_bytes(_PEM) for each in chain if each.subject != each.issuer
+            certificate.public_bytes(_PEM)
+            for certificate in chain
+            if certificate.subject != certificate.issuer
         )
         self._key_id = key_id(self.certificate)
 
@@ -112,9 +118,10 @@ class Ca:
         dns: str = "",
         key: KeyType = "ecdsa",
     ) -> Leaf:
-        """A leaf certificate for clients and servers with these names; it expires with its CA at the latest.
+        """Issue a client and server certificate for these names. It expires with its CA at the latest.
 
-        begin_s: from when it is valid, if that is before `now_s`.
+        Args:
+            begin_s: The start of its validity, if that is before `now_s`.
         """
         private = new_key(key)
         names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(uri) for uri in uris]
@@ -224,7 +231,9 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 def has_root(chain: bytes) -> bool:
     """Return whether a chain (PEM) has a self-signed certificate. Raises ValueError if it has none at all."""
-    return any(each.subject == each.issuer for each in x509.load_pem_x509_certificates(chain))
+    return any(
+        certificate.subject == certificate.issuer for certificate in x509.load_pem_x509_certificates(chain)
+    )
 
 
 def key_id(certificate: x509.Certificate) -> bytes:

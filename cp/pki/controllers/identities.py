@@ -33,12 +33,15 @@ class Identities:
         return (mesh,) if any(view.list(kind, mesh) for kind in _OWN) else ()
 
     def all_meshes(self, view: View) -> Iterable[str]:
-        """Return the meshes that have identities, or what identities have left behind."""
-        resources = (*(each for kind in _OWN for each in view.list(kind)), *generated_secrets(view, None))
+        """Return the meshes that have MeshIdentities, MeshTrusts or generated CA Secrets."""
+        resources = (*(stored for kind in _OWN for stored in view.list(kind)), *generated_secrets(view, None))
         return sorted({resource.mesh for resource in resources})
 
     def reconcile(self, mesh: str, view: View, now: float) -> Writes | None:
-        """Return the changes of a mesh, conditional on what they replace, and each MeshTrust by its identity."""
+        """Return the writes that update a mesh's MeshIdentity statuses and MeshTrusts, or None.
+
+        They require that the replaced resources, and each MeshTrust's identity, are unchanged.
+        """
         zone = zone_name(self._context.config, view)
         now_s = self._context.live.clock.now()
         changes = list(changes_of(view, mesh, zone, self._files.read, now_s))

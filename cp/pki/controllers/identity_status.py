@@ -1,4 +1,4 @@
-"""What a zone writes for its MeshIdentities: their status, and the MeshTrust of each bundled CA. Pure.
+"""Compute a zone's MeshIdentity statuses, and the MeshTrust of each bundled CA. There is no I/O.
 
 An identity becomes ready in the transaction that writes its MeshTrust. Types and reasons of conditions are Kuma's.
 """
@@ -60,7 +60,11 @@ _ONLY_IDS = (
 
 
 def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s: float) -> Iterator[Change]:
-    """The resources of a mesh that differ from what its identities need; None: to be deleted. now_s: Unix seconds."""
+    """Yield (key, new resource) for each write that a mesh's MeshIdentities need. None means a deletion.
+
+    Args:
+        now_s: The current time in Unix seconds.
+    """
     for identity in MESH_IDENTITY.list(reader, mesh):
         try:
             status, trust = _status_and_trust(reader, identity, zone, read_file, now_s)
@@ -143,7 +147,7 @@ def unbridgeable(reader: Reader, mesh: str) -> str:
 
 def _with_roots(trust: Resource[MeshTrust], identity: Resource, roots: bytes) -> Resource:
     spec = trust.spec
-    known = certificates_in(*(each.pem.value.encode() for each in spec.ca_bundles if each.pem))
+    known = certificates_in(*(bundle.pem.value.encode() for bundle in spec.ca_bundles if bundle.pem))
     if not set(certificates_in(roots)) <= set(known):
         bundles = (*spec.ca_bundles, CaBundle("Pem", Pem(roots.decode())))
         spec = MeshTrust(trust_domain=spec.trust_domain, ca_bundles=bundles[-BUNDLES_MAX:])
@@ -152,8 +156,8 @@ def _with_roots(trust: Resource[MeshTrust], identity: Resource, roots: bytes) ->
 
 def generated_secrets(reader: Reader, mesh: str | None) -> list[Resource]:
     """Return the Secrets that this zone has generated for identities; of all meshes for None."""
-    labelled = (each for each in SECRET.list(reader, mesh) if each.labels.get(MANAGED_BY) == MANAGER)
-    return [each for each in labelled if each.origin != "global"]
+    labelled = (secret for secret in SECRET.list(reader, mesh) if secret.labels.get(MANAGED_BY) == MANAGER)
+    return [secret for secret in labelled if secret.origin != "global"]
 
 
 def _left_over(reader: Reader, mesh: str, now_s: float) -> Iterator[Resource]:

@@ -70,13 +70,21 @@ def decrypt(key: Key, stored: bytes, data_key: bytes) -> bytes:
 
 
 def seal(secret_key: bytes, plain: bytes, context: bytes) -> bytes:
-    """Nonce, ciphertext and tag. context: is authenticated, and not contained."""
+    """Encrypt with AES-GCM, and return the nonce, ciphertext and tag.
+
+    Args:
+        context: The associated data, which is authenticated but not included.
+    """
     nonce = os.urandom(NONCE_BYTES)
     return nonce + AESGCM(secret_key).encrypt(nonce, plain, context)
 
 
 def unseal(secret_key: bytes, sealed: bytes, context: bytes, what: str) -> bytes:
-    """Return the inverse of `seal`. Raises KeyProblem, which names `what`."""
+    """Decrypt the result of `seal`. Raises KeyProblem.
+
+    Args:
+        what: The name of the data, for the error message.
+    """
     try:
         return AESGCM(secret_key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], context)
     except (InvalidTag, ValueError):

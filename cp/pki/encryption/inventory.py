@@ -1,4 +1,4 @@
-"""What a store contains, as far as encryption is concerned: sensitive records as stored, keyring, reports. Pure."""
+"""Track a store's sensitive records, keyring and replica reports for encryption at rest. There is no I/O."""
 
 from __future__ import annotations
 
@@ -16,8 +16,12 @@ OWN_KINDS = frozenset({KIND, purging.KIND})
 
 
 class Report(Struct, frozen=True, rename="camel"):
-    """What a replica says of itself. problem: why it cannot use a key. set_aside: directories with old copies of
-    its log, which only the operator deletes."""
+    """A replica's report on its master keys.
+
+    Attributes:
+        problem: Why it cannot use a key, or "".
+        set_aside: Directories with old copies of its log, which only the operator deletes.
+    """
 
     master_keys: tuple[str, ...] = ()
     problem: str = ""
@@ -30,9 +34,11 @@ def report_key(node_id: str) -> Key:
 
 
 class Inventory:
-    """The state at `index`. checksum_offset: the checksum of what the view gets, less that of what is stored.
+    """The encryption state of the store's records at one log index.
 
-    pending: the sensitive records that are plain, or encrypted with an older key.
+    Attributes:
+        pending: The sensitive records that are in plain text, or encrypted with an older key.
+        checksum_offset: The checksum of the decrypted feed minus that of the stored records.
     """
 
     def __init__(self, index: int = -1) -> None:
@@ -52,7 +58,9 @@ class Inventory:
             self._own[key], self._offsets[key] = stored, -record_hash(stored)
             if key == KEYRING:
                 self.keyring = read_keyring(plain)
-                self.pending = {each.key: each for each in self.sensitive.values() if self._is_pending(each)}
+                self.pending = {
+                    record.key: record for record in self.sensitive.values() if self._is_pending(record)
+                }
         elif key_id_of(stored.value):
             self.sensitive[key] = stored
             self._offsets[key] = record_hash(msgspec.structs.replace(stored, value=plain)) - record_hash(

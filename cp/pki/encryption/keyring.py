@@ -18,9 +18,13 @@ KEYRING = Key(KIND, "", "keyring")
 
 
 class Keyring(Struct, frozen=True, rename="camel"):
-    """wrapped: data keys by id, all wrapped by `master_key`. active: the one for writes.
+    """The stored record of the data keys.
 
-    settled: all records are encrypted with the active key, and replicas have been asked to remove the older log.
+    Attributes:
+        active: The ID of the data key for new writes.
+        wrapped: The data keys by ID, each wrapped by `master_key`.
+        settled: Whether all records are encrypted with the active key, and replicas have been told to purge the older
+            log.
     """
 
     master_key: str
@@ -55,11 +59,11 @@ class DataKeys:
             self._keys[key_id] = await master.unwrap(keyring.wrapped[key_id])
 
     async def next_keyring(self, previous: Keyring | None, master: MasterKey) -> Keyring:
-        """A keyring with a new active key, and those of an unlocked one. Raises KeyProblem."""
+        """Return a keyring with a new active key and the keys of the unlocked previous one. Raises KeyProblem."""
         active = os.urandom(envelope.ID_BYTES).hex()
-        keys = {each: self._keys[each] for each in (previous.wrapped if previous else ())}
+        keys = {key_id: self._keys[key_id] for key_id in (previous.wrapped if previous else ())}
         keys[active] = os.urandom(envelope.KEY_BYTES)
-        wrapped = {each: await wrap_checked(master, key) for each, key in keys.items()}
+        wrapped = {key_id: await wrap_checked(master, key) for key_id, key in keys.items()}
         self._keys |= keys
         return Keyring(master.id, active, wrapped)
 

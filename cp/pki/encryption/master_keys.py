@@ -24,7 +24,11 @@ _CONTEXT = b"raftmesh data key"
 
 
 class MasterKey(Protocol):
-    """id: not secret, and equal on all replicas that have the key. Both methods raise KeyProblem."""
+    """A key that wraps data keys. Both methods raise KeyProblem.
+
+    Attributes:
+        id: An identifier that is not secret, and is equal on all replicas that have the key.
+    """
 
     id: str
 
@@ -39,7 +43,7 @@ def new_master_key() -> str:
 
 
 class LocalKey:
-    """A key that the replica has."""
+    """A master key from the replica's settings or key file."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key
@@ -95,7 +99,7 @@ async def master_keys(settings: Encryption) -> Mapping[str, MasterKey]:
         keys += _parsed("encryption.keyFile", await asyncio.to_thread(_read, settings.key_file))
     if settings.key:
         keys += _parsed("encryption.key", settings.key)
-    return {each.id: each for each in keys}
+    return {key.id: key for key in keys}
 
 
 async def master_key(settings: Encryption, wanted: str = "") -> MasterKey:

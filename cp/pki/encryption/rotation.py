@@ -54,7 +54,7 @@ def next_step(inventory: Inventory, keys: DataKeys) -> Txn | None:
             Put(record.key, keys.encrypt(record.key, keys.plain(record.key, record.value), keyring))
         )
         preconditions.append(VersionIs(record.key, record.version))
-        if sum(len(each.value) for each in writes) >= BATCH_BYTES:
+        if sum(len(write.value) for write in writes) >= BATCH_BYTES:
             break
     if writes and keyring.settled:  # a replica of an older release has written plain text
         writes.append(replace(keyring, settled=False).put())
@@ -66,18 +66,20 @@ def next_step(inventory: Inventory, keys: DataKeys) -> Txn | None:
 
 def member_ids(status: Status) -> list[str]:
     """Return the replicas that need the key."""
-    return [each.id for each in status.members if each.role != "removed"]
+    return [member.id for member in status.members if member.role != "removed"]
 
 
 def replicas_without_key(inventory: Inventory, members: Sequence[str], key_id: str) -> list[str]:
     """Return the replicas that have not reported a master key."""
-    return [each for each in members if key_id not in inventory.report(each).master_keys]
+    return [member for member in members if key_id not in inventory.report(member).master_keys]
 
 
 async def rotate(store: EncryptedStore, key_id: str = "", *, force: bool = False) -> None:
-    """Start to use a new data key, under a master key: by default this replica's preferred one.
+    """Switch encryption at rest to a new data key. Raises KeyProblem, StoreError.
 
-    force: although replicas lack that key, which locks them. Raises KeyProblem, StoreError.
+    Args:
+        key_id: The master key that wraps it. The default is this replica's preferred one.
+        force: Whether to proceed although some replicas are missing that key, which locks them.
     """
     master = await master_key(store.settings, key_id)
     await store.reach(await store.read_index())
@@ -129,7 +131,7 @@ class Rotation:
         return clock() + LOOK_S if self._store.has_master_keys else None
 
     async def _step(self) -> bool:
-        """Do one thing; returns whether there was one."""
+        """Report this replica's keys, enable encryption or continue a rotation. Return whether any was due."""
         store, node_id = self._store, self._raft.node_id
         report = await self._report() if store.has_master_keys else Report()
         if report.problem:
@@ -171,7 +173,7 @@ class Rotation:
                 self._proven.add(key_id)
             except KeyProblem as error:
                 problem = str(error)
-        return Report(tuple(each for each in keys if each in self._proven), problem, aside)
+        return Report(tuple(master_id for master_id in keys if master_id in self._proven), problem, aside)
 
     def _warn(self, text: str) -> None:
         if text != self._warned:

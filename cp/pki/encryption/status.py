@@ -14,10 +14,14 @@ from raftmesh_api.encryption import EncryptionState, EncryptionStatus, ReplicaKe
 def describe(inventory: Inventory, members: Sequence[str]) -> EncryptionStatus:
     """Return the state of the encryption in a cluster with these members."""
     keyring, pending = inventory.keyring, len(inventory.pending)
-    reports = {each: inventory.report(each) for each in members}
+    reports = {node_id: inventory.report(node_id) for node_id in members}
     state: EncryptionState
     if keyring is None:
-        state = "waiting" if any(each.master_keys or each.problem for each in reports.values()) else "off"
+        state = (
+            "waiting"
+            if any(reported.master_keys or reported.problem for reported in reports.values())
+            else "off"
+        )
     elif pending or not keyring.settled:
         state = "encrypting"
     else:

@@ -47,10 +47,13 @@ from raftstore.types import (
 
 
 class EncryptedStore:
-    """A Store (raftstore/port.py) around `inner`. Its feed must be followed, since that keeps `inventory` current.
+    """A Store (raftstore/port.py) that encrypts the sensitive records of another store.
 
-    locked: set, with `locked_reason`, once a key is missing or `lock` was called; for good.
-    on_change: called when the keyring or a report has changed.
+    Its feed must be consumed, because that keeps `inventory` current.
+
+    Attributes:
+        locked: Set permanently, along with `locked_reason`, once a key is missing or `lock` was called.
+        on_change: Called when the keyring or a replica's report has changed.
     """
 
     def __init__(self, inner: Store, settings: Encryption) -> None:
@@ -82,9 +85,9 @@ class EncryptedStore:
     # --- writing ------------------------------------------------------------------------------
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
-        """See Store.submit. Raises Unavailable, too, if the key is missing."""
+        """Encrypt a transaction's sensitive records, and submit it. Also raises Unavailable if the key is missing."""
         self.check_unlocked()
-        if not any(isinstance(each, Put) and is_sensitive(each.key, each.value) for each in txn.writes):
+        if not any(isinstance(write, Put) and is_sensitive(write.key, write.value) for write in txn.writes):
             return await self.inner.submit(txn, timeout_s=timeout_s)
         if self.inventory.keyring is None and self.has_master_keys:
             await self._avoid_plain_text(timeout_s)
@@ -148,7 +151,12 @@ class EncryptedStore:
     # --- reading ------------------------------------------------------------------------------
 
     async def feed(self, after: int | None = None) -> AsyncGenerator[FeedItem]:
-        """See Store.feed. Raises Unavailable when the store locks; Compacted if only the past needs a missing key."""
+        """Yield the store's feed with its records decrypted (see Store.feed).
+
+        Raises:
+            Unavailable: The store is locked.
+            Compacted: A key is missing while the history is being replayed.
+        """
         self.check_unlocked()
         is_past = after == OLDEST
         held: list[Record] = []  # of a snapshot, in which the keyring may be last
@@ -161,7 +169,7 @@ class EncryptedStore:
                 async for item in items:
                     match item:
                         case Commit(index, events):
-                            if any(_is_tracked(each.key, each.value) for each in events):
+                            if any(_is_tracked(event.key, event.value) for event in events):
                                 item = await self._commit(item)
                             self._advance(index)
                             if events and not item.events:
@@ -171,7 +179,7 @@ class EncryptedStore:
                         case SnapshotStart():
                             held = []
                         case SnapshotChunk(records):
-                            held += (each for each in records if _is_tracked(each.key, each.value))
+                            held += (record for record in records if _is_tracked(record.key, record.value))
                             item = SnapshotChunk(tuple(r for r in records if not _is_tracked(r.key, r.value)))
                         case SnapshotEnd(index):
                             yield await self._snapshot(index, held)
@@ -200,21 +208,25 @@ class EncryptedStore:
                     self.inventory.put(stored, plain.value)
                 if event.key.kind in OWN_KINDS:
                     self.on_change()
-        return Commit(commit.index, tuple(each for each in shown if each.key.kind not in OWN_KINDS))
+        return Commit(
+            commit.index, tuple(decrypted for decrypted in shown if decrypted.key.kind not in OWN_KINDS)
+        )
 
     async def _snapshot(self, index: int, records: list[Record]) -> SnapshotChunk:
         for record in records:
             if record.key == KEYRING:
                 await self.keys.unlock(read_keyring(record.value))
         inventory = Inventory(index)
-        shown = [replace(each, value=self.keys.plain(each.key, each.value)) for each in records]
+        shown = [
+            replace(encrypted, value=self.keys.plain(encrypted.key, encrypted.value)) for encrypted in records
+        ]
         for stored, plain in zip(records, shown, strict=True):
             inventory.put(stored, plain.value)
         if index >= self.inventory.index:
             self.inventory = inventory
             self.on_change()
             self._moved.set()
-        return SnapshotChunk(tuple(each for each in shown if each.key.kind not in OWN_KINDS))
+        return SnapshotChunk(tuple(decrypted for decrypted in shown if decrypted.key.kind not in OWN_KINDS))
 
     def _advance(self, index: int) -> None:
         self.inventory.index = max(self.inventory.index, index)
@@ -227,7 +239,7 @@ def _is_tracked(key: Key, value: bytes | None) -> bool:
 
 
 def _request_id(first: str, attempt: int) -> str:
-    """The id of an attempt. A retry through another replica goes through the same ids, and so finds the outcome."""
+    """Return an attempt's request ID. A retry through another replica uses the same IDs, and so finds the outcome."""
     if not first or not attempt:
         return first
     derived = f"{first}+{attempt}"

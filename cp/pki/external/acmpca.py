@@ -28,7 +28,7 @@ class _InProgress(ExternalError):
 
 
 class AcmPcaCa:
-    """An ExternalCa. botocore blocks, so it has threads of its own."""
+    """The ExternalCa for AWS Private CA. It has its own threads, because botocore blocks."""
 
     def __init__(self, settings: AcmPca) -> None:
         self._settings = settings

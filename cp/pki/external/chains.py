@@ -32,17 +32,21 @@ def signing_request(key: PrivateKey, uris: Sequence[str]) -> bytes:
 
 
 def roots_of(chain: bytes, now_s: float) -> bytes:
-    """PEM of the top of a CA's chain: what is below may be renewed freely. Raises ExternalError."""
+    """Return the roots (PEM) of a CA's chain, so that intermediates can be renewed freely. Raises ExternalError."""
     certificates = _parsed(chain, "the CA's chain")
-    roots = [each for each in certificates if is_issued_by(each, each)] or certificates[-1:]
-    usable = [each for each in roots if _may_sign(each, 0) and _is_valid(each, now_s)]
+    roots = [cert for cert in certificates if is_issued_by(cert, cert)] or certificates[-1:]
+    usable = [root for root in roots if _may_sign(root, 0) and _is_valid(root, now_s)]
     if not usable:
         raise ExternalError("the CA's chain does not end with a valid CA certificate")
     return _pem(usable)
 
 
 def verify_chain(response: bytes, key: PrivateKey, uris: Sequence[str], roots: bytes, now_s: float) -> Leaf:
-    """The certificate with its intermediates, valid while all of them are. Raises ExternalError with the remedy."""
+    """Verify a certificate from an external CA, and return it with its intermediates and their common validity.
+
+    Raises:
+        ExternalError: It does not match the request, or peers would reject it. The message has the remedy.
+    """
     leaf, *others = _parsed(response, "the response")
     if leaf.public_key() != key.public_key():
         raise ExternalError("the certificate's key does not match the request")
@@ -64,8 +68,8 @@ def verify_chain(response: bytes, key: PrivateKey, uris: Sequence[str], roots: b
     path = _path(leaf, others, _parsed(roots, "what the mesh trusts (conf.cert)"), now_s)
     return Leaf(
         Pair(_pem(path[:-1]), private_pem(key)),
-        max(each.not_valid_before_utc for each in path).timestamp(),
-        min(each.not_valid_after_utc for each in path).timestamp(),
+        max(certificate.not_valid_before_utc for certificate in path).timestamp(),
+        min(certificate.not_valid_after_utc for certificate in path).timestamp(),
         min((issuer.not_valid_after_utc.timestamp() for issuer in path[1:-1]), default=0.0),
     )
 
@@ -76,9 +80,9 @@ def _path(
     """The certificates from the leaf to a root."""
     path = [leaf]
     while True:
-        candidates = (each for each in (*roots, *others) if each not in path and _is_valid(each, now_s))
+        candidates = (cert for cert in (*roots, *others) if cert not in path and _is_valid(cert, now_s))
         issuers = (
-            each for each in candidates if _may_sign(each, len(path) - 1) and is_issued_by(path[-1], each)
+            cert for cert in candidates if _may_sign(cert, len(path) - 1) and is_issued_by(path[-1], cert)
         )
         issuer = next(issuers, None)
         if issuer is None:
@@ -124,4 +128,4 @@ def _extension(certificate: x509.Certificate, kind: type[Extension]) -> Extensio
 
 
 def _pem(certificates: Sequence[x509.Certificate]) -> bytes:
-    return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)
+    return b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)

@@ -56,11 +56,13 @@ def open_ca(settings: AuthoritySettings, config: Config) -> ExternalCa:
 
 
 class ExternalCas:
-    """Used on the loop; `close` when the worker stops."""
+    """A worker's clients for external CAs. Use it on the event loop, and call `close` when the worker stops."""
 
     def __init__(self, config: Config, registry: CollectorRegistry) -> None:
         self._config = config
-        self._clients = {each.name: open_ca(each, config) for each in config.external_authorities}
+        self._clients = {
+            authority.name: open_ca(authority, config) for authority in config.external_authorities
+        }
         self._lanes: dict[tuple[str, str], tuple[Throttle, asyncio.Semaphore]] = {}
         self._requests = Counter(
             "external_authority_requests",
@@ -96,7 +98,7 @@ class ExternalCas:
                 yield Need(name, mesh, partial(self._fetch_roots, mesh, backend))
 
     def states(self, reader: Reader) -> Iterator[tuple[str, str]]:
-        """(description, why it cannot issue or "") of each CA that a mesh uses, as far as this worker knows."""
+        """Yield (description, problem or "") for each external CA that a mesh uses, as far as this worker knows."""
         now_s = asyncio.get_running_loop().time()
         for mesh in MESH.list(reader):
             for backend in external_backends(mesh):

@@ -23,7 +23,11 @@ _INHERITED = ("PATH", "HOME", "LANG", "TMPDIR")
 
 
 class _Output(asyncio.SubprocessProtocol):
-    """Collects what a process prints. ended: it has exited and closed its pipes, or has printed too much."""
+    """Collects a subprocess's standard output and standard error.
+
+    Attributes:
+        ended: Set when it has exited and closed its pipes, or has printed too much.
+    """
 
     def __init__(self) -> None:
         self.printed = {1: bytearray(), 2: bytearray()}
@@ -45,7 +49,11 @@ class _Output(asyncio.SubprocessProtocol):
 
 
 class CommandCa:
-    """An ExternalCa. command: the program and its first arguments, from the settings."""
+    """An ExternalCa that runs a program.
+
+    Args:
+        command: The program and its first arguments, from the settings.
+    """
 
     def __init__(self, command: Sequence[str]) -> None:
         self._command = command
@@ -61,7 +69,7 @@ class CommandCa:
 
     async def _run(self, verb: str, given: bytes, variables: dict[str, str]) -> bytes:
         name = f"{self._command[0]} {verb}"
-        environment = {each: os.environ[each] for each in _INHERITED if each in os.environ} | variables
+        environment = {key: os.environ[key] for key in _INHERITED if key in os.environ} | variables
         try:
             process, output = await asyncio.get_running_loop().subprocess_exec(
                 _Output,

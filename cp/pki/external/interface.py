@@ -12,14 +12,14 @@ MESSAGE_CHARS_MAX = 500
 
 
 class ExternalError(Exception):
-    """Another service did not do what was asked. The message may quote it: it is one short line, without keys."""
+    """A request to an external service failed. The message may quote it, as one short line without keys."""
 
     def __init__(self, message: str) -> None:
         super().__init__(" ".join(without_keys(message).split())[:MESSAGE_CHARS_MAX])
 
 
 class ExternalCa(Protocol):
-    """All bytes are PEM. Calls raise ExternalError.
+    """The interface of an external CA's client. All bytes are PEM, and calls raise ExternalError.
 
     They may be cancelled, and can then add a note to the CancelledError that says what they were waiting for.
     """

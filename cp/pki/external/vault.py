@@ -49,7 +49,7 @@ class _Response(Struct):
 
 
 class Vault:
-    """One server, with a token from a file or from a login with AppRole. The caller limits the time."""
+    """A Vault client that authenticates with a token file or with AppRole. The caller sets the timeouts."""
 
     def __init__(self, settings: VaultServer) -> None:
         self._settings = settings
@@ -145,7 +145,7 @@ class _Signed(Struct):
 
 
 class VaultCa:
-    """An ExternalCa: one role of a PKI engine."""
+    """An ExternalCa that signs with one role of Vault's PKI engine."""
 
     def __init__(self, settings: VaultPki) -> None:
         self._settings = settings
