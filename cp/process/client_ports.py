@@ -39,7 +39,11 @@ def listen(host: str, port: int, setting: str, *, is_shared: bool) -> socket.soc
 
 
 def client_timeouts(limits: Limits, setting: str) -> ClientTimeouts:
-    """Return the timeouts and limits for the clients of a port. setting: the path of these limits."""
+    """Return the timeouts and limits for a port's clients.
+
+    Args:
+        setting: The name of the settings section with these limits, for log messages.
+    """
     per_address = min(limits.connections_per_address, descriptors(HTTP_DESCRIPTORS_PART))
     connections = PerAddress(per_address, f"{setting}.connectionsPerAddress")
     return ClientTimeouts(limits.head_timeout, limits.write_timeout, connections)
@@ -52,9 +56,13 @@ async def serve_port(
     setting: str,
     tls: ssl.SSLContext | None = None,
 ) -> Callable[[], Awaitable[None]]:
-    """Serve an application, which has the middleware `timed`, on a listening socket; returns what ends that.
+    """Serve an application on a listening socket, and return a function that stops it.
 
-    setting: the path of the limits. The handler of a client that leaves is cancelled.
+    A handler is cancelled when its client disconnects.
+
+    Args:
+        app: The application, which must have the middleware `timed`.
+        setting: The name of the settings section with the limits, for log messages.
     """
     runner = web.AppRunner(
         app,

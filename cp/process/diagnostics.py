@@ -29,9 +29,12 @@ RESPONSE_BYTES_MAX = 256 << 20
 
 
 def merge(texts: Iterable[tuple[str, str]]) -> bytes:
-    """Merge the metrics of several processes. texts: (worker, its metrics as prometheus_client formats them).
+    """Merge the metrics of several processes, and add the label `worker`.
 
     They are merged as text: to parse and format those of a large zone again would take seconds.
+
+    Args:
+        texts: Pairs of a worker and its metrics, as prometheus_client formats them.
     """
     families: dict[str, list[str]] = {}
     for worker, text in texts:
@@ -88,7 +91,11 @@ def diagnostics_of_workers(sockets: Sequence[str]) -> web.Application:
 
 
 def add_serving(app: web.Application, why_not: Callable[[], Awaitable[str]]) -> None:
-    """Add `/serving`, the readiness probe of a pod (kube/replicas/readiness.py). why_not: returns "" if it is ready."""
+    """Add `/serving`, the pod's readiness probe (kube/replicas/readiness.py).
+
+    Args:
+        why_not: Returns why the pod is not ready, or "".
+    """
 
     async def serving(request: web.Request) -> web.Response:
         reason = await why_not()
@@ -122,7 +129,7 @@ class _Diagnostics:
             str(n): orjson.loads(text) if status == 200 else None
             for n, (status, text) in enumerate(responses)
         }
-        consistent = all(each and each["status"] == "consistent" for each in workers.values())
+        consistent = all(report and report["status"] == "consistent" for report in workers.values())
         return json_response({"status": "consistent" if consistent else "not consistent", "workers": workers})
 
     async def metrics(self, request: web.Request) -> web.Response:
@@ -132,7 +139,9 @@ class _Diagnostics:
 
     async def _query(self, path: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[tuple[int, str]]:
         """(status, text) of each worker; status 0 if it does not respond."""
-        return list(await asyncio.gather(*(_get(each, path, timeout_s) for each in self._sockets)))
+        return list(
+            await asyncio.gather(*(_get(socket_path, path, timeout_s) for socket_path in self._sockets))
+        )
 
 
 async def _get(socket_path: str, path: str, timeout_s: float) -> tuple[int, str]:

@@ -30,7 +30,7 @@ CHECK_S = 1.0
 GROWTH = 2.0
 # A process grows to this size while its history fills, and a full collection would free nothing.
 LEAST_BYTES = (128 << 20) + HISTORY_BYTES_MAX
-# What a connected proxy takes, and a resource with its indexes and what is derived from it.
+# The estimated memory of a connected proxy, and of a resource with its indexes and derived values.
 PROXY_BYTES, RESOURCE_BYTES = 100_000, 10_000
 
 _growth: Growth | None = None  # of this process, once it is configured
@@ -58,7 +58,10 @@ def configure_worker_gc(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def explain_growth(proxies: Callable[[], int], resources: Callable[[], int]) -> None:
-    """Say how much the worker has. No effect in a process without configure_worker_gc()."""
+    """Register the proxy and resource counts from which expected memory use is estimated.
+
+    This has no effect in a process without configure_worker_gc().
+    """
     if _growth is not None:
         _growth.explained = lambda: PROXY_BYTES * proxies() + RESOURCE_BYTES * resources()
 
@@ -85,9 +88,13 @@ def pause_collection() -> Iterator[None]:
 
 
 class Growth:
-    """Decides when a full collection is due. size: returns the resident memory of the process in bytes.
+    """Decides when a full garbage collection is due.
 
-    explained: returns the bytes that are known to be in use.
+    Args:
+        size: Returns the process's resident memory in bytes.
+
+    Attributes:
+        explained: Returns the bytes that are known to be in use.
     """
 
     def __init__(self, size: Callable[[], int]) -> None:

@@ -63,7 +63,7 @@ async def run_workers(
 
 
 async def _serve_locked(worker: Worker, stack: contextlib.AsyncExitStack) -> None:
-    """Answer on the ports of the API and of diagnostics."""
+    """Serve the API and diagnostics ports of a locked worker: 503 for everything except health and metrics."""
     config, api, diagnostics = worker.config, worker.config.api_server, worker.config.diagnostics
     detail = TOO_OLD if worker.unreadable.has_withdrawn else DETAIL
     for name, server in (("http", api.http), ("https", api.https)):
@@ -156,7 +156,7 @@ async def _is_readable(store: EncryptedStore) -> bool:
 async def _hand_over(store: Store) -> None:
     """Give the leadership to any other voter; one that is locked, too, passes it on."""
     status = await store.status()
-    others = [each.id for each in status.members if each.role == "follower" and each.connected]
+    others = [member.id for member in status.members if member.role == "follower" and member.connected]
     if status.role == "leader" and others and isinstance(store, Operable):
         await store.transfer(random.choice(others))
 

@@ -68,7 +68,11 @@ class InvalidHttpFilter(logging.Filter):
 
 
 def configure(settings: Log, role: str) -> None:
-    """Write the logs of this process to standard error. role: its name in them, e.g. worker-0."""
+    """Send this process's logs to standard error.
+
+    Args:
+        role: The process's name in log lines, such as worker-0.
+    """
     handler = logging.StreamHandler(sys.stderr)
     if settings.format == "json":
         handler.setFormatter(JsonFormatter(role))

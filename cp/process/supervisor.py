@@ -73,7 +73,12 @@ class ChildSettings(msgspec.Struct, frozen=True):
 
 
 class Child:
-    """One process. role: `store` or `worker-N`. settings: the line that it reads."""
+    """A supervised child process.
+
+    Args:
+        role: `store` or `worker-N`.
+        settings: The line that it reads from standard input.
+    """
 
     def __init__(self, role: str, settings: bytes, command: tuple[str, ...]) -> None:
         self.role = role
@@ -137,7 +142,8 @@ class Child:
 class Supervisor:
     """Runs the children of one replica until `stop`, or until one cannot run with its settings.
 
-    command: starts a child; the role is appended as its last argument.
+    Args:
+        command: The command that starts a child. The role is appended as its last argument.
     """
 
     def __init__(self, config: Config, run_dir: str, command: tuple[str, ...] = CHILD) -> None:
@@ -166,7 +172,7 @@ class Supervisor:
 
     @property
     def restarts(self) -> Path:
-        """See ChildSettings.restarts."""
+        """The JSON file with the number of restarts of each child process."""
         return self._settings.restarts
 
     @property

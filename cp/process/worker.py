@@ -105,7 +105,10 @@ async def _starting() -> str:
 
 
 class Worker:
-    """Serves one view. `start` returns when all services are available; `stop` ends them gracefully."""
+    """Runs the API, servers and controllers on one in-memory copy of the resources.
+
+    `start` returns when all services are available, and `stop` shuts them down gracefully.
+    """
 
     def __init__(
         self,
@@ -213,8 +216,9 @@ class Worker:
     async def start(self, unix_sockets: Sequence[str] = ()) -> None:
         """Build the view from the feed, then serve. Raises Unusable if a port cannot be opened.
 
-        unix_sockets: on which each worker of this replica serves its API to the others; empty
-        if there is only one worker.
+        Args:
+            unix_sockets: The sockets on which this replica's workers serve their API to each other. Empty if there is
+                only one worker.
         """
         self._unix_sockets = unix_sockets
         for component in self.components():
@@ -297,7 +301,7 @@ class Worker:
         log_warnings(self.config, self.live.view, self.background)
 
     def _check_quorum(self) -> None:
-        """In a zone, the server for proxies does this."""
+        """Start Global's periodic check that a quorum confirms its view. In a zone, the data-plane server does this."""
         catch_up = CatchUp(
             self.store, self.live, lambda call, meshes: call(), self.config.raft.election_timeout
         )
@@ -306,7 +310,7 @@ class Worker:
     async def _compare_clocks(self) -> None:
         clock, logged_ms = (
             self.live.clock,
-            max((each.modified_ms for each in self.live.view.unordered()), default=0),
+            max((resource.modified_ms for resource in self.live.view.unordered()), default=0),
         )
         await clock.start(self.context.workers, self.config.raft.node_id, logged_ms / 1000)
         self.background.keep("clocks", clock.run)

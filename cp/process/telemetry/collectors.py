@@ -15,7 +15,7 @@ from cp.runtime.settings.schema import Config
 
 
 class ReplicaDisk(Collector):
-    """The data directory of a replica. No metric if it cannot be read."""
+    """Collects the size and free space of the data directory's file system, unless it cannot be read."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -30,7 +30,11 @@ class ReplicaDisk(Collector):
 
 
 class ProxyCertificates(Collector):
-    """The certificates of one worker's proxies. clock: Unix seconds."""
+    """Collects, per mesh, the lowest remaining lifetime fraction of this worker's proxy certificates.
+
+    Args:
+        clock: Returns Unix seconds.
+    """
 
     def __init__(self, issuer: Issuer, clock: Callable[[], float] = time.time) -> None:
         self._issuer = issuer

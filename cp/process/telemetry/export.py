@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 Signal = Literal["traces", "metrics"]
-# Of one export, with its retries. The last export delays the end of a worker by up to this time.
+# The timeout of one export, including retries. The last export delays a worker's shutdown by up to this time.
 TIMEOUT_S = 3.0
 _PACKAGES = {"grpc": "grpc", "http/protobuf": "http"}
 _EXPORTERS = {
@@ -40,7 +40,11 @@ _EXPORTERS = {
 
 
 class Telemetry:
-    """The exports of one worker. number: of the worker in its replica."""
+    """Exports one worker's traces and metrics over OTLP.
+
+    Args:
+        number: The worker's number in its replica.
+    """
 
     def __init__(self, context: Context, number: int) -> None:
         self._context = context
@@ -49,7 +53,7 @@ class Telemetry:
         self._stops: list[Callable[[], object]] = []
 
     def start(self, background: BackgroundTasks, when_derived: WhenDerived) -> None:
-        """Start what the settings ask for. Raises Unusable."""
+        """Start the exports that the settings enable. Raises Unusable."""
         context = self._context
         traces, metrics = context.config.tracing.open_telemetry, context.config.metrics.open_telemetry
         if traces.enabled or traces.endpoint:
@@ -99,7 +103,11 @@ def _variable(signal: Signal, name: str) -> str:
 
 
 def _exporter(signal: Signal, endpoint: str) -> Any:
-    """The SDK's exporter. endpoint: "" for that of the environment. Raises Unusable."""
+    """Return the SDK's OTLP exporter for traces or metrics. Raises Unusable.
+
+    Args:
+        endpoint: The collector's address, or "" to take it from the environment.
+    """
     protocol = _variable(signal, "PROTOCOL") or "grpc"
     if protocol not in _PACKAGES:
         raise Unusable(

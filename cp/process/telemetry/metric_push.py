@@ -21,7 +21,11 @@ _CUMULATIVE = otel.AggregationTemporality.CUMULATIVE
 async def push(
     read: Callable[[], Awaitable[bytes]], resource: Resource, exporter: otel.MetricExporter, interval_s: float
 ) -> None:
-    """Export until cancelled. read: the metrics in the text format of Prometheus. The exporter logs its failures."""
+    """Export metrics periodically until cancelled. The exporter logs its failures.
+
+    Args:
+        read: Returns the metrics in the Prometheus text format.
+    """
     started_ns = time.time_ns()
 
     def export(text: bytes) -> None:
@@ -35,14 +39,16 @@ async def push(
 def metrics_data(text: str, resource: Resource, started_ns: int, now_ns: int) -> otel.MetricsData:
     """Return the metrics in the form of the SDK. Those without a type are Kuma's counters of xDS."""
     families = (
-        Family(each.name, "counter" if each.type == "untyped" else each.type, each.help, each.samples)
-        for each in parse(text)
-        if not each.name.endswith("_created")
+        Family(
+            family.name, "counter" if family.type == "untyped" else family.type, family.help, family.samples
+        )
+        for family in parse(text)
+        if not family.name.endswith("_created")
     )
     metrics = [
-        otel.Metric(each.name, each.help, "", _data(each, started_ns, now_ns))
-        for each in convert_families(families, _SCOPE, {}).get(_SCOPE, ())
-        if each.points or each.distributions
+        otel.Metric(metric.name, metric.help, "", _data(metric, started_ns, now_ns))
+        for metric in convert_families(families, _SCOPE, {}).get(_SCOPE, ())
+        if metric.points or metric.distributions
     ]
     scope = otel.ScopeMetrics(InstrumentationScope(_SCOPE.name), metrics, "")
     return otel.MetricsData([otel.ResourceMetrics(resource, [scope], "")])
@@ -53,21 +59,22 @@ def _data(metric: Metric, started_ns: int, now_ns: int) -> otel.Histogram | otel
         unknown: Any = None  # minimum and maximum, which OTLP does not require
         distributions = [
             otel.HistogramDataPoint(
-                dict(each.attributes),
+                dict(distribution.attributes),
                 started_ns,
                 now_ns,
-                each.count,
-                each.sum,
-                each.counts,
-                each.bounds,
+                distribution.count,
+                distribution.sum,
+                distribution.counts,
+                distribution.bounds,
                 unknown,
                 unknown,
             )
-            for each in metric.distributions
+            for distribution in metric.distributions
         ]
         return otel.Histogram(distributions, _CUMULATIVE)
     points = [
-        otel.NumberDataPoint(dict(each.attributes), started_ns, now_ns, each.value) for each in metric.points
+        otel.NumberDataPoint(dict(point.attributes), started_ns, now_ns, point.value)
+        for point in metric.points
     ]
     return (
         otel.Sum(points, _CUMULATIVE, is_monotonic=True) if metric.type == "counter" else otel.Gauge(points)

@@ -50,12 +50,12 @@ class Spans:
         self._committing: dict[str, context.Context] = {}  # by request id
 
     def shutdown(self) -> None:
-        """Export what is left. Blocks."""
+        """Export the remaining spans, and stop. This blocks."""
         self._provider.shutdown()
 
     @web.middleware
     async def request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """The outermost middleware of the API."""
+        """Record a span for each API request except probes. This is the outermost middleware."""
         matched = request.match_info.route.resource
         route = template_of(matched.canonical) if matched is not None else ""
         if route.endswith(_PROBES):
@@ -79,7 +79,7 @@ class Spans:
 
     @contextlib.contextmanager
     def commit(self, txn: Txn) -> Iterator[None]:
-        """Around the submission of a transaction, until it is in the view."""
+        """Record a span from a transaction's submission until it is in the view."""
         with self._span("commit") as span:
             span.set_attributes({"raftmesh.request_id": txn.request_id, "raftmesh.writes": len(txn.writes)})
             self._committing[txn.request_id] = context.get_current()
@@ -89,7 +89,7 @@ class Spans:
                 self._committing.pop(txn.request_id, None)
 
     def applied(self, view: View, changes: Changes, commit: Commit | None) -> None:
-        """A subscriber of the view."""
+        """Start a span for each applied write of user resources. It ends when the proxy configuration is derived."""
         by_request: dict[str, list[str]] = {}  # several transactions may share an index
         for event in commit.events if commit is not None else ():
             if event.key.kind in _TRACED_KINDS:
