@@ -94,9 +94,9 @@ async def note_applied_steps(context: Context, key: None, view: View, now: float
     if not rollouts and not switches:
         return None
     # While mTLS is being switched on, clients may still send plain text.
-    rollouts = {mesh: each for mesh, each in rollouts.items() if mesh not in switches}
+    rollouts = {mesh: running for mesh, running in rollouts.items() if mesh not in switches}
     # Other meshes may be halted or busy. They only count if their proxies take part.
-    is_cross_mesh, derived = any(each.cross_mesh for each in rollouts.values()), asyncio.Event()
+    is_cross_mesh, derived = any(running.cross_mesh for running in rollouts.values()), asyncio.Event()
     progress.when_derived(derived.set, None if is_cross_mesh else ["", *rollouts, *switches])
     await derived.wait()
     await asyncio.sleep(LOOK_S)
@@ -120,9 +120,9 @@ def _note(
         return
     own, _, name = node.id.partition(".")
     tokens = tuple(
-        each.token
-        for mesh, each in rollouts.items()
-        if (_only_adds_trust(each) or is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
+        running.token
+        for mesh, running in rollouts.items()
+        if (_only_adds_trust(running) or is_current(mesh, name) if own in ("", mesh) else running.cross_mesh)
     )
     switch = switches.get(own)
     if switch and (switch.target == OFF or is_current(own, name)):  # without mTLS, the CA may be gone
@@ -207,7 +207,7 @@ def has_applied(stream: Stream, is_awaited: IsAwaited) -> bool:
     if snapshot is None:
         return False
     if stream.node is not None and is_proxyless_node(stream.node):  # gRPC only has what it has subscribed to
-        secrets = {name: each.version for name, each in snapshot.get(SECRET, {}).items()}
+        secrets = {name: secret.version for name, secret in snapshot.get(SECRET, {}).items()}
         is_outdated = is_awaited is not _nothing and any(
             session.differences(type_url) for type_url in SECURED
         )
@@ -220,7 +220,9 @@ def has_applied(stream: Stream, is_awaited: IsAwaited) -> bool:
                 return False
             secured.append(resource)
     accepted = session.versions(SECRET)
-    missing = [name for name, each in snapshot.get(SECRET, {}).items() if accepted.get(name) != each.version]
+    missing = [
+        name for name, secret in snapshot.get(SECRET, {}).items() if accepted.get(name) != secret.version
+    ]
     missing_routes = snapshot.get(ROUTE, {}).keys() - session.versions(ROUTE).keys()
     # A listener that waits for its routes is not in use yet, but new secrets also apply to its predecessor.
     if is_awaited is not _nothing:

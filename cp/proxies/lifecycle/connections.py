@@ -59,9 +59,9 @@ class Connection:
         """Return the stream's counters and rejected resources as the API shows them."""
         status, node = self.stream.status, self.stream.node
         rejections = [
-            {"type": type_url, "name": name, "version": each.version, "message": each.message}
+            {"type": type_url, "name": name, "version": rejection.version, "message": rejection.message}
             for type_url, of_type in sorted(status.types.items())
-            for name, each in sorted(of_type.rejections.items())
+            for name, rejection in sorted(of_type.rejections.items())
         ]
         return {
             "proxy": node.id if node else "",
@@ -125,7 +125,7 @@ class Connections:
 
         Proxies whose report is urgent come first.
         """
-        others = () if only_urgent else (each for each in self._changed if each not in self._urgent)
+        others = () if only_urgent else (changed for changed in self._changed if changed not in self._urgent)
         taken = list(islice(chain(self._urgent, others), limit))
         for node_id in taken:
             self._urgent.pop(node_id, None)

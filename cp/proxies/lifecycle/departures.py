@@ -200,7 +200,7 @@ class Departures:
 
         Zone proxies are under the mesh "". Call this regularly, because it also prunes old records of reconnections.
         """
-        self._returned_at = {each: at for each, at in self._returned_at.items() if now < at + RECHECK_S}
+        self._returned_at = {group: at for group, at in self._returned_at.items() if now < at + RECHECK_S}
         found = {mesh: self._holds_of(mesh, view, now) for mesh in {key.mesh for key in self._seen}}
         return {mesh: holds for mesh, holds in found.items() if holds}
 
@@ -210,7 +210,9 @@ class Departures:
             self._holds, self._holds_until = {}, now + HOLDS_VALID_S
         if mesh not in self._holds:
             unreachable = unreachable_proxies(view, mesh, current_name(view, self._zone))
-            self._holds[mesh] = {each.key: each.hold if self._delays.holds else None for each in unreachable}
+            self._holds[mesh] = {
+                proxy.key: proxy.hold if self._delays.holds else None for proxy in unreachable
+            }
         return self._holds[mesh]
 
     # --- decisions ------------------------------------------------------------------------

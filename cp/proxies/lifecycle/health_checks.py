@@ -48,8 +48,8 @@ class HealthChecks:
         self.health = InboundHealth(settings.interval)
         self.live = live
         self._reconciling = ReconcilerDriver(self.health.reconciler, store, live)
-        self._streams: dict[ResourceKey, _Checked] = {}  # the newest stream of each proxy
-        self.without_address: set[_Checked] = set()  # streams whose host names are not resolved yet
+        self._streams: dict[ResourceKey, _HdsStream] = {}  # the newest stream of each proxy
+        self.without_address: set[_HdsStream] = set()  # streams whose host names are not resolved yet
         self._unsubscribe = live.subscribe(self._follow)
 
     async def stop(self) -> None:
@@ -71,10 +71,10 @@ class HealthChecks:
         if address := duplicate_address(proxy, self.live.view):
             raise duplicate_refusal(proxy, address)
         self.health.ended(proxy.key)
-        stream = self._streams[proxy.key] = _Checked(self, proxy, node, on_change)
+        stream = self._streams[proxy.key] = _HdsStream(self, proxy, node, on_change)
         return stream
 
-    def report(self, stream: _Checked, statuses: Statuses) -> None:
+    def report(self, stream: _HdsStream, statuses: Statuses) -> None:
         """Record a stream's results, unless the proxy has a newer stream, or is now registered on another machine."""
         if duplicate_address(stream.proxy, self.live.view):
             return
@@ -90,7 +90,7 @@ class HealthChecks:
             self.health.report(stream.key, statuses, now, last.id if last is not None else "")
             self._reconciling.wake()
 
-    def close(self, stream: _Checked) -> None:
+    def close(self, stream: _HdsStream) -> None:
         """Forget a stream that has ended."""
         self.without_address.discard(stream)
         if self._streams.get(stream.key) is stream:
@@ -106,7 +106,7 @@ class HealthChecks:
                 stream.on_change()
 
 
-class _Checked:
+class _HdsStream:
     """One proxy's HDS stream. It implements xds.server.health.HealthHandle."""
 
     def __init__(

@@ -66,7 +66,7 @@ def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Li
     has_responded = had_answered or session.has_responded(LISTENER, FILTER, ROUTE, SECRET)
     has_started = has_responded or session.had_some(LISTENER)
     if is_proxyless(proxy.labels) and any(
-        each.app_protocol == "grpc" for each in proxy.spec.networking.inbound
+        inbound.app_protocol == "grpc" for inbound in proxy.spec.networking.inbound
     ):
         # Only server listeners count: a gRPC application also has a listener for each name that it dials.
         has_started = any(name.startswith(SERVER_LISTENER % "") for name in session.versions(LISTENER))
@@ -91,7 +91,10 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
         ip_version = 6 if ":" in (inbound.address or networking.address) else 4
         needed = {naming.contextual("inbound", inbound.section)}
         if type_url == LISTENER:
-            needed |= {naming.passthrough_name("inbound", ip_version, unified=each) for each in (False, True)}
+            needed |= {
+                naming.passthrough_name("inbound", ip_version, unified=is_unified)
+                for is_unified in (False, True)
+            }
         elif type_url == CLUSTER:
             needed.add(naming.local_cluster_name(inbound.service_port or inbound.port))
         if not needed.isdisjoint(names):

@@ -125,9 +125,9 @@ def record_connect(insight: Insight, stream: DiscoverySubscription, now: str) ->
     proxy has only one stream.
     """
     ended: list[DiscoverySubscription] = [
-        each if each.disconnect_time else replace(each, disconnect_time=now)
-        for each in insight.subscriptions
-        if each.id != stream.id
+        subscription if subscription.disconnect_time else replace(subscription, disconnect_time=now)
+        for subscription in insight.subscriptions
+        if subscription.id != stream.id
     ]
     return replace(insight, subscriptions=(*ended, stream)[-SUBSCRIPTIONS_KEPT:])
 
@@ -220,9 +220,9 @@ def ownership_kept(
 def stream_status(status: StreamStatus, now: str) -> DiscoverySubscriptionStatus:
     """Return the status of a stream for its insight: Kuma's counters, and the rejected resources."""
     rejections = [
-        RejectedResource(type_url, name, each.version, each.message[:REASON_CHARS_MAX])
+        RejectedResource(type_url, name, rejection.version, rejection.message[:REASON_CHARS_MAX])
         for type_url, of_type in sorted(status.types.items())
-        for name, each in sorted(of_type.rejections.items())
+        for name, rejection in sorted(of_type.rejections.items())
     ]
 
     def counted(*type_urls: str) -> DiscoveryServiceStats | None:
@@ -243,9 +243,9 @@ def stream_status(status: StreamStatus, now: str) -> DiscoverySubscriptionStatus
 def _counters(types: Iterable[TypeStatus]) -> DiscoveryServiceStats:
     counters = list(types)
     counts = (
-        sum(each.sent for each in counters),
-        sum(each.acked for each in counters),
-        sum(each.rejected for each in counters),
+        sum(counter.sent for counter in counters),
+        sum(counter.acked for counter in counters),
+        sum(counter.rejected for counter in counters),
     )
     return DiscoveryServiceStats(*(str(count) if count else "" for count in counts))
 

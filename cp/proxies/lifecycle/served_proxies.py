@@ -222,7 +222,7 @@ class ServedProxies:
             admitted_per_s: The number of streams that a replica admits per second; 0 for no limit.
         """
         insights = (insight for kind in PROXIES for insight in view.list(kind))
-        stale = [proxy_key(each.key) for each in insights if self._is_open_here(newest(each))]
+        stale = [proxy_key(stored.key) for stored in insights if self._is_open_here(newest(stored))]
         self._stale_at = now + reconnect_s(len(stale), admitted_per_s)
         for key in stale:
             self.reconciler.enqueue(key)
@@ -654,11 +654,11 @@ def _certificate(
         return MtlsInsight(issued_backend=kri_of(identity))  # only the agent knows the certificate
     if issued is None:
         return recorded  # it was not issued yet, or on another worker
-    trusted = [kri_of(each) for each in MESH_TRUST.list(view, key.mesh)]
+    trusted = [kri_of(trust) for trust in MESH_TRUST.list(view, key.mesh)]
     return record_certificate(recorded, issued, [backend.name, *trusted] if backend is not None else trusted)
 
 
 def refusal(problem: Problem) -> str:
     """Format an API error as one line that lists all invalid fields, for the message of a refused stream."""
-    fields = "; ".join(f"{each.field}: {each.reason}" for each in problem.invalid)
+    fields = "; ".join(f"{invalid.field}: {invalid.reason}" for invalid in problem.invalid)
     return f"{problem.title}: {problem.detail}" + (f" ({fields})" if fields else "")

@@ -43,7 +43,7 @@ class TokenBudget:
             return
         keys = view.lookup("registered_by_token", credential.id)
         sizes = {proxy_key(key): credential_in(view.get(*key)).registered_bytes for key in keys}
-        sizes |= {each.proxy.key: size for each, size in self._held.get(credential.id, {}).items()}
+        sizes |= {holder.proxy.key: size for holder, size in self._held.get(credential.id, {}).items()}
         sizes[proxy.key] = credential.registered_bytes
         if (is_new and len(sizes) > self._limit) or sum(sizes.values()) > self._limit * BYTES_PER_PROXY:
             raise StreamRefused(

@@ -1,4 +1,4 @@
-"""Writes what workloads call into the log, so that every replica preloads it for their proxies (ADR 119).
+"""Store the destinations that workloads call, so that every replica preloads them for their proxies (ADR 119).
 
 A worker learns of calls from the on-demand requests of the proxies that it serves, and from the reports of traffic that
 it receives. Neither waits for the log. Only destinations that exist are noted, each workload has a limit, and a call of
@@ -23,8 +23,8 @@ from mesh.view import View
 DESTINATIONS_MAX = 500
 # The requests of a proxy that starts share a write.
 GATHER_S = 0.25
-# In parts of the time after which a destination is unloaded: a call renews an entry that is older than the first, but
-# only that long after the last write.
+# Fractions of the time after which a destination is unloaded. A call renews an entry that is older than RENEW_AFTER,
+# but no sooner than WRITE_AFTER after the last write.
 RENEW_AFTER, WRITE_AFTER = 1 / 4, 1 / 32
 # The last call may be later than its entry by both of these.
 REMOVE_AFTER = 1 + RENEW_AFTER + WRITE_AFTER
@@ -34,16 +34,26 @@ LISTEN_S_MAX = 3600.0
 
 @dataclass
 class _Notes:
-    """The calls that a worker has not compared with the log yet. is_observed: some are from a report."""
+    """A workload's calls that this worker has not yet compared with the log.
+
+    Attributes:
+        calls: The Unix time of the last call to each destination.
+        is_observed: Whether a traffic report has contributed to them.
+    """
 
     calls: dict[Place, int] = field(default_factory=dict)
     is_observed: bool = False
 
 
 class DestinationLearner:
-    """The notes of one worker. unload_s: after how long without a call a destination is forgotten. now: Unix seconds.
+    """Collects the destinations that workloads call, and computes the writes that store them.
 
-    on_noted: is called with a workload that has new notes.
+    Args:
+        unload_s: The time without a call after which a destination is forgotten.
+        now: Returns Unix seconds.
+
+    Attributes:
+        on_noted: Called with a workload that has new calls to compare with the log.
     """
 
     def __init__(self, unload_s: float, now: Callable[[], float]) -> None:
@@ -53,7 +63,11 @@ class DestinationLearner:
         self._listens_since = self._last_report = 0.0
 
     def note(self, caller: Caller, calls: Mapping[Place, float], *, is_report: bool = False) -> None:
-        """Note when a workload has called destinations. is_report: they are all that one of its proxies has called."""
+        """Record when a workload last called these destinations.
+
+        Args:
+            is_report: Whether the calls are from a traffic report, and so are all that one of its proxies has made.
+        """
         if caller not in self.notes:
             self.notes[caller] = _Notes()
             self.on_noted(caller)

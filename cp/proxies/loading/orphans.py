@@ -19,14 +19,15 @@ LOOK_S = 600.0
 
 
 def outdated(view: View, oldest_ms: float) -> list[Resource]:
-    """Return the records without a Dataplane that are older than a time, exceed the limit, or have no Mesh."""
+    """Return the learned-destination records without a Dataplane that are too old, over the limit, or have no Mesh."""
     orphans = sorted(
-        (each for each in CALLED.all(view) if _is_orphan(view, each)), key=lambda each: -each.modified_ms
+        (record for record in CALLED.all(view) if _is_orphan(view, record)),
+        key=lambda orphan: -orphan.modified_ms,
     )
     return [
-        each
-        for rank, each in enumerate(orphans)
-        if rank >= ORPHANS_MAX or each.modified_ms < oldest_ms or _lacks_mesh(view, each)
+        orphan
+        for rank, orphan in enumerate(orphans)
+        if rank >= ORPHANS_MAX or orphan.modified_ms < oldest_ms or _lacks_mesh(view, orphan)
     ]
 
 
@@ -41,13 +42,16 @@ def _is_orphan(view: View, record: Resource) -> bool:
 
 
 def reconcile(context: Context, key: None, view: View, now: float) -> Result:
-    """Return the next deletions. A workload that runs renews its record, so one that is this old has been gone long."""
+    """Return the next batch of deletions of orphaned learned destinations.
+
+    A running workload renews its record, so an old record means that its workload has long been gone.
+    """
     oldest_s = context.live.clock.now() - 2 * context.config.xds_server.on_demand.unload_after
     records = outdated(view, oldest_s * 1000)[:DELETED_AT_ONCE]
     if not records:
         return None
-    deletions = tuple(Delete(Key(*each.key)) for each in records)
-    preconditions = tuple(require_unchanged(view, each.key) for each in records)
+    deletions = tuple(Delete(Key(*record.key)) for record in records)
+    preconditions = tuple(require_unchanged(view, record.key) for record in records)
     return Writes(deletions, preconditions, "workloads are gone", is_progress=True)
 
 

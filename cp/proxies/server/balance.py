@@ -56,10 +56,13 @@ def streams_by_instance(view: View) -> dict[str, int]:
 
 
 def surplus(mine: int, siblings: int, elsewhere: int, replicas: int, tolerance: float) -> int:
-    """Return the number of surplus streams of this process, of which it has `mine`.
+    """Return how many xDS streams this process should close in order to balance the replicas.
 
-    siblings: streams of this replica's other processes, each of which ends its share of the surplus.
-    elsewhere: streams of other replicas. replicas: the number of replicas that can serve.
+    Args:
+        mine: The streams of this process.
+        siblings: The streams of this replica's other processes, each of which closes its share of the surplus.
+        elsewhere: The streams of other replicas.
+        replicas: The number of replicas that can serve.
     """
     of_replica = mine + siblings
     if replicas < 2 or not mine:
@@ -79,26 +82,34 @@ class Shedding:
     _sent_away: dict[str, float] = field(default_factory=dict)
 
     def choose(self, members: Iterable[str], too_many: int, nodes: Sequence[str], now: float) -> list[str]:
-        """Return the ids of the nodes to disconnect now. too_many: the surplus."""
+        """Return the node IDs of the proxies to disconnect now.
+
+        Args:
+            too_many: The number of surplus streams.
+        """
         present = frozenset(members)
         if present != self._members:
             self._members, self._since = present, now
         if now - self._since < self.settings.balance_settle:
             return []
-        for node_id in [each for each, at in self._sent_away.items() if now - at > SENT_AWAY_S]:
+        for node_id in [moved_id for moved_id, at in self._sent_away.items() if now - at > SENT_AWAY_S]:
             del self._sent_away[node_id]
         share = max(1, int(self.settings.balance_per_second * self.settings.balance_interval))
-        chosen = [each for each in nodes if each not in self._sent_away][: min(too_many, share)]
+        chosen = [candidate_id for candidate_id in nodes if candidate_id not in self._sent_away][
+            : min(too_many, share)
+        ]
         if len(self._sent_away) < SENT_AWAY_KEPT:
             self._sent_away.update(dict.fromkeys(chosen, now))
         return chosen
 
 
 class Balancer:
-    """Checks periodically whether this process has too many streams.
+    """Periodically closes this process's surplus xDS streams, so that their proxies move to other replicas.
 
-    instance: its own name. alone: whether it is the only process of its replica; then insights that name another
-    process of the replica are outdated.
+    Args:
+        instance: This process's name in insights.
+        alone: Whether it is its replica's only worker. If so, insights that name another process of the replica are
+            outdated.
     """
 
     def __init__(
@@ -142,7 +153,11 @@ class Balancer:
         mine, tolerance = len(self._connections), self._settings.balance_tolerance
         too_many = surplus(mine, siblings, elsewhere, len(serving), tolerance)
         candidates = self._newest_first() if too_many else []
-        by_node = {each.stream.node.id: each for each in candidates if each.stream.node is not None}
+        by_node = {
+            candidate.stream.node.id: candidate
+            for candidate in candidates
+            if candidate.stream.node is not None
+        }
         chosen = self._shedding.choose(serving, too_many, list(by_node), now)
         if chosen:
             log.info(
@@ -158,7 +173,7 @@ class Balancer:
         return chosen
 
     def _others(self, view: View) -> tuple[int, int]:
-        """Streams of this replica's other processes, and of other replicas."""
+        """Return the stream counts of this replica's other processes, and of other replicas."""
         siblings = elsewhere = 0
         for instance, count in streams_by_instance(view).items():
             if not instance.startswith(self._own):
@@ -168,16 +183,19 @@ class Balancer:
         return siblings, elsewhere
 
     def _newest_first(self) -> list[Connection]:
-        """The newest first: those are the proxies that came because another replica failed."""
-        return sorted(self._connections, key=lambda each: each.since_ms, reverse=True)
+        """Return the connections, newest first, because those are the proxies that failed over from another replica."""
+        return sorted(self._connections, key=lambda candidate: candidate.since_ms, reverse=True)
 
 
 async def send_away_while_cut_off(
     catch_up: CatchUp, live: LiveView, connections: Connections, per_second: float
 ) -> None:
-    """End the streams of a worker that is cut off, so that their proxies try other replicas, until cancelled.
+    """Close the xDS streams whenever this worker is cut off from its cluster, so that proxies try other replicas.
 
-    A proxy that comes back is kept for longer each time (cp/runtime/view/catch_up.py). per_second: 0 for no limit.
+    This runs until cancelled. A proxy that returns is kept for longer each time (cp/runtime/view/catch_up.py).
+
+    Args:
+        per_second: The maximum rate at which streams are closed; 0 for no limit.
     """
     clock = asyncio.get_running_loop().time
     while True:
@@ -187,10 +205,12 @@ async def send_away_while_cut_off(
         while visits is catch_up.visits:
             now = clock()
             leave_at = {
-                each: leave_at[each] if each in leave_at else now + visits.stay_s(each.stream.node_id)
-                for each in connections
+                visitor: leave_at[visitor]
+                if visitor in leave_at
+                else now + visits.stay_s(visitor.stream.node_id)
+                for visitor in connections
             }
-            due = (each.stream for each, at in leave_at.items() if at <= now and _can_leave(each))
+            due = (visitor.stream for visitor, at in leave_at.items() if at <= now and _can_leave(visitor))
             for stream in list(islice(due, math.ceil(per_second * LOOK_S) or None)):
                 visits.count(stream.node_id)
                 stream.end(
@@ -200,7 +220,10 @@ async def send_away_while_cut_off(
 
 
 def _can_leave(connection: Connection) -> bool:
-    """Whether a proxy has a configuration. One that got half of it here would get no more if it came back."""
+    """Return whether a proxy may be disconnected, because it has a complete configuration.
+
+    One that received only half of it here would get no more if it reconnected.
+    """
     session = connection.stream.session
     return (
         session.only_certificates

@@ -73,9 +73,10 @@ CP_ADDRESSES_MAX = 64
 HTTP_STATUS = {"UNAUTHENTICATED": 401, "NOT_FOUND": 404, "UNAVAILABLE": 503}
 # Runners of older releases expect a port.
 ADMIN_SOCKET_SINCE = (2, 14)
-# By version of Envoy. An older one does not start with the sink in its bootstrap.
+# The oldest Envoy version for each statistics feature. An older one does not start with the sink in its bootstrap.
 _COUNTING_SINCE = {STATS_FEATURE: (1, 38), CLIENT_STATS_FEATURE: (1, 38), SCOPED_STATS_FEATURE: (1, 39)}
-# Before, the loggers that count traffic have no scope of their own, and the matcher of a listener would apply to them.
+# In older Envoys, the loggers that count traffic have no scope of their own, so a listener's matcher would apply to
+# them.
 _LEAN_SINCE = _COUNTING_SINCE[SCOPED_STATS_FEATURE]
 # HTTP needs the filter that runs a list of other filters, and Lua VMs that listeners share.
 _DISCOVERY_SINCE = {
@@ -106,15 +107,18 @@ Find = Callable[[str, str, str], Resource | None]
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The control plane's settings. `xds_host`, `xds_port`: the address to which proxies connect; with "" and 0,
-    the host of their request, and the port on which this dp-server listens.
+    """The control-plane settings that determine Envoy bootstraps.
 
-    admin_socket: Envoy's admin interface is a Unix socket, if the runner supports that.
-    cert_pem: the certificate that this dp-server presents (with its chain). ca_pem: by what proxies verify it that do
-    not bring a CA; with b"", by the certificate itself.
-    traffic: proxies report it. stats_interval_s: how often a new proxy sends statistics; 0 while it must not.
-    lean_stats: whether a new sidecar leaves out most statistics of destinations.
-    filter_discovery: whether a new proxy gets its filters by ECDS.
+    Attributes:
+        cert_pem: The certificate that the data-plane server presents, with its chain.
+        ca_pem: Returns the CA for proxies that bring none. With b"", they trust the certificate itself.
+        xds_host: The host to which proxies connect; "" for the host of their request.
+        xds_port: The port to which proxies connect; 0 for `listen_port`.
+        admin_socket: Whether Envoy's admin interface is a Unix socket, if the runner supports that.
+        traffic: Whether proxies report their traffic.
+        stats_interval_s: Returns how often a new proxy sends statistics; 0 while it must not.
+        lean_stats: Whether a new sidecar omits most per-destination statistics.
+        filter_discovery: Whether a new proxy gets its filters by ECDS.
     """
 
     cert_pem: bytes
@@ -160,7 +164,7 @@ class Bootstrap:
         return [web.post("/bootstrap", self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """Return the HTTP handler."""
+        """Respond to `POST /bootstrap` with an Envoy bootstrap, or with a plain-text error."""
         try:
             asked = decode_request(await read_body(request))
             # kuma-dp does not repeat the host in the body.
@@ -243,7 +247,10 @@ class Bootstrap:
     # --- identity of the proxy -----------------------------------------------------------------
 
     def _check_proxyless(self, request: BootstrapRequest, resource: Resource) -> None:
-        """The label decides which configuration a Dataplane gets, so its runner has to agree with it."""
+        """Raise BootstrapError unless the runner and the Dataplane agree on proxyless mode, and the mesh allows it.
+
+        The Dataplane's label decides which configuration it gets.
+        """
         is_wanted = PROXYLESS_FEATURE in (request.features or ())
         if is_wanted != is_proxyless(resource.labels):
             raise BootstrapError(
@@ -370,8 +377,10 @@ class Bootstrap:
         return (admin.port if admin is not None and admin.port else 0) or 0
 
     def _admin(self, request: BootstrapRequest, configured_port: int) -> Admin | None:
-        """A Unix socket, so that many proxies can share a machine, and applications cannot stop them; otherwise a
-        port."""
+        """Return the address of Envoy's admin interface: a Unix socket if possible, otherwise a port, or None.
+
+        With a socket, many proxies can share a host, and applications cannot stop them.
+        """
         settings = self._settings
         log, address = settings.admin_access_log, settings.admin_address
         path = f"{request.workdir}/{ADMIN_SOCKET}"

@@ -67,9 +67,14 @@ def features_of(announced: Sequence[str], release: tuple[int, int]) -> tuple[str
 
 @dataclass(frozen=True, slots=True)
 class Admin:
-    """Envoy's admin interface: an address and port, or the path of a Unix socket. With a path, `port` is that of
-    the admin listener through which control planes reach the socket; 0 if there is none. Kuma's runners have an address
-    with a path, too: all of them on a host have the same port, unless a Dataplane names another."""
+    """The address of Envoy's admin interface: an IP address and port, or a Unix socket.
+
+    Attributes:
+        address: The IP address. Kuma's runners have one even with a path: all of them on a host have the same port,
+            unless a Dataplane names another.
+        port: With a path, the port of the admin listener through which control planes reach the socket; 0 if there is
+            none.
+    """
 
     address: str = ""
     port: int = 0
@@ -79,12 +84,14 @@ class Admin:
 
 @dataclass(frozen=True, slots=True)
 class Parameters:
-    """What the bootstrap depends on. `addresses`: (host, port) of the control planes, this one first.
+    """The inputs of an Envoy bootstrap.
 
-    metadata: entries of node.metadata in addition to those derived from the other fields.
-    token_path: the file from which Envoy reads its token (reloadable); if it is "", `token` is sent.
-    stats_interval_s: how often it sends the statistics of its traffic; 0 for never.
-    envoy_release: such as (1, 40), which decides its runtime flags; (0, 0) if it is unknown.
+    Attributes:
+        addresses: The (host, port) of each control plane, this one first.
+        token_path: The file from which Envoy reads its reloadable token. If it is "", `token` is sent.
+        stats_interval_s: How often Envoy sends its traffic statistics; 0 for never.
+        envoy_release: Envoy's version, such as (1, 40), which decides its runtime flags; (0, 0) if it is unknown.
+        metadata: Entries of node.metadata in addition to those derived from the other fields.
     """
 
     mesh: str
@@ -120,8 +127,10 @@ class Parameters:
 
     @property
     def reports_cluster(self) -> str:
-        """For the reports of health and traffic. In the ADS cluster, each would go to the next control plane, on a
-        connection of its own."""
+        """The name of the cluster for health and traffic reports.
+
+        In the ADS cluster, each report would go to the next control plane, on a connection of its own.
+        """
         if BALANCED_FEATURE in self.features:
             return REPORTS_CLUSTER
         reports = self.load_reports or self.stats_interval_s
@@ -219,7 +228,7 @@ def _calls_service(p: Parameters) -> dict[str, Any]:
 
 
 def _stats_sink(p: Parameters) -> dict[str, Any]:
-    """Sends what the loggers have counted, the open requests of each cluster, and a gauge as a sign of life."""
+    """Return the OpenTelemetry stats sink for traffic counts, each cluster's active requests, and `server.live`."""
     sink = TYPE + "extensions.stat_sinks.open_telemetry.v3.SinkConfig"
     name = {"@type": TYPE + "extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
     wanted = [
@@ -304,7 +313,10 @@ def _is_tappable(p: Parameters) -> bool:
 
 
 def _tap_cluster(p: Parameters) -> dict[str, Any]:
-    """Leads to the control planes, and adds the name and the token of the proxy, which its listeners do not have."""
+    """Return the cluster that sends tapped requests to the control planes.
+
+    It adds the proxy's name and token as headers, because the listeners do not have them.
+    """
     headers = {NODE_HEADER: f"{p.mesh}.{p.name}"} | ({"authorization": p.token} if p.token else {})
     added = [
         {"append": {"header": {"key": key, "value": text.replace("%", "%%")}}}
@@ -427,7 +439,7 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     http2 = {"connectionKeepalive": {"interval": "5s", "timeout": "3s"}} if is_pinged else {}
     cluster = _cluster(p, name, "STATIC" if numeric else "STRICT_DNS", addresses, http2)
     if name in (REPORTS_CLUSTER, TAP):
-        cluster |= _one_at_a_time(p, name, addresses)
+        cluster |= _priority_failover(p, name, addresses)
     elif BALANCED_FEATURE in p.features:
         # A load balancer chooses for each connection. On the old one, a replica that ends a stream would get the next.
         (options,) = cluster["typedExtensionProtocolOptions"].values()
@@ -449,7 +461,7 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     return cluster
 
 
-def _one_at_a_time(p: Parameters, name: str, addresses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+def _priority_failover(p: Parameters, name: str, addresses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """The fields with which all streams of a cluster go to one control plane, and after a failure to the next.
 
     The name of the proxy decides which is the first, so that they are used evenly.

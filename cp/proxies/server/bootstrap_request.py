@@ -21,7 +21,7 @@ class BootstrapError(Exception):
 
 
 class _Camel(msgspec.Struct, rename="camel"):
-    """Missing fields and null values have the default."""
+    """The base of the request's camelCase structs. Missing fields and null values mean the default."""
 
 
 class _Resources(_Camel):
@@ -44,14 +44,15 @@ class _SpireResources(_Camel):
 
 
 class BootstrapRequest(_Camel):
-    """The body of the request.
+    """The body of `POST /bootstrap`.
 
-    dataplane_config: how the host redirects its traffic. app_probe_proxy_disabled: in spite of its name, whether the
-    runner has a proxy for probes; Kuma's runners send it so. otel_env: which of OpenTelemetry's environment variables
-    are set on the host, without their values.
-
-    Kuma does not have these fields: `cp_addresses`, the URLs of all control planes that
-    the runner knows; `admin_port`, a free port through which they can reach Envoy's admin interface."""
+    Attributes:
+        app_probe_proxy_disabled: Despite its name, whether the runner has a probe proxy. Kuma's runners send it so.
+        dataplane_config: The host's transparent proxy settings.
+        otel_env: Which OpenTelemetry environment variables are set on the host, without their values.
+        cp_addresses: The URLs of all control planes that the runner knows. Kuma does not have this field.
+        admin_port: A free port through which they can reach Envoy's admin interface. Kuma does not have this field.
+    """
 
     mesh: str | None = None
     name: str | None = None

@@ -45,7 +45,7 @@ class _Request(msgspec.Struct, frozen=True):
 
 
 class Enroller:
-    """Handles the requests of one worker, one after the other, so that they do not conflict with each other."""
+    """Exchanges join tokens for proxy tokens. A worker writes one at a time, so that they do not conflict."""
 
     def __init__(self, config: Config, store: Store, live: LiveView, refusals: Refusals) -> None:
         self._config, self._store, self._live = config, store, live
@@ -56,7 +56,7 @@ class Enroller:
         return [web.post("/tokens/enrollment", self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """Return the HTTP handler."""
+        """Respond to `POST /tokens/enrollment` with the proxy's new token, or with a plain-text error."""
         # Runners send only the credential, but a script may send the whole join token.
         token = credential_of(token_in(request.headers))
         claimed = unverified_claims(token)
@@ -118,7 +118,10 @@ class Enroller:
                 )
 
     async def _enroll(self, token: str, dataplane: Resource, secret: str) -> str:
-        """Decide on a view with everything that is committed, so that a revocation counts; again after a conflict."""
+        """Record a join token's use, retrying after conflicts, and return the proxy's new token.
+
+        The view first catches up with all commits, so that no revocation is missed.
+        """
         index = await self._store.read_index(timeout_s=INDEX_WAIT_S)
         while await self._live.wait_for(index, INDEX_WAIT_S):
             zone = zone_name(self._config, self._live.view)

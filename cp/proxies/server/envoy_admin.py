@@ -74,8 +74,13 @@ _CREDENTIAL = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class AdminTarget:
-    """The address of an admin interface. tls: it is reached through the proxy's admin listener.
-    proxy: whose interface it must be. others: further IP addresses that may lead to the listener."""
+    """The address of a proxy's Envoy admin interface.
+
+    Attributes:
+        tls: Whether it is reached through the proxy's mTLS admin listener.
+        proxy: The proxy that the peer must prove to be.
+        others: Further IP addresses that may lead to the listener.
+    """
 
     host: str
     port: int
@@ -128,7 +133,9 @@ def target_of(reader: Reader, proxy: Resource) -> AdminTarget:
         is_here = is_loopback(reported) and bound[1] == client.admin_port
         declared = (address, ip_of(reader, getattr(networking, "advertised_address", "")))
         hosts = [
-            each for each in declared if each and (not is_local(each) or (is_here and is_loopback(each)))
+            candidate
+            for candidate in declared
+            if candidate and (not is_local(candidate) or (is_here and is_loopback(candidate)))
         ]
         hosts += [reported] if is_ip(reported) and (is_here or not is_local(reported)) else []
         if hosts:
@@ -166,13 +173,13 @@ class _Addresses(AbstractResolver):
         return [
             ResolveResult(
                 hostname=host,
-                host=each,
+                host=address,
                 port=port,
-                family=socket.AF_INET6 if ":" in each else socket.AF_INET,
+                family=socket.AF_INET6 if ":" in address else socket.AF_INET,
                 proto=0,
                 flags=socket.AI_NUMERICHOST,
             )
-            for each in self._hosts
+            for address in self._hosts
         ]
 
     async def close(self) -> None:
@@ -190,7 +197,7 @@ class EnvoyAdmin:
     async def get(
         self, view: View, target: AdminTarget, path: str, query: dict[str, str]
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Envoy's response, whose body is not read yet. Raises Problem (502) if there is none."""
+        """Send a GET to Envoy's admin interface, and provide the unread response. Raises Problem (502) without one."""
         context = await self._context(view) if target.tls else False
         try:
             async with open_session(
@@ -232,7 +239,7 @@ class EnvoyAdmin:
 
 
 async def _expect_node(session: aiohttp.ClientSession, target: AdminTarget) -> None:
-    """Refuse the Envoy of another proxy, where there is no certificate to tell. Raises Problem (502)."""
+    """Raise Problem (502) if a plaintext admin interface reports another proxy's node in `/server_info`."""
     async with send(session, target.url + "/server_info") as response:
         _expect_envoy(response, target)
         body = await read_at_most(response, SERVER_INFO_BYTES_MAX)
@@ -246,7 +253,10 @@ async def _expect_node(session: aiohttp.ClientSession, target: AdminTarget) -> N
 
 
 def _unreachable(target: AdminTarget) -> Problem:
-    """Without the cause, which would tell what listens at an address that a user chose."""
+    """Return the 502 error for an unreachable admin listener.
+
+    It omits the cause, which would reveal what listens at an address that a user chose.
+    """
     return Problem(
         502,
         "Could not reach the admin interface of the proxy",
@@ -276,7 +286,11 @@ def _expect_envoy(response: aiohttp.ClientResponse, target: AdminTarget) -> None
 
 
 def client_context(bundle: bytes) -> ssl.SSLContext:
-    """The TLS context with which a control plane connects to admin listeners. bundle: content of `envoy-admin-ca`."""
+    """Return the TLS context with which a control plane connects to admin listeners.
+
+    Args:
+        bundle: The content of `envoy-admin-ca`.
+    """
     pair = admin_client(bundle, time.time())
     ca = split_pem(bundle).certificates[0]
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

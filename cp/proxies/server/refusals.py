@@ -46,7 +46,7 @@ _LASTING = ("UNAUTHENTICATED", "PERMISSION_DENIED", "INVALID_ARGUMENT", "NOT_FOU
 
 
 class Refusals:
-    """The refusals of one worker.
+    """Collects the proxy rejections at one worker, to be stored for diagnostics.
 
     Attributes:
         pending: Those that are not in the log yet, by the suffix of their record.
@@ -76,7 +76,11 @@ class Refusals:
             raise
 
     def note(self, token: str, proxy: ResourceKey, address: str, reason: str) -> None:
-        """Note a refusal, unless the token is forged or a limit is reached. The proxy is what the client claims."""
+        """Queue a proxy's rejection to be stored, unless the token is forged or a limit is reached.
+
+        Args:
+            proxy: The identity that the client claims.
+        """
         reason = _printable(reason.removeprefix("authentication failed: "))
         if (pod := pod_token(token)) is not None:
             refusal = self._pod_refusal(token, pod, address, reason)
@@ -90,7 +94,7 @@ class Refusals:
         budget = self._budgets.setdefault(
             _owner_prefix(refusal), TokenBucket(WRITES_PER_S, 10 * WRITES_PER_S)
         )
-        if _is_news(refusal, suffix, self._live.view) and budget.take(time.monotonic()):
+        if _needs_recording(refusal, suffix, self._live.view) and budget.take(time.monotonic()):
             log.warning(
                 "refused %r at %s: %s", refusal.proxy.name or "a new machine", address, refusal.reason
             )
@@ -152,7 +156,11 @@ class Refusals:
     def reconcile(self, suffix: str, view: View, now: float) -> Result:
         """Return the write of a pending refusal."""
         refusal = self.pending.get(suffix)
-        if refusal is None or not _is_news(refusal, suffix, view) or not _has_room(refusal, suffix, view):
+        if (
+            refusal is None
+            or not _needs_recording(refusal, suffix, view)
+            or not _has_room(refusal, suffix, view)
+        ):
             self.pending.pop(suffix, None)
             return None
         record = REFUSAL.resource(refusal, suffix)
@@ -179,7 +187,7 @@ def _proxy_of(pod: PodToken, view: View) -> ResourceKey | None:
     return next((key for key in keys if is_proxy_of(pod, view.get(*key))), None)
 
 
-def _is_news(refusal: Refusal, suffix: str, view: View) -> bool:
+def _needs_recording(refusal: Refusal, suffix: str, view: View) -> bool:
     known = REFUSAL.get(view, suffix)
     if known is None:
         return True

@@ -66,7 +66,7 @@ class ReplicaList:
         return [web.post(REPLICAS_PATH, self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """Respond with the replicas."""
+        """Respond with the replicas' URLs, the CAs to trust, and whether the token must be renewed."""
         token_id = self._token_id({"authorization": request.headers.get("Authorization", "")})
         if token_id is None:
             return web.Response(status=401, text="the request has no valid token of a proxy")

@@ -110,7 +110,11 @@ class WriteBudget:
 
 
 class RunnerReports:
-    """Handles the requests of one worker. authentication: checks the token; has no side effects."""
+    """Serves `POST /runner/report`, which stores a runner's status in its proxy's insight.
+
+    Args:
+        authentication: Checks the token, without side effects.
+    """
 
     def __init__(self, store: Store, live: LiveView, authentication: Authenticator) -> None:
         self._store = store
@@ -123,7 +127,7 @@ class RunnerReports:
         return [web.post(PATH, self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """Return the HTTP handler."""
+        """Store a runner's report, and respond with the proxy's state or with a plain-text error."""
         try:
             report = msgspec.json.decode(await read_body(request), type=Report)
             node = NodeInfo(
@@ -164,7 +168,7 @@ class RunnerReports:
             raise BootstrapError(503 if problem.status == 503 else 422, problem.detail) from None
 
     async def _record(self, key: ResourceKey, report: Report) -> DiscoverySubscription:
-        """Write a report to an insight, again after a conflict. Returns the stream with it."""
+        """Write a report to a proxy's insight, retrying after conflicts. Return the updated subscription."""
         if self._live.cut_off:
             raise BootstrapError(503, f"this replica cannot write: {self._live.cut_off}")
         index = await self._store.read_index(timeout_s=INDEX_WAIT_S)
@@ -196,7 +200,11 @@ class RunnerReports:
 
 
 def _conflict(last: DiscoverySubscription | None) -> str:
-    """Return why a report is refused, for the runner's log. `last` is the proxy's newest stream, if it has one."""
+    """Return why a report is rejected, for the runner's log.
+
+    Args:
+        last: The proxy's newest stream, if it has one.
+    """
     duplicate = last.duplicate if last is not None else None
     if duplicate is not None and duplicate.refused and duplicate.age_s(time.time()) <= DUPLICATE_VALID_S:
         return NAME_IN_USE

@@ -65,8 +65,13 @@ log = logging.getLogger(__name__)
 
 
 class _Verdict(NamedTuple):
-    """An admitted proxy. claims: None if it needs no token. by_operator: the stored resource must not be replaced.
-    left_out: the labels and tags of the sent one that do not count."""
+    """The result of authorizing a proxy.
+
+    Attributes:
+        claims: Its token's claims; None if it needs no token, or is a pod.
+        by_operator: Whether an operator wrote the stored resource, so that the proxy must not replace it.
+        left_out: The sent labels and tags that are dropped, because the token does not cover them.
+    """
 
     proxy: NodeIdentity
     claims: Claims | None = None
@@ -80,8 +85,12 @@ class _Verdict(NamedTuple):
 class TokenAdmission:
     """Admits proxies by token, unless the settings disable it (xds.config_source.Authenticator).
 
-    renews: whether a node will renew this token. pods: only on Kubernetes.
-    The constructor raises Unusable if a configured key is invalid.
+    Args:
+        renews: Returns whether a node will renew this token.
+        pods: The verifier of service-account tokens; only on Kubernetes.
+
+    Raises:
+        Unusable: A configured key is invalid.
     """
 
     def __init__(
@@ -122,7 +131,7 @@ class TokenAdmission:
             raise
 
     def _pod_token(self, node: NodeInfo, headers: Mapping[str, str]) -> PodToken | None:
-        """What the token claims, if it is needed and is that of a service account."""
+        """Return a service-account token's unverified claims; None for other tokens, or if none is required."""
         if self._pods is None:
             return None
         is_needed = self._dataplanes if key_of(node).kind == "Dataplane" else self._zone_proxies
@@ -140,8 +149,10 @@ class TokenAdmission:
         return True
 
     async def admit_call(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
-        """Check a single call of a running proxy. Its token counts as that of an open stream, and so may have expired,
-        while the proxy is connected with it. Raises StreamRefused."""
+        """Authenticate a single gRPC call of a running proxy. Raises StreamRefused.
+
+        The token may have expired, as long as the proxy's open xDS stream uses it.
+        """
         if self._pods is not None and (claimed := self._pod_token(node, headers)) is not None:
             is_open = self._pods.is_recorded(claimed, key_of(node), online=True)
             await self.admit(node, AdmittedHeaders(headers) if is_open else headers)
@@ -158,7 +169,10 @@ class TokenAdmission:
                 raise
 
     def check(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
-        """Raises StreamRefused. For a proxy without a stored or sent Dataplane, only mesh and name are checked."""
+        """Raise StreamRefused unless the token admits this proxy.
+
+        For a proxy without a stored or sent Dataplane, only the mesh and name are checked.
+        """
         self._evaluate(node, headers, is_served=isinstance(headers, AdmittedHeaders))
 
     def identify(self, node: NodeInfo, headers: Mapping[str, str]) -> NodeIdentity:
@@ -199,7 +213,11 @@ class TokenAdmission:
         return replace(proxy, document=document, credential=credential)
 
     def _evaluate(self, node: NodeInfo, headers: Mapping[str, str], *, is_served: bool) -> _Verdict:
-        """is_served: the proxy gets the configuration of the stored resource, and is not about to replace it."""
+        """Check a proxy's token against its sent and stored resources, and return the result. Raises StreamRefused.
+
+        Args:
+            is_served: Whether the proxy gets the stored resource's configuration, and is not about to replace it.
+        """
         proxy, view = proxy_of(node), self._live.view
         stored = view.get(*proxy.key)
         is_own = (
@@ -254,7 +272,11 @@ class TokenAdmission:
         return verdict._replace(pod=claimed)
 
     def _check_addresses(self, sent: Resource, source: str) -> None:
-        """source: the IP address from which the proxy connects; "" on a Unix socket."""
+        """Raise StreamRefused if a proxy has a local address that `dpServer.localAddresses` forbids.
+
+        Args:
+            source: The IP address from which the proxy connects; "" on a Unix socket.
+        """
         is_here = not source or is_loopback(source)
         if self._local_addresses == "always" or (is_here and self._local_addresses == "fromLoopback"):
             return
@@ -337,7 +359,7 @@ class BootstrapAdmission(NamedTuple):
 
 
 def _check_no_pod(verdict: _Verdict, claims: Claims) -> None:
-    """Check that a token of the mesh gives nothing that belongs to pods. Raises InvalidToken."""
+    """Raise InvalidToken if a proxy without a service-account token would get a pod's name, labels or tags."""
     proxy, stored = verdict.proxy, verdict.stored
     if stored is not None and is_pod(stored):
         raise InvalidToken(f"{proxy.name!r} is a pod, which only its own service-account token admits")

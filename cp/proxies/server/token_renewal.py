@@ -38,9 +38,12 @@ from xds.config_source import NodeInfo
 
 
 class TokenRenewal:
-    """Renews the tokens of Dataplanes and of zone proxies. clock: Unix seconds.
+    """Renews the tokens of Dataplanes and zone proxies.
 
     The view need not be current: a token that is renewed just after its revocation is revoked, too.
+
+    Args:
+        clock: Returns Unix seconds.
     """
 
     def __init__(
@@ -57,7 +60,7 @@ class TokenRenewal:
         return [web.post("/tokens/renewal", self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
-        """Return the HTTP handler."""
+        """Respond to `POST /tokens/renewal` with the token to use next, or with a plain-text error."""
         now_s = self._clock()
         try:
             attempt = partial(self._renewed, token_in(request.headers), now_s)

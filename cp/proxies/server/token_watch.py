@@ -22,7 +22,10 @@ CheckToken = Callable[[NodeInfo, Mapping[str, str]], None]
 
 
 class ProxyTokens:
-    """An observer of streams (xds.server.stream.Observer). Must be the last one, because it may end a new stream."""
+    """Closes the xDS streams whose tokens become invalid. It implements xds.server.stream.Observer.
+
+    It must be the last observer, because it may close a new stream.
+    """
 
     def __init__(self, tokens: TokenWatch, check: CheckToken) -> None:
         self._tokens = tokens

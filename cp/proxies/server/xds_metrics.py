@@ -41,7 +41,7 @@ class XdsMetrics(Collector):
         metrics.registry.register(self)
 
     def stream_opened(self, stream: Stream) -> None:
-        """Open streams are counted when the metrics are read."""
+        """Do nothing, because open streams are counted at each scrape."""
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
         match effect:
@@ -54,7 +54,7 @@ class XdsMetrics(Collector):
                 self._answered[type_url, "NACK"] += 1
 
     def stream_closed(self, stream: Stream) -> None:
-        """Open streams are counted when the metrics are read."""
+        """Do nothing, because open streams are counted at each scrape."""
 
     def collect(self) -> Iterator[Metric]:
         yield GaugeMetricFamily("xds_streams_active", "Streams of proxies.", value=len(self._connections))
