@@ -23,13 +23,14 @@ class Ended(Exception):
 
 
 def _count_nothing(name: str) -> None:
-    """For a process without metrics."""
+    """Ignore a task failure. This is the default counter in a process without metrics."""
 
 
 class BackgroundTasks:
     """Starts tasks, restarts them, and stops them together.
 
-    count_failure: called with the name of each task that failed.
+    Args:
+        count_failure: Called with the name of each task that failed.
     """
 
     def __init__(self, count_failure: Callable[[str], object] = _count_nothing) -> None:

@@ -18,9 +18,13 @@ _THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="costly")
 
 
 async def within_budget(name: str, remedy: str, function: Callable[..., R], *args: Any) -> R:
-    """Call a function without side effects. Once it proves costly, it is started again in a thread.
+    """Call a side-effect-free function under a work budget. If it proves costly, restart it in a thread.
 
-    name: what it does, as the subject of a sentence. Raises Problem (422) with the remedy if it exceeds its budget.
+    Args:
+        name: A description of the work, as the subject of the error message.
+
+    Raises:
+        Problem: The budget is exceeded (422). The message includes the remedy.
     """
     try:
         inline = Meter(name, INLINE_WORK_MAX)

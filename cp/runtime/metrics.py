@@ -43,7 +43,11 @@ _UNREACHABLE = (
 
 
 class ControllerMetrics:
-    """The metrics of controllers, by name. registry: None to keep them unexposed."""
+    """The metrics of controllers, labelled by controller name.
+
+    Args:
+        registry: None to keep them unexposed.
+    """
 
     def __init__(self, registry: CollectorRegistry | None) -> None:
         name, result = ["controller"], ["controller", "result"]
@@ -104,7 +108,9 @@ class Metrics:
         self.unreadable_records = Gauge(
             "view_unreadable_records", "Records of the log that no replica can read.", registry=self.registry
         )
-        self._unreachable = [Gauge(*each, ["mesh"], registry=self.registry) for each in _UNREACHABLE]
+        self._unreachable = [
+            Gauge(*name_and_help, ["mesh"], registry=self.registry) for name_and_help in _UNREACHABLE
+        ]
         self.feed_reconnects = Counter(
             "feed_reconnects", "Reconnects of this worker to the feed of events.", registry=self.registry
         )
@@ -129,7 +135,11 @@ class Metrics:
         return Gauge(name, text, registry=self.registry)
 
     def observe_replica(self, status: Status | None, view_index: int) -> None:
-        """Update the metrics of this replica. status: None if its store does not respond."""
+        """Update this replica's Raft and view metrics.
+
+        Args:
+            status: None if its store does not respond.
+        """
         self.view_index.set(view_index)
         self.leader.set(status is not None and status.leader == status.id)
         self.has_quorum.set(status is not None and status.has_quorum)
@@ -174,7 +184,7 @@ class Metrics:
                 link.connected,
                 link.lag_events,
                 link.lag_s,
-                sum(each.deleted for each in link.held),
+                sum(held.deleted for held in link.held),
                 count_of((*link.held, *link.held_by_peer)),
                 link.withheld + link.refused,
             )
@@ -202,7 +212,11 @@ class _Collected(Collector):
 
 
 class ProcessRestarts(Collector):
-    """The number of restarts of each process of this replica. path: see ChildSettings.restarts."""
+    """Collects the restart count of each of this replica's processes.
+
+    Args:
+        path: The JSON file that the supervisor writes (ChildSettings.restarts).
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -107,7 +107,7 @@ class Controller(Generic[K]):
 
 
 def own_key(state: object, key: ResourceKey, view: View) -> Iterable[ResourceKey]:
-    """Return a watch that reconciles the changed resource itself."""
+    """Return the changed resource's own key. Use this as a watch that reconciles the resource itself."""
     return (key,)
 
 
@@ -117,7 +117,7 @@ def suffix_of(record: Record[Any]) -> Callable[[object, ResourceKey, View], Iter
 
 
 def single_key(state: object, view: View) -> Iterable[None]:
-    """Return the `resync` of a controller that reconciles everything at once, under the key None."""
+    """Return only the key None. Use this as the `resync` of a controller that reconciles everything together."""
     return (None,)
 
 
@@ -152,7 +152,8 @@ class Environment:
 class Context:
     """One run of a controller: its access to the worker and to its own queue.
 
-    started_at: the time of the event loop at which this run began.
+    Attributes:
+        started_at: The event-loop time at which this run began.
     """
 
     def __init__(self, controller: Controller[Any], environment: Environment) -> None:
@@ -177,7 +178,9 @@ class Context:
         """Reconcile all keys."""
         controller, view = self._controller, self.live.view
         if controller.resync is None:
-            self._enqueue_watched((each.key for kind in controller.watches for each in view.list(kind)), view)
+            self._enqueue_watched(
+                (resource.key for kind in controller.watches for resource in view.list(kind)), view
+            )
         else:
             self._enqueue_all(controller.resync(self._state, view))
 

@@ -26,9 +26,10 @@ log = logging.getLogger(__name__)
 
 
 class ReconcilerDriver(Generic[K]):
-    """One reconciler on the running event loop. Call `wake` after each event.
+    """Runs a Reconciler on the event loop, and performs its I/O. Call `wake` after each event.
 
-    timeout_s: after which an asynchronous reconcile function is cancelled and retried; None for never.
+    Args:
+        timeout_s: The time after which an asynchronous reconcile function is cancelled and retried; None for never.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class ReconcilerDriver(Generic[K]):
         self.wake()
 
     def wake(self) -> None:
-        """Step in the next event-loop iteration."""
+        """Schedule the reconciler to run in the next event-loop iteration."""
         if not self._is_soon and not self._closed:
             self._cancel()
             self._is_soon = True
@@ -95,7 +96,11 @@ class ReconcilerDriver(Generic[K]):
             self._next = None
 
     def _step(self, at: float = 0.0) -> None:
-        """Step now. at: the time for which the timer was set; the event loop may be early by its clock's resolution."""
+        """Reconcile the due keys, start their writes and jobs, and set the next timer.
+
+        Args:
+            at: The time for which the timer was set. The event loop may be early by its clock's resolution.
+        """
         self._is_soon = True  # what reconcile functions enqueue is covered by the deadline below
         reconciler, began = self._reconciler, time.perf_counter()  # uvloop's clock counts milliseconds
         now = max(self._loop.time(), at)

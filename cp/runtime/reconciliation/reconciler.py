@@ -65,7 +65,7 @@ class RetryLater(Exception):
 
 
 class Writes(NamedTuple):
-    """What the log lacks for one key. It is applied atomically, and only if all preconditions hold.
+    """The writes that bring one key to its desired state. They are applied atomically, if all preconditions hold.
 
     Attributes:
         cause: For the audit log. Writes of several keys with equal cause and actor may share a transaction.
@@ -90,12 +90,16 @@ class Writes(NamedTuple):
 
 
 Result = Writes | float | None
-"""What is missing; or the time of the event loop at which to reconcile the key again; or None if nothing is to do."""
+"""A reconcile function's result: the needed writes, the event-loop time at which to run again, or None."""
 
 
 @dataclass(eq=False, slots=True)
 class Attempt(Generic[K]):
-    """A transaction to submit. parts: what it consists of, in the order of its preconditions."""
+    """A transaction that batches the writes of one or more keys.
+
+    Attributes:
+        parts: Each key's writes, in the order of the transaction's preconditions.
+    """
 
     txn: Txn
     parts: dict[K, Writes]
@@ -121,7 +125,7 @@ class _Recent(NamedTuple):
 
 
 class Reconciler(Generic[K]):
-    """See the module.
+    """A controller's core without I/O: it reconciles due keys, batches their writes, and schedules retries.
 
     Args:
         pace: Limits the rate of transactions while no further key is due. A backlog is never slowed down.
@@ -182,7 +186,7 @@ class Reconciler(Generic[K]):
             self._queue.add(key, max(at, self._now))  # behind the delayed keys that are due already
 
     def reset_backoff(self, key: K) -> None:
-        """Forget the recent writes of a key: the next one is progress, not a disagreement."""
+        """Reset a key's write back-off, because its next write is progress and not a fight with another writer."""
         self._recent.pop(key, None)
 
     # --- reconciling ----------------------------------------------------------------------

@@ -19,13 +19,21 @@ STALLED_CONTROLLERS = Query("stalled-controllers", NO_REQUEST, str)
 
 
 class Stalls:
-    """Get it with `Services.get_or_create`. environment: of this worker's controllers, once it has one."""
+    """Detects the controllers that the leader is not running. Get it with `Services.get_or_create`.
+
+    Attributes:
+        environment: The environment of this worker's controllers, once it has one.
+    """
 
     def __init__(self) -> None:
         self.environment: Environment | None = None
 
     async def problems(self, workers: Workers | None, zone: str) -> list[Diagnostic]:
-        """Return a problem for a leader with stalled controllers. workers: None if this is the only one."""
+        """Return a diagnostic for each leader with stalled controllers.
+
+        Args:
+            workers: The channel to the other workers; None if this is the only one.
+        """
         own = self.environment.config.raft.node_id if self.environment else ""
         responses = {own: [self.stalled_controllers()]}
         if workers is not None:

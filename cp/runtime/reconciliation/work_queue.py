@@ -29,10 +29,13 @@ RETRY_S_MIN, RETRY_S_MAX = 0.5, 60.0
 
 @dataclass(slots=True, eq=False)
 class _Entry:
-    """due_s: when it can be taken; None while it is in progress and was not added again.
+    """The scheduling state of one queued item.
 
-    not_before_s: the end of the shortest pause after its last failure. backoff: None before the first failure.
-    arrival: the sequence number of its place in the heap; 0 while it is in progress.
+    Attributes:
+        due_s: When it can be taken; None while it is in progress and was not added again.
+        not_before_s: The end of the shortest pause after its last failure.
+        backoff: None before the first failure.
+        arrival: The sequence number of its heap entry; 0 while it is in progress.
     """
 
     due_s: float | None = None
@@ -43,7 +46,12 @@ class _Entry:
 
 
 class WorkQueue(Generic[Item]):
-    """retry_s_min, retry_s_max: the shortest and the longest pause after failures."""
+    """A deduplicating work queue with delayed items and exponential back-off for each item.
+
+    Args:
+        retry_s_min: The shortest pause after a failure.
+        retry_s_max: The longest pause after failures.
+    """
 
     def __init__(self, retry_s_min: float = RETRY_S_MIN, retry_s_max: float = RETRY_S_MAX) -> None:
         self._retry_s_min, self._retry_s_max = retry_s_min, retry_s_max
@@ -80,7 +88,7 @@ class WorkQueue(Generic[Item]):
         return taken
 
     def done(self, item: Item) -> None:
-        """The item was processed; its failures are forgotten."""
+        """Mark an item as processed, and reset its back-off."""
         entry = self._entries.get(item)
         if entry is None:
             return
@@ -91,7 +99,7 @@ class WorkQueue(Generic[Item]):
         self._wait(item, entry, entry.due_s)
 
     def failed(self, item: Item, now_s: float) -> float:
-        """Return the item failed. Returns the seconds until it is due again, unless it is added before."""
+        """Record an item's failure. Return the seconds until it is due again, unless it is added sooner."""
         entry = self._entries.get(item)
         if entry is None:
             return 0.0
@@ -104,7 +112,7 @@ class WorkQueue(Generic[Item]):
         return pause_s
 
     def remove(self, item: Item) -> None:
-        """The item needs no more work, and will not be added again. Idempotent."""
+        """Drop an item from the queue, along with its back-off. Idempotent."""
         self._entries.pop(item, None)
 
     def next_s(self) -> float | None:

@@ -25,12 +25,14 @@ _ARN = re.compile(r"arn:[\w-]+:acm-pca:[a-z0-9-]+:\d+:certificate-authority/[\w-
 def external_backends(mesh: Resource[Mesh] | None) -> list[CertificateAuthorityBackend]:
     """Return the backends of a Mesh that are external CAs, enabled or not."""
     mtls = mesh.spec.mtls if mesh is not None else None
-    return [each for each in mtls.backends if each.type in EXTERNAL_TYPES] if mtls is not None else []
+    return (
+        [backend for backend in mtls.backends if backend.type in EXTERNAL_TYPES] if mtls is not None else []
+    )
 
 
 def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
     """Return why a mesh cannot use the CA with this type and name on this replica; "" if it can."""
-    ca = next((each for each in config.external_authorities if each.name == name), None)
+    ca = next((authority for authority in config.external_authorities if authority.name == name), None)
     if ca is None:
         return f"{name!r} is not in the setting externalAuthorities of {config.raft.node_id}; add it on every replica"
     if kind not in _types(ca):
@@ -58,7 +60,10 @@ def unusable_ca_errors(mesh: Resource[Mesh], config: Config) -> Iterator[FieldEr
 def credential_files(config: Config) -> dict[str, str]:
     """Return the paths of the master key, the cluster secret and Vault's credentials, by setting; "" if unset."""
     servers: dict[str, VaultServer | None] = {"encryption": config.encryption.vault}
-    servers |= {f"externalAuthorities[{n}]": each.vault for n, each in enumerate(config.external_authorities)}
+    servers |= {
+        f"externalAuthorities[{n}]": authority.vault
+        for n, authority in enumerate(config.external_authorities)
+    }
     files = {
         "encryption.keyFile": config.encryption.key_file,
         "cluster.secretFile": config.cluster.secret_file,
@@ -74,7 +79,7 @@ def credential_files(config: Config) -> dict[str, str]:
 
 def check_external_services(config: Config) -> Iterator[str]:
     """Yield a message for each error in the settings `externalAuthorities` and `encryption`."""
-    names = [each.name for each in config.external_authorities]
+    names = [authority.name for authority in config.external_authorities]
     for position, ca in enumerate(config.external_authorities):
         path = f"externalAuthorities[{position}]"
         if not ca.name or ca.name in names[:position]:

@@ -19,7 +19,7 @@ TOKEN = "zone-link-token"
 
 def addresses_of(text: str) -> tuple[str, ...]:
     """Return the URLs in `multizone.zone.globalAddress`, which are separated by commas."""
-    return tuple(filter(None, (each.strip() for each in text.split(","))))
+    return tuple(filter(None, (part.strip() for part in text.split(","))))
 
 
 def zone_name(config: Config, reader: Reader) -> str:

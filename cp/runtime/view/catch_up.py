@@ -93,7 +93,7 @@ class CatchUp:
 
     def __len__(self) -> int:
         """Return the number of waiting streams."""
-        return sum(not each.done() for each in self._waiting)
+        return sum(not waiter.done() for waiter in self._waiting)
 
     async def wait(self, resumed: bool, node_id: str = "") -> bool:
         """Wait until a new stream may be served.
@@ -164,7 +164,7 @@ class CatchUp:
     async def run(self) -> None:
         """Send ReadIndex requests until cancelled: periodically, and at once if streams wait or one has failed."""
         while True:
-            self._waiting = [each for each in self._waiting if not each.done()]
+            self._waiting = [waiter for waiter in self._waiting if not waiter.done()]
             if not self._waiting and self._failing_since is None and self._live.was_current:
                 self._asked.clear()
                 with contextlib.suppress(TimeoutError):

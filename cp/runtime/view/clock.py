@@ -94,7 +94,7 @@ class Clock:
     def bounds(self) -> tuple[float, float]:
         """Return the earliest and the latest time, in Unix seconds; usually both are the system clock's."""
         system, elapsed = self._system(), self._elapsed()
-        if self._range is None or all(_agree(each + elapsed, system) for each in self._range):
+        if self._range is None or all(_agree(bound + elapsed, system) for bound in self._range):
             return system, system
         return self._range[0] + elapsed, self._range[1] + elapsed
 
@@ -112,7 +112,7 @@ class Clock:
         If the time is unconfirmed, the result refers to the end of the range that is further away.
         """
         system = self._system()
-        return max((round(system - each) for each in self.bounds()), key=abs)
+        return max((round(system - bound) for bound in self.bounds()), key=abs)
 
     def problem(self) -> str:
         """Return a message that says how far the system clock is off, with the remedy; "" if it is correct."""
@@ -135,15 +135,15 @@ class Clock:
             asked_at: The value of the monotonic clock when the query was sent.
         """
         own = self._system() - self._elapsed()
-        clocks = [own, *(each.system - asked_at for each in others)]
-        group = max(([each for each in clocks if _agree(each, one)] for one in clocks), key=len)
+        clocks = [own, *(reading.system - asked_at for reading in others)]
+        group = max(([clock for clock in clocks if _agree(clock, one)] for one in clocks), key=len)
         earlier = [self._before] if self._has_majority else []
-        earlier += [each.agreed - asked_at for each in others if each.agreed is not None]
+        earlier += [reading.agreed - asked_at for reading in others if reading.agreed is not None]
         if len(group) > max(1, len(clocks) / 2):
             self._settle(own if own in group else statistics.median(group))
         elif earlier:
             self._settle(
-                next((each for time_s in earlier for each in clocks if _agree(each, time_s)), earlier[0])
+                next((clock for time_s in earlier for clock in clocks if _agree(clock, time_s)), earlier[0])
             )
         else:
             self._check_agreement(clocks, asked_at)

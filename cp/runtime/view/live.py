@@ -365,7 +365,9 @@ class LiveView:
         if self.unreadable:
             kept = {(ResourceKey(*record.key), record.version) for record in records}
             self.unreadable = {
-                key: each for key, each in self.unreadable.items() if (key, each.version) in kept
+                key: unreadable
+                for key, unreadable in self.unreadable.items()
+                if (key, unreadable.version) in kept
             }
         if self._replayed is not None:
             changed = [change for record in records for change in self._put(record)]

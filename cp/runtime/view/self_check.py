@@ -70,7 +70,7 @@ class ViewCheck:
         self._store = store
         self._live = live
         self._interval_s = interval_s
-        self._unlike: dict[ResourceKey, _Unlike] = {}
+        self._unlike: dict[ResourceKey, _EncodingMismatch] = {}
         self._checking = asyncio.Lock()
         self.repaired = 0
         self._begun = 0
@@ -191,7 +191,7 @@ class _Standstill(Unavailable):
 
 
 @dataclass(frozen=True, slots=True)
-class _Unlike:
+class _EncodingMismatch:
     """A stored record whose bytes differ from this release's encoding of the resource in the view.
 
     Another release wrote the record, or this one cannot decode it. The view's checksum must use the stored record's
@@ -212,7 +212,7 @@ class _Comparison:
 
     view: View
     differing: list[ResourceKey] = field(default_factory=list)
-    unlike: dict[ResourceKey, _Unlike] = field(default_factory=dict)
+    unlike: dict[ResourceKey, _EncodingMismatch] = field(default_factory=dict)
     _seen: set[ResourceKey] = field(default_factory=set)
 
     def take(self, records: Iterable[Record]) -> None:
@@ -224,16 +224,16 @@ class _Comparison:
             try:
                 right = decode_value(key, record.value, record.version, record.created_ms, record.modified_ms)
             except BadRequest:
-                self.unlike[key] = _Unlike(held, record_hash(record))
+                self.unlike[key] = _EncodingMismatch(held, record_hash(record))
                 continue
             if held != right:
                 self.differing.append(key)
             elif encode_value(right) != record.value:
-                self.unlike[key] = _Unlike(held, record_hash(record))
+                self.unlike[key] = _EncodingMismatch(held, record_hash(record))
 
     def end(self) -> tuple[ResourceKey, ...]:
         """Return the keys that differ, once the snapshot is complete."""
-        surplus = (each.key for each in self.view.unordered() if each.key not in self._seen)
+        surplus = (resource.key for resource in self.view.unordered() if resource.key not in self._seen)
         return (*self.differing, *surplus)
 
 

@@ -101,7 +101,7 @@ class UnreadableRecords:
         """Ask all workers about the unreadable records. Return their answers by replica; empty if the query fails."""
         if self._workers is None:
             return {}
-        asked = [(key, each.version) for key, each in islice(self._live.unreadable.items(), ASKED_MAX)]
+        asked = [(key, record.version) for key, record in islice(self._live.unreadable.items(), ASKED_MAX)]
         try:
             responses = await ask_all(self._workers, READABILITY, asked)
         except StoreError:
@@ -126,8 +126,8 @@ REMEDY = (
 def describe_unreadable(records: Mapping[ResourceKey, Unreadable]) -> str:
     """Return a phrase for messages, with the number of unreadable records and the first few names and errors."""
     named = (
-        f"{'/'.join(filter(None, key))} at index {each.version}: {each.reason}"
-        for key, each in islice(records.items(), NAMED_MAX)
+        f"{'/'.join(filter(None, key))} at index {record.version}: {record.reason}"
+        for key, record in islice(records.items(), NAMED_MAX)
     )
     more = ["…"] if len(records) > NAMED_MAX else []
     return f"{len(records)} of the log's records ({'; '.join(chain(named, more))})"
