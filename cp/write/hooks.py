@@ -175,12 +175,12 @@ def _check_rego(plan: Plan) -> None:
         modules = [
             rego.Module(
                 f"spec.default.appendPolicies[{index}].rego",
-                each.rego.read(lambda _: b""),
-                not each.ignore_decision,
+                policy.rego.read(lambda _: b""),
+                not policy.ignore_decision,
                 is_sandboxed(result.resource),
             )
-            for index, each in enumerate(result.resource.spec.default.append_policies or ())
-            if not each.rego.secret_name
+            for index, policy in enumerate(result.resource.spec.default.append_policies or ())
+            if not policy.rego.secret_name
         ]
         try:
             rego.check_modules(opa, modules, deadline - time.monotonic())
@@ -208,7 +208,11 @@ def _check_identities(plan: Plan) -> None:
     # Make this transaction conflict with any concurrent one that would have changed the result of the check.
     issuers = sorted(lost_identities.issuers_of_arrivals(base, view, written))
     records = map(IDENTITY_ARRIVALS.key, lost_identities.narrowed_meshes(base, view, written))
-    for key in (*(each.key for each in lost_identities.required_issuers(base, written)), *issuers, *records):
+    for key in (
+        *(issuer.key for issuer in lost_identities.required_issuers(base, written)),
+        *issuers,
+        *records,
+    ):
         plan.depend_on(key)
     for mesh in sorted({key.mesh or key.name for key in issuers}):
         plan.put(IDENTITY_ARRIVALS.resource("written", mesh))

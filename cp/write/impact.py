@@ -185,8 +185,8 @@ class Derivation:
         return self._paths()
 
     def _paths(self) -> Paths:
-        streams = (each.stream for key, each in self._followed.items() if key.kind == "Dataplane")
-        return Paths(self._source.engine, (each.proxy.query for each in streams if each is not None))
+        streams = (followed.stream for key, followed in self._followed.items() if key.kind == "Dataplane")
+        return Paths(self._source.engine, (stream.proxy.query for stream in streams if stream is not None))
 
     def _move(self, view: View, changes: Sequence[Change]) -> None:
         _, differing = self.view.with_changes(view.index, changes)
@@ -196,12 +196,12 @@ class Derivation:
     def _follow(self, only: Sequence[ResourceKey] | None = None) -> int:
         """Track the proxies that exist in the current view, and return how many are left out because of the limit."""
         there = [*self.view.list("ZoneIngress"), *self.view.list("ZoneEgress")] if self._meshes else []
-        there = [each for each in there if zone_of_proxy(each) in ("", self._zone)]
+        there = [dataplane for dataplane in there if zone_of_proxy(dataplane) in ("", self._zone)]
         for mesh in sorted(self._meshes):
             there += self.view.list("Dataplane", mesh)
         if only is not None:
-            there = [each for key in only if (each := self.view.get(*key)) is not None]
-        wanted = {each.key: each for each in there[: self._proxies_max]}
+            there = [proxy for key in only if (proxy := self.view.get(*key)) is not None]
+        wanted = {dataplane.key: dataplane for dataplane in there[: self._proxies_max]}
         for key in [key for key in self._followed if key not in wanted]:
             stream = self._followed.pop(key).stream
             if stream is not None:
@@ -276,7 +276,7 @@ def changes_of(made: Plan) -> list[Change]:
     keys: dict[ResourceKey, None] = {}
     for write in made.writes:
         if isinstance(write, DeleteScope):
-            keys |= dict.fromkeys(each.key for each in made.base if write.scope.holds(Key(*each.key)))
+            keys |= dict.fromkeys(stored.key for stored in made.base if write.scope.holds(Key(*stored.key)))
         else:
             keys[ResourceKey(*write.key)] = None
     return [(key, made.view.get(*key)) for key in keys]
@@ -289,7 +289,7 @@ def effective_changes(made: Plan) -> list[Change]:
     """
     changes = [(key, new) for key, new in changes_of(made) if _differs(made.base.get(*key), new)]
     meshes = (new for key, new in changes if key.kind == "Mesh" and new is not None)
-    return changes + [(each.key, None) for mesh in meshes for each in doomed_services(made.view, mesh)]
+    return changes + [(service.key, None) for mesh in meshes for service in doomed_services(made.view, mesh)]
 
 
 def _differs(old: Resource | None, new: Resource | None) -> bool:
@@ -378,7 +378,7 @@ class Impacts:
         That is the case if `view` is the older one, the history no longer reaches back to `before`, the zone's name has
         changed, or either view has failure records, which may quarantine resources.
         """
-        if view.index < before.index or any(each.lookup("failure_record") for each in (before, view)):
+        if view.index < before.index or any(version.lookup("failure_record") for version in (before, view)):
             return None
         if zone_name(self._config, before) != zone_name(self._config, view):
             return None  # a derivation is for one zone
@@ -387,5 +387,8 @@ class Impacts:
         except Compacted:
             return None
         return {
-            ResourceKey(*event.key) for each in commits if each.index <= view.index for event in each.events
+            ResourceKey(*event.key)
+            for commit in commits
+            if commit.index <= view.index
+            for event in commit.events
         }

@@ -71,11 +71,11 @@ def required_issuers(before: Reader, written: Iterable[ResourceKey]) -> list[Res
     """
     meshes = {key.mesh or key.name for key in written if key.kind != "Dataplane" and before.get(*key)}
     return [
-        each
+        resource
         for mesh in sorted(meshes)
         if has_issuing_identity(before, mesh)
-        for each in (before.get("Mesh", "", mesh), *before.list("MeshIdentity", mesh))
-        if each is not None
+        for resource in (before.get("Mesh", "", mesh), *before.list("MeshIdentity", mesh))
+        if resource is not None
     ][:RELIED_ON_MAX]
 
 
@@ -101,8 +101,10 @@ def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey
     """Return the meshes whose certificate issuers no longer select all the labels that they did before the write."""
 
     def selectors(reader: Reader, mesh: str) -> list[dict[str, str]]:
-        issuing = (each for each in MESH_IDENTITY.list(reader, mesh) if each.spec.provider is not None)
-        selectors = [labels for each in issuing if (labels := selector_of(each)) is not None]
+        issuing = (
+            identity for identity in MESH_IDENTITY.list(reader, mesh) if identity.spec.provider is not None
+        )
+        selectors = [labels for identity in issuing if (labels := selector_of(identity)) is not None]
         return [*selectors, {}] if has_mesh_ca(reader, mesh) else selectors
 
     def is_narrowed(mesh: str) -> bool:
@@ -157,7 +159,7 @@ def plain_text_errors(
     def was_encrypted(proxy: Resource) -> bool:
         stored = before.get(*proxy.key)
         compared = [stored] if stored is not None else before.list("Dataplane", proxy.mesh)
-        gaps = (gap_of(before, each, on_global=on_global) for each in compared)
+        gaps = (gap_of(before, dataplane, on_global=on_global) for dataplane in compared)
         return not any(gap and gap.is_plain for gap in gaps)
 
     is_allowed = cache(partial(allows_plain_text, after))

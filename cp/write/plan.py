@@ -134,7 +134,7 @@ class Plan(WriteContext):
             self.require(AbsentScope(Scope("Dataplane", mesh)))
         self.writes.append(DeleteScope(Scope(None, mesh)))
         kinds = (kind.name for kind in KINDS.values() if kind.scope == "mesh")
-        self._changed += [(each.key, None) for kind in kinds for each in view.list(kind, mesh)]
+        self._changed += [(resource.key, None) for kind in kinds for resource in view.list(kind, mesh)]
 
     def located(self, problem: Problem, position: int) -> Problem:
         """Return an error that also names the operation at `position`, if the transaction has several operations."""

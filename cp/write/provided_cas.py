@@ -110,8 +110,8 @@ def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldErro
     if not belongs:
         yield FieldError(path, "not a valid TLS key pair: private key does not match public key")
         return
-    for position, each in enumerate(chain):
-        yield from _signer_errors(f"{path}[{position}]", each)
+    for position, signer in enumerate(chain):
+        yield from _signer_errors(f"{path}[{position}]", signer)
 
 
 def _signer_errors(path: str, certificate: x509.Certificate) -> Iterator[FieldError]:

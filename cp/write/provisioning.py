@@ -81,7 +81,7 @@ def all_needs(context: Context, view: View) -> Iterable[Need]:
 def changed_needs(context: Context, view: View, changes: Changes) -> Iterable[Need]:
     """Return the missing resources of the meshes, or of the global scope, that these changes may have affected."""
     records = (key for key in changes.keys if key.kind == RECORD_KIND)
-    if any(each.matches(key) for key in records for each in (KEYS_RESTORED, KUBERNETES_COPIED, REVERTS)):
+    if any(record.matches(key) for key in records for record in (KEYS_RESTORED, KUBERNETES_COPIED, REVERTS)):
         return all_needs(context, view)
     decisive = [key for key in changes.keys if key.kind in _DECISIVE]
     if view.get("GlobalSecret", "", ADMIN_CA) is not None:

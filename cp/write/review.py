@@ -121,8 +121,8 @@ class Review:
 
     def warnings_document(self) -> Json:
         """Return the response body of a PUT or DELETE, with all findings in `warnings`, its only field in Kuma."""
-        warnings = [text for each in self.results for text in each.warnings]
-        warnings += [each["message"] for each in self.ended[:ENDED_CALLS_MAX]]
+        warnings = [text for result in self.results for text in result.warnings]
+        warnings += [call["message"] for call in self.ended[:ENDED_CALLS_MAX]]
         if (more := len(self.ended) - ENDED_CALLS_MAX) > 0:
             warnings.append(f"{more} more calls would fail")
         warnings += [drain.message for drain in self.drains]

@@ -175,7 +175,7 @@ class ResourceWriter:
 
     def _without_signing_key(self, made: Plan) -> list[str]:
         """Return the meshes that a plan creates without a dataplane token signing key, up to KEYS_PER_WRITE_MAX."""
-        created = [each.key.name for each in made.results if each.created and each.key.kind == "Mesh"]
+        created = [result.key.name for result in made.results if result.created and result.key.kind == "Mesh"]
         if not created or not signs_dataplane_tokens(self._config, made.view):
             return []
         without = (mesh for mesh in created if not tokens.of_dataplanes(mesh).exist(made.view))
