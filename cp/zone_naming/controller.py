@@ -16,7 +16,7 @@ from mesh.resource import UNNAMED_ZONE, ResourceKey
 from mesh.view import Changes, View
 
 
-def _yields_name(view: View, key: ResourceKey) -> bool:
+def _needs_relabelling(view: View, key: ResourceKey) -> bool:
     resource = view.get(*key)
     return resource is not None and resource.zone == UNNAMED_ZONE and resource.origin != "global"
 
@@ -32,13 +32,13 @@ def _changed_keys(context: Context, view: View, changes: Changes) -> Iterable[Re
         return ()
     if ZONE_NAME.key() in changes.keys:
         return _all_keys(context, view)
-    return [key for key in changes.keys if _yields_name(view, key)]
+    return [key for key in changes.keys if _needs_relabelling(view, key)]
 
 
 def reconcile(context: Context, key: ResourceKey, view: View, now: float) -> Result:
     """Return the write that moves one resource into the named zone."""
     resource = view.get(*key)
-    if resource is None or not _yields_name(view, key):
+    if resource is None or not _needs_relabelling(view, key):
         return None
     return writes_of(view, [(key, relabel(view, resource))], "it was written while the zone was being named")
 

@@ -26,7 +26,11 @@ _KINDS_IN_USE = ("Dataplane", "MeshService", "MeshExternalService", "MeshProxyPa
 
 
 def naming_changes(view: View, name: str, now_s: float) -> list[Change]:
-    """Return the record of the name, and all resources that change with it. `now_s` is the Unix time."""
+    """Return the zone name's record, and all resources that change with it.
+
+    Args:
+        now_s: The current time in Unix seconds.
+    """
     named = ZoneName(name, now_s, keeps_envoy_names=any(view.count(kind) for kind in _KINDS_IN_USE))
     record = ZONE_NAME.resource(named)
     changes = {record.key: record}
@@ -52,7 +56,7 @@ def own_resources(view: View) -> Iterator[Resource]:
 
 
 def relabel(view: View, resource: Resource) -> Resource:
-    """Return a stored resource as it must be in the named cluster of `view`."""
+    """Return a resource with the zone `default` replaced by the cluster's new name in its labels, spec and status."""
     named = ZONE_NAME.get(view)
     assert named is not None
     renamed = in_named_zone(view, resource)
