@@ -13,7 +13,11 @@ from mesh.errors import INVALID_DETAIL, FieldError, problem
 
 
 class Problem(Exception):
-    """An error response. extra: fields in addition to Kuma's."""
+    """An HTTP error response.
+
+    Attributes:
+        extra: Body fields in addition to Kuma's.
+    """
 
     def __init__(
         self,

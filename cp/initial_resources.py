@@ -43,7 +43,7 @@ ADMIN_TOKEN_S = 24 * 3600
 
 
 def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()) -> Absent:
-    """Return the resources that a control plane with these settings provides."""
+    """Return a function that yields the missing default resources, keys and CAs that the control plane must create."""
     initial = InitialResources(initial_documents(config))
 
     def absent(reader: Reader, mesh: str) -> Iterator[Need]:
@@ -85,7 +85,7 @@ def initial_documents(config: Config) -> Iterator[dict[str, Any]]:
     if config.mode == "zone":
         yield {"type": "Zone", "name": config.multizone.zone.name}
     if not defaults.skip_mesh_creation:
-        # A mesh of Kuma 3.0 has only MeshServices without saying so.
+        # A Kuma 3.0 mesh always uses MeshServices exclusively, so it needs no mode.
         mode = "Disabled" if defaults.compatibility == "3.0" else defaults.mesh_services_mode
         yield to_document(default_mesh(mode=mode))
     if not defaults.skip_hostname_generators:
@@ -94,15 +94,17 @@ def initial_documents(config: Config) -> Iterator[dict[str, Any]]:
 
 
 class InitialResources:
-    """Each is created once while this process runs: if a user deletes it afterwards, it stays deleted."""
+    """The default resources. Each is created at most once per process, so one that a user deletes stays deleted."""
 
     def __init__(self, documents: Iterable[dict[str, Any]]) -> None:
-        self._pending = {ResourceKey(each["type"], "", each["name"]): each for each in documents}
+        self._pending = {
+            ResourceKey(document["type"], "", document["name"]): document for document in documents
+        }
 
     def absent(self, reader: Reader, *, federated: bool) -> Iterator[Need]:
-        """Those that have not existed yet. A federated zone gets its meshes from Global."""
+        """Yield the default resources that have not existed yet. A federated zone gets its meshes from Global."""
         for key, document in list(self._pending.items()):
-            copies = (each for each in reader.list(key.kind) if SOURCE_KIND in each.labels)
+            copies = (resource for resource in reader.list(key.kind) if SOURCE_KIND in resource.labels)
             exists = reader.get(*key) is not None or any(copy.display_name == key.name for copy in copies)
             # Naming the cluster has replaced its Zone.
             if exists or (key.kind == "Zone" and ZONE_NAME.stored(reader) is not None):
@@ -116,15 +118,15 @@ def _unchanged(document: dict[str, Any], reader: Reader, now_s: float) -> list[d
 
 
 def _first_administrators(reader: Reader) -> Iterator[Need]:
-    """The first administrators are bound once per store, even if the binding is deleted later."""
+    """Yield the initial administrator role binding. It is created once per store, even if it is deleted later."""
     if ADMINISTRATORS_BOUND.stored(reader) is None:
         yield Need("binding of the first administrators", "", _bind_administrators)
 
 
 def _bind_administrators(reader: Reader, now_s: float) -> list[dict[str, Any]]:
-    """Only the marker, if other administrators are bound already."""
+    """Return the missing default RBAC documents, or only their completion marker if a role binding already exists."""
     wanted = default_access()[-1:] if ACCESS_ROLE_BINDING.list(reader) else default_access()
-    return [to_document(each) for each in wanted if reader.get(*each.key) is None]
+    return [to_document(resource) for resource in wanted if reader.get(*resource.key) is None]
 
 
 # --- keys -----------------------------------------------------------------------------------------
@@ -168,7 +170,7 @@ def _signing_key(keys: tokens.Keys, reader: Reader) -> Iterator[Need]:
 
 
 def _local_key(config: Config, reader: Reader, mesh: str) -> Iterator[Need]:
-    """The key with which a zone under Global signs the tokens of a mesh, or for "" of its ingresses and egresses."""
+    """Yield a federated zone's missing signing key for a mesh's tokens; for the mesh "", for zone proxy tokens."""
     authn = config.dp_server.authn
     keys = tokens.of_dataplanes(mesh) if mesh else tokens.ZONE
     issues = (authn.dp_proxy.dp_token if mesh else authn.zone_proxy.zone_token).enable_issuer

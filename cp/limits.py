@@ -16,7 +16,7 @@ BODY_TIMEOUT_S = 10.0
 API_HEAD_S = 10.0
 # Kuma's write timeout: a client that does not read its response for this long is disconnected.
 API_WRITE_S = 30.0
-# Of the requests at one port that are neither authenticated nor answered: from one address, and from all. A bootstrap
+# The memory limits for one port's pending unauthenticated requests: per client address, and in total. A bootstrap
 # request has a few KB.
 HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX = 32 * MIB
 HTTP_UNAUTHENTICATED_BYTES_MAX = 128 * MIB
@@ -73,7 +73,7 @@ AT_AHEAD_S_MAX = 5.0
 WATCHES_MAX = 2_000
 
 # --- summaries ----------------------------------------------------------------------------
-# What a response lists, because people read it; totals include all.
+# The most items that a response lists, because people read it. Totals still count all items.
 DIAGNOSTICS_MAX = 1_000
 COMMIT_EVENTS_MAX = 10
 DIFF_RESOURCES_MAX = 200
@@ -95,8 +95,8 @@ DRY_RUN_RESOURCES_MAX = 50
 # How long the response to a write waits for its warnings, unless the client asks for another time.
 CHECK_S = 1.0
 CHECK_S_MAX = 30.0
-# Of a series of writes, a worker checks so many and then one each second, so that bulk writes are not slowed down. In a
-# large mesh, each second of checking counts as so many more. A pause ends the series.
+# In a series of writes, a worker checks the first CHECK_BURST and then one per second, so that bulk writes are not
+# slowed down. In a large mesh, each second of checking counts as CHECK_COST_PER_S more writes. A pause ends the series.
 CHECK_BURST = 100.0
 CHECK_COST_PER_S = 500
 CHECK_PAUSE_S = 1.0
@@ -138,7 +138,7 @@ QUORUM_CHECK_S = 2.0
 CUT_OFF_S = 5.0
 # The same if there is a quorum, but the view lags or the replica is overloaded: other replicas may be as busy.
 LAGGING_S = 15.0
-# How long a worker that is cut off keeps a proxy at its first, second and each later visit.
+# How long a worker that is cut off keeps a proxy's stream: on its first, second and each later connection.
 STAYS_S = (2.0, 10.0, RESUMED_PROXY_WAIT_S)
 VISITORS_MAX = 100_000
 # After a restore, the time in which running proxies reconnect: Envoy pauses for up to 30 s between attempts. Until then
