@@ -11,7 +11,7 @@ import hashlib
 from msgspec.structs import replace
 
 from cp.http_errors import Problem
-from cp.limits import INDEX_WAIT_S
+from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.proxies.lifecycle.presence import insight_key, newest, registered_version
 from cp.runtime.provenance import request_id
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
@@ -30,7 +30,6 @@ from raftstore.port import Store
 from raftstore.types import Delete, Key, Precondition, Txn, Write
 
 TITLE = "Could not change the drain"
-ATTEMPTS = 10
 # The drains that a mesh keeps for instances without a Dataplane. A proxy may register under ever new names.
 ABSENT_MAX = 1_000
 DELETED_AT_ONCE = 100
@@ -51,19 +50,15 @@ async def change_drain(
     store: Store, live: LiveView, key: ResourceKey, request: DrainRequest, actor: str
 ) -> None:
     """Begin or end a drain, and return when this worker's view has it. Raises Problem and StoreError."""
-    index = await store.read_index(timeout_s=INDEX_WAIT_S)
-    for _ in range(ATTEMPTS):
-        if not await live.wait_for(index, INDEX_WAIT_S):
-            break
-        txn = plan_drain(live.view, key, request, actor)
+    for _ in range(WRITE_RACES_MAX):
+        txn = plan_drain(await live.confirmed(), key, request, actor)
         if txn is None:
             return
         outcome = await store.submit(txn)
-        index = outcome.index
         if outcome.applied:
-            await live.wait_for(index, INDEX_WAIT_S)
+            await live.wait_for(outcome.index, INDEX_WAIT_S)
             return
-    raise Problem(503, TITLE, "this replica is behind, or the instance keeps changing; retry")
+    raise Problem(503, TITLE, "write conflict: the instances keep changing; retry")
 
 
 def plan_drain(view: View, key: ResourceKey, request: DrainRequest, actor: str) -> Txn | None:

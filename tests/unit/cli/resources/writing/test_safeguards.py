@@ -28,6 +28,7 @@ A_GUARD = "it starts or ends a guard itself"
 A_ROLLOUT = "a rollout waits for the proxies at each step, and goes back in steps"
 TWO_CLUSTERS = "it concerns another cluster, or a zone's identity or admission, which no undo can restore"
 NO_CALLS = "it requires a mesh without proxies, or only adds trust or access"
+A_DRAIN = "an automatic undo would send calls to a host under maintenance, and the last instance needs --force"
 HELD = "it releases changes whose source would write them again after an undo"
 
 UNGUARDED_COMMANDS = {
@@ -39,6 +40,7 @@ UNGUARDED_COMMANDS = {
     TWO_CLUSTERS: "zone .*|migrate kuma",
     NO_CALLS: "mesh (init|trust-zones)",
     HELD: "confirm",
+    A_DRAIN: "dp drain",
 }
 UNGUARDED_MODULES = {
     TWO_CLUSTERS: "migration/.*|operations/multizone/zone(_join)?.py",
@@ -55,6 +57,7 @@ UNGUARDED_ROUTES = {
     A_ROLLOUT: "/meshes/{mesh}/rollout.*",
     TWO_CLUSTERS: "/zone-name|/zone-links/.*|/global-link.*",
     HELD: "/confirmations",
+    A_DRAIN: ".*/_drain",
 }
 
 
