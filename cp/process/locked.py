@@ -30,6 +30,7 @@ from cp.process.worker import Worker
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.metrics import CONTENT_TYPE
 from cp.runtime.queries import WorkerQueryServer
+from cp.runtime.settings.security_profile import http_host
 from cp.runtime.view.unreadable import READABILITY
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
@@ -69,7 +70,8 @@ async def _serve_locked(worker: Worker, stack: contextlib.AsyncExitStack) -> Non
     for name, server in (("http", api.http), ("https", api.https)):
         if server.enabled:
             tls = api_context(config) if server is api.https else None
-            opened = worker.open_port(server.interface, server.port, f"apiServer.{name}.port")
+            host = server.interface if tls else http_host(config, worker.live.view)
+            opened = worker.open_port(host, server.port, f"apiServer.{name}.port")
             app = _locked_app(api.base_path.rstrip("/"), detail)
             stack.push_async_callback(await serve_port(app, opened, api.limits, "apiServer.limits", tls))
     if worker.number == 0:

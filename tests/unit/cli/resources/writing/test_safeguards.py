@@ -28,7 +28,9 @@ A_GUARD = "it starts or ends a guard itself"
 A_ROLLOUT = "a rollout waits for the proxies at each step, and goes back in steps"
 TWO_CLUSTERS = "it concerns another cluster, or a zone's identity or admission, which no undo can restore"
 NO_CALLS = "it requires a mesh without proxies, or only adds trust or access"
-A_DRAIN = "an automatic undo would send calls to a host under maintenance, and the last instance needs --force"
+A_DRAIN = (
+    "an automatic undo would send calls to a host under maintenance, and the last instance needs --force"
+)
 HELD = "it releases changes whose source would write them again after an undo"
 
 UNGUARDED_COMMANDS = {
