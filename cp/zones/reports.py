@@ -102,9 +102,9 @@ class LinkReports:
             connection.subscription.id for connection in connections if connection.subscription is not None
         }
 
-        def is_ended(each: KdsSubscription) -> bool:
-            replica = each.global_instance_id
-            return self._has_failed(replica) or (replica == self._node_id and each.id not in served)
+        def is_ended(subscription: KdsSubscription) -> bool:
+            replica = subscription.global_instance_id
+            return self._has_failed(replica) or (replica == self._node_id and subscription.id not in served)
 
         time = wall_time()
         streams = {name: since for connection in connections for name, since in connection.streams.items()}

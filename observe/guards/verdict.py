@@ -114,8 +114,13 @@ class Verdict(NamedTuple):
 def in_order(evidence: Iterable[Evidence]) -> Verdict:
     """Return a verdict with the evidence sorted worst first. Within a finding, callers precede destinations."""
 
-    def rank(each: Evidence) -> tuple[int, bool, int, int]:
-        return _ORDER.index(each.verdict), each.caller == ANY_CALLER, -each.after.failures, -each.after.calls
+    def rank(candidate: Evidence) -> tuple[int, bool, int, int]:
+        return (
+            _ORDER.index(candidate.verdict),
+            candidate.caller == ANY_CALLER,
+            -candidate.after.failures,
+            -candidate.after.calls,
+        )
 
     return Verdict(tuple(sorted(evidence, key=rank)))
 

@@ -81,10 +81,10 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
         here = Meta(author.kind, author.mesh, author.name, {**author.labels, ORIGIN: "zone", ZONE: zone})
         resolved = resolve(reader, here, ref)
 
-    def distance(each: Destination) -> tuple[bool, float]:
-        stored = reader.get(*each.meta.key)
+    def distance(candidate: Destination) -> tuple[bool, float]:
+        stored = reader.get(*candidate.meta.key)
         # A resource that is only planned has no time yet, and will be the newest.
-        return each.meta.is_of_other_zone, (stored.created_ms if stored else 0) or math.inf
+        return candidate.meta.is_of_other_zone, (stored.created_ms if stored else 0) or math.inf
 
     return sorted(resolved, key=distance) if len(resolved) > 1 else resolved
 
