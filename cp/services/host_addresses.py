@@ -14,15 +14,15 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import NamedTuple
 
-from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
+from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.kinds.proxies.addresses import is_local, is_localhost
 from mesh.proxies.host_addresses import KINDS, host_names, ip_of
-from mesh.records import HOST_ADDRESS
+from mesh.records import ALL_HOST_ADDRESSES, HOST_ADDRESS
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
 from mesh.transactions import put_of, require_unchanged
-from mesh.view import View
+from mesh.view import Change, View
 from raftstore.types import Delete, Key
 
 log = logging.getLogger(__name__)
@@ -33,7 +33,10 @@ LOOKUP_S_MAX = 5.0
 BUSY_S = 1.0
 # Seconds until a name is looked up again: addresses of load balancers change within minutes.
 AGAIN_S = 30.0
+# Each address of an ingress is an endpoint of every service behind it, and another zone controls its name.
+ADDRESSES_MAX = 32
 CAUSE = "address of a host name"
+_RECORDS = (HOST_ADDRESS, ALL_HOST_ADDRESSES)
 
 Lookup = Callable[[str], list[str]]
 
@@ -76,11 +79,36 @@ def without_local(name: str, lookup: Lookup = look_up) -> list[str]:
 
 
 def write_for(view: View, name: str, addresses: list[str]) -> Writes | None:
-    """Return the write that stores a host's new IP; None if the stored IP is still listed, or the list is empty."""
-    if not addresses or HOST_ADDRESS.get(view, name) in addresses:
+    """Return the writes that record a DNS response; None if it is empty or changes nothing."""
+    if not addresses:
         return None
-    record = HOST_ADDRESS.resource(addresses[0], name)
-    return Writes((put_of(record),), (require_unchanged(view, record.key),), CAUSE)
+    # Listeners are bound to the primary address, so it stays as long as the name has it.
+    primary = HOST_ADDRESS.get(view, name)
+    changes: list[Change] = []
+    if primary is None or primary not in addresses:
+        primary = addresses[0]
+        changes.append((HOST_ADDRESS.key(name), HOST_ADDRESS.resource(primary, name)))
+    # A dual-stack name has the same hosts in both families, and callers may have no IPv6 route.
+    others = sorted(address for address in set(addresses) - {primary} if (":" in address) == (":" in primary))
+    listed = sorted([primary, *others[: ADDRESSES_MAX - 1]]) if others else None
+    if listed != ALL_HOST_ADDRESSES.get(view, name):
+        record = ALL_HOST_ADDRESSES.resource(listed, name) if listed else None
+        changes.append((ALL_HOST_ADDRESSES.key(name), record))
+    return _writes(view, changes)
+
+
+def _writes(view: View, changes: list[Change]) -> Writes | None:
+    if not changes:
+        return None
+    return Writes(
+        tuple(put_of(record) if record else Delete(Key(*key)) for key, record in changes),
+        tuple(require_unchanged(view, key) for key, _ in changes),
+        CAUSE,
+    )
+
+
+def _recorded_name(state: object, key: ResourceKey, view: View) -> Iterable[str]:
+    return [record.suffix_of(key) for record in _RECORDS if record.matches(key)]
 
 
 class HostAddresses:
@@ -120,9 +148,7 @@ class HostAddresses:
             is_silent = response is not None and response.is_silent
             return self._resolve(name, self._silent_threads if is_silent else self._threads)
         self._responses.pop(name, None)
-        if (record := HOST_ADDRESS.stored(view, name)) is None:
-            return None
-        return Writes((Delete(Key(*record.key)),), (require_unchanged(view, record.key),), CAUSE)
+        return _writes(view, [(record.key(name), None) for record in _RECORDS if record.stored(view, name)])
 
     async def _resolve(self, name: str, threads: ThreadPoolExecutor) -> float:
         """Look up one name. Returns when to reconcile it again."""
@@ -147,6 +173,6 @@ CONTROLLER = Controller(
     name="host-addresses",
     mode="zone",
     state=HostAddresses,
-    watches={**dict.fromkeys(KINDS, HostAddresses.track), RECORD_KIND: suffix_of(HOST_ADDRESS)},
+    watches={**dict.fromkeys(KINDS, HostAddresses.track), RECORD_KIND: _recorded_name},
     reconcile=HostAddresses.reconcile,
 )

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS
-from mesh.records import HOST_ADDRESS
+from mesh.records import ALL_HOST_ADDRESSES, HOST_ADDRESS
 from mesh.records.record import HasRecords
 from mesh.resource import Resource
 
@@ -28,6 +28,18 @@ def ip_of(reader: HasRecords, address: str) -> str:
     if not address or is_ip(address):
         return address
     return HOST_ADDRESS.get(reader, address.lower()) or ""
+
+
+def ips_of(reader: HasRecords, address: str) -> list[str]:
+    """Return all IP addresses for a declared one, such as a load balancer's name; [] while it is unresolved."""
+    primary = ip_of(reader, address)
+    if not primary:
+        return []
+    if primary == address:
+        return [address]
+    recorded = ALL_HOST_ADDRESSES.get(reader, address.lower()) or []
+    # A leader of release 0.4.0 updates only the primary address, so a list without that one is outdated.
+    return recorded if primary in recorded else [primary]
 
 
 def at_ips(reader: HasRecords, networking: Networking | None) -> Networking | None:

@@ -21,7 +21,7 @@ from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS, ZONE_SERVICE
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.kinds.zone import ZONE
-from mesh.proxies.host_addresses import ip_of
+from mesh.proxies.host_addresses import ip_of, ips_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
 from mesh.proxies.unreachable import UNREACHABLE_LABEL, is_unreachable
@@ -58,14 +58,13 @@ def zone_enabled(ctx: Context, zone: str) -> bool:
     return resource is None or resource.spec.enabled is not False
 
 
-def _advertised_ip(ctx: Context, address: str) -> str:
-    """Resolve an address that another zone advertises to an IP address; "" if there is no usable one.
+def _advertised_ips(ctx: Context, address: str) -> list[str]:
+    """Return the IP addresses for an address or host name that a zone advertises.
 
     Global checks addresses (kds/rules/sharing.py), but cannot know what a name means here. So a name that does not look
     local must not lead to this host.
     """
-    ip = ip_of(ctx, address)
-    return "" if is_local(ip) and not is_local(address) else ip
+    return [ip for ip in ips_of(ctx, address) if is_local(address) or not is_local(ip)]
 
 
 @derivation
@@ -76,7 +75,8 @@ def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int],
     listed = [
         ((address, resource.spec.port), is_serving(resource))
         for resource in MESH_ZONE_ADDRESS.list(ctx, mesh)
-        if resource.zone == zone and (address := _advertised_ip(ctx, resource.spec.address))
+        if resource.zone == zone
+        for address in _advertised_ips(ctx, resource.spec.address)
     ]
     if not listed:
         return _open_addresses(ctx, zone)
@@ -115,7 +115,7 @@ def ingresses(
             (service.mesh, tuple(sorted((service.tags or {}).items())), service.instances)
             for service in resource.spec.available_services
         )
-        if address := _advertised_ip(ctx, networking.advertised_address):
+        for address in _advertised_ips(ctx, networking.advertised_address):
             at = address, networking.advertised_port
             listed.append((*at, resource.name, services, resource.modified_ms))
             if services:  # a new one has none yet

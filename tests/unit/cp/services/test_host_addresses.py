@@ -6,38 +6,76 @@ from typing import Any
 
 import pytest
 
-from cp.services.host_addresses import write_for
+from cp.services.host_addresses import ADDRESSES_MAX, write_for
+from mesh.documents.codec import decode_value
 from mesh.proxies.host_addresses import host_names
+from mesh.records import HOST_ADDRESS
+from mesh.resource import ResourceKey
+from mesh.view import View
 from raftstore.types import Put
 from tests.support.cp.services.host_addresses import INGRESS, record
 from tests.support.xds.envoy.worlds import resource, view_of
+from tests.support.xds.model.other_zones import ADDRESS
 from xds.engine import Engine
 from xds.envoy.plans.zone_egress import egress_plan
 from xds.envoy.plans.zone_ingress import ingress_plan
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import dataplane_facts
-from xds.model.inputs.other_zones import ingresses, zone_egresses
+from xds.model.inputs.other_zones import ingresses, zone_egresses, zone_ingresses
 from xds.types import LISTENER
 
 
+def resolved(view: View, *addresses: str) -> View:
+    """Return the view after the controller has recorded a DNS response."""
+    planned = write_for(view, "ingress.test", list(addresses))
+    changes = []
+    for write in planned.writes if planned else ():
+        key = ResourceKey(*write.key)
+        changes.append(
+            (key, decode_value(key, write.value, view.index + 1, 0, 0) if isinstance(write, Put) else None)
+        )
+    return view.with_changes(view.index + 1, changes)[0]
+
+
 @pytest.mark.parametrize(
-    ("stored", "answer", "written"),
+    ("stored", "answer", "primary"),
     [
         (None, ["10.0.0.9", "10.0.0.8"], "10.0.0.9"),
-        ("10.0.0.8", ["10.0.0.9", "10.0.0.8"], None),  # name servers change the order
+        ("10.0.0.8", ["10.0.0.9", "10.0.0.8"], "10.0.0.8"),
         ("10.0.0.7", ["10.0.0.9"], "10.0.0.9"),
-        ("10.0.0.7", [], None),
+        ("10.0.0.7", [], "10.0.0.7"),
         (None, [], None),
     ],
 )
 def test_an_address_stays_while_the_name_has_it(
-    stored: str | None, answer: list[str], written: str | None
+    stored: str | None, answer: list[str], primary: str | None
 ) -> None:
-    view = view_of([INGRESS, *([record(stored)] if stored else [])])
-    found = write_for(view, "ingress.test", answer)
-    assert (found is None) == (written is None)
-    if found is not None:
-        assert isinstance(found.writes[0], Put) and str(written) in found.writes[0].value.decode()
+    view = resolved(view_of([INGRESS, *([record(stored)] if stored else [])]), *answer)
+    assert HOST_ADDRESS.get(view, "ingress.test") == primary
+    # Name servers change the order.
+    assert write_for(view, "ingress.test", answer[::-1]) is None
+
+
+@pytest.mark.parametrize(
+    "ingress",
+    [
+        INGRESS | {"labels": {"kuma.io/zone": "far"}},
+        ADDRESS | {"spec": {"address": "ingress.test", "port": 2}},
+    ],
+    ids=["ZoneIngress", "MeshZoneAddress"],
+)
+def test_every_address_of_an_ingress_name_is_an_endpoint(ingress: dict[str, Any]) -> None:
+    def endpoints(view: View) -> list[str]:
+        return [address for address, _ in Engine(view).get(zone_ingresses, "default", "far")]
+
+    view = resolved(view_of([ingress]), "10.0.0.8", "10.0.0.9", "127.0.0.1", "2001:db8::8")
+    assert endpoints(view) == ["10.0.0.8", "10.0.0.9"]
+    assert endpoints(resolved(view, "10.0.0.8")) == ["10.0.0.8"]
+    assert len(endpoints(resolved(view, *(f"10.0.1.{host}" for host in range(99))))) == ADDRESSES_MAX
+
+    by_older_leader = HOST_ADDRESS.resource("10.0.0.7", "ingress.test")
+    view, _ = view.with_changes(view.index + 1, [(by_older_leader.key, by_older_leader)])
+    assert endpoints(view) == ["10.0.0.7"]
 
 
 def test_proxies_get_the_address_and_wait_for_it() -> None:
