@@ -20,6 +20,7 @@ from cp.runtime.settings.federation import is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.write.operations import DeleteOp, Operation, PutOp
 from mesh.documents.codec import decode, to_document
+from mesh.documents.federation import KEPT_FROM
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import MANAGER, origin_of
@@ -256,7 +257,14 @@ def owns_domain(state: MeshState, zone: str, domain: str) -> bool:
     # It stays with the zone for which it was shared first, also while that zone is away.
     if shared := {trust.name for trust in claims if trust.origin != "zone"}:
         return shared_trust_name(domain, zone) in shared
-    return all(trust.zone == zone for trust in claims)
+    return all(trust.zone == zone or _was_shared_for(trust, zone) for trust in claims)
+
+
+def _was_shared_for(trust: Resource, zone: str) -> bool:
+    """Return whether a MeshTrust is a kept copy in which a former Global attributed the trust domain to this zone."""
+    return KEPT_FROM in trust.labels and trust.display_name == shared_trust_name(
+        trust.spec.trust_domain, zone
+    )
 
 
 def _identity_resources(

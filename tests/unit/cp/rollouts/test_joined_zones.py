@@ -8,11 +8,12 @@ import pytest
 
 from chaos.stored_resources import resource, view_of
 from cp.rollouts.joined_zones import trust_changes
+from mesh.documents.federation import kept_from
 from mesh.kinds.security.meshidentity import MeshTrustStatus, Origin
 from mesh.naming import kri_of
 from mesh.records import ENROLLED_ZONE
 from mesh.records.links import Enrolled
-from mesh.resource import Resource
+from mesh.resource import DISPLAY_NAME, Resource
 from tests.support.identity.documents import identity, mesh, root, trust
 
 BROUGHT = "default.0123abcd.cluster.mesh.local"
@@ -51,3 +52,16 @@ def test_the_trust_lasts_as_long_as_the_enrollment() -> None:
     assert shared is not None
     assert not list(trust_changes(view_of([ENROLLED, shared, *resources]), "default"))
     assert list(trust_changes(view_of([shared, *resources]), "default")) == [(key, None)]
+
+
+@pytest.mark.parametrize(
+    ("owner", "labels", "is_shared"),
+    [("east", kept_from("former"), True), ("north", kept_from("former"), False), ("east", {}, False)],
+)
+def test_a_copy_from_a_former_global_only_contests_the_claims_of_other_zones(
+    owner: str, labels: dict[str, str], is_shared: bool
+) -> None:
+    kept = resource(trust(BROUGHT, root().certificate, f"{BROUGHT}-of-{owner}"), "west")
+    copy = replace(kept, name="hashed", labels={**kept.labels, **labels, DISPLAY_NAME: kept.name})
+    view = view_of([ENROLLED, copy, *sent_by_east(BROUGHT)])
+    assert bool(list(trust_changes(view, "default"))) == is_shared
