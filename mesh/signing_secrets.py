@@ -6,13 +6,15 @@ certificate of a gateway, nor as the client key for an external service.
 
 from __future__ import annotations
 
+import hashlib
+
 from mesh.errors import FieldError
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, ca_secret_names, generated_names
 from mesh.kinds.security.rollout import RECORD
 from mesh.reader import Reader
 from mesh.redaction import secret_references
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 
 TOKEN_KEY = "dataplane-token-signing-key"
 ZONE_TOKEN_KEY = "zone-token-signing-key"
@@ -28,6 +30,21 @@ _CAS = ("Mesh", "MeshIdentity")
 def token_key_prefix(mesh: str) -> str:
     """Return the name, without its serial, of the Secrets that sign a mesh's dataplane tokens."""
     return f"{TOKEN_KEY}-{mesh}"
+
+
+def former_key_name(name: str, pem: bytes) -> str:
+    """Return the name under which a zone keeps a former Global's public key, once a new Global needs `name`."""
+    return f"{name}-{hashlib.sha256(pem).hexdigest()[:8]}-former"
+
+
+def former_keys(reader: Reader, public_key: ResourceKey) -> list[Resource]:
+    """Return the public keys of former Globals that had the name of this one (ADR 273)."""
+    return [
+        secret
+        for secret in reader.list(public_key.kind, public_key.mesh)
+        if secret.name.startswith(public_key.name)
+        if secret.name == former_key_name(public_key.name, secret.spec.value())
+    ]
 
 
 def builtin_key(mesh: str, backend: str) -> str:

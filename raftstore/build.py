@@ -7,7 +7,7 @@ from raftstore.errors import WrongDataDir
 # The same as `version` in pyproject.toml.
 RELEASE = "0.4.0"
 # The newest and the oldest cluster version that this build supports (ADR 177).
-VERSION = 4
+VERSION = 5
 OLDEST_VERSION = 3
 
 

@@ -32,7 +32,7 @@ from mesh.kinds.security.revoked_instances import revocation_list_name, zone_lis
 from mesh.kinds.security.secrets import SecretSpec
 from mesh.reader import Reader
 from mesh.resource import ORIGIN, Resource, ResourceKey
-from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL, RETIRING, ZONE_TOKEN_KEY, token_key_prefix
+from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL, RETIRING, ZONE_TOKEN_KEY, former_keys, token_key_prefix
 from raftmesh_api.tokens import LOGIN
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from raftstore.net.certificate_parts import private_pem
@@ -120,12 +120,16 @@ class Keys:
     def verifying(self, reader: Reader, kid: str) -> list[bytes]:
         """Return the PEM of each stored key that may verify a token with the key ID `kid`.
 
-        There can be two, because a zone that began standalone has used the same IDs as its global control plane.
+        There can be several, because a standalone zone, its Global and any former Global all use the same IDs.
         """
         local_id = _LOCAL_KEY_ID.fullmatch(kid)
         if local_id is None:
             shared_keys = (*self.serials(reader), *self.of_global(reader))
-            return [pem for serial, pem in shared_keys if str(serial) == kid]
+            pems = [pem for serial, pem in shared_keys if str(serial) == kid]
+            public_key = ResourceKey(self.kind, self.mesh, f"{self.public_prefix}-{kid}")
+            if reader.get(*public_key) is not None:
+                pems += [secret.spec.value() for secret in former_keys(reader, public_key)]
+            return pems
         local_serial, global_serial = map(int, local_id.groups())
         # Removing a global key must also invalidate the tokens that zones have renewed from its tokens.
         if global_serial not in self.shared_serials(reader):

@@ -18,14 +18,16 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from kds.rules.held_changes import Age, LinkHold
-from kds.rules.incoming import IncomingRules
+from kds.rules.incoming import FromGlobal, IncomingRules
 from kds.rules.receiver import Refused
-from kds.rules.token_keys import replaced_by
+from kds.rules.token_keys import as_former_key, is_public, replaced_by
 from mesh import write_hooks
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
+from mesh.features import Feature
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import Resource, ResourceKey
+from mesh.signing_secrets import former_keys
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from mesh.write_hooks import Hooks, Update
@@ -143,6 +145,9 @@ class Batch:
             change may have to wait for an operator's confirmation.
         """
         stored = self.get(copy.key)
+        former_key = self._displaced_key(copy, stored)
+        if former_key is not None:
+            stored = None
         new = self._rules.stored_as(copy, stored)
         if isinstance(new, Refused):
             return new
@@ -172,7 +177,17 @@ class Batch:
             if len(value) > VALUE_BYTES_MAX:
                 return None
         self._plan_update(copy.key, Update(stored, admitted), value)
+        if former_key is not None:
+            self.put(former_key)
         return None
+
+    def _displaced_key(self, copy: Resource, stored: Resource | None) -> Resource | None:
+        """Return a former Global's public key under its new name, if the copy needs its present one (ADR 273)."""
+        if stored is None or not isinstance(self._rules, FromGlobal) or not is_public(copy.key):
+            return None
+        if self._rules.owns(stored) or stored.spec == copy.spec:
+            return None
+        return as_former_key(stored) if Feature.FORMER_KEYS.is_enabled(self._base) else None
 
     def remove(self, key: ResourceKey) -> None:
         """Plan the deletion of a resource that the sender no longer has, unless it is absent or has another owner."""
@@ -186,6 +201,10 @@ class Batch:
         self.depend_on(key)
         for hook in write_hooks.BEFORE_DELETE.of(key.kind):
             hook(self, stored)
+        if is_public(key):
+            # A key rotation on Global must also invalidate the tokens of its predecessors.
+            for former_key in former_keys(self.view, key):
+                self.delete(former_key.key)
         self.delete(key)
 
     def _plan_update(self, key: ResourceKey, update: Update, value: bytes) -> None:

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from kds.rules.receiver import Withheld
 from mesh.kinds.security.secrets import SECRET, SecretSpec
 from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
-from mesh.signing_secrets import TOKEN_KEY
+from mesh.signing_secrets import TOKEN_KEY, former_key_name
 
 _PRIVATE_PART, _PUBLIC_PART = "-token-signing-key", "-token-signing-public-key"
 
@@ -27,6 +27,18 @@ def is_private(resource: Resource) -> bool:
     if resource.kind == "Secret":
         return resource.name.startswith(TOKEN_KEY)
     return resource.kind == "GlobalSecret" and _PRIVATE_PART in resource.name
+
+
+def is_public(key: ResourceKey) -> bool:
+    """Return whether a resource is a numbered public key that verifies tokens."""
+    has_serial = key.name.rpartition("-")[2].isdecimal()
+    return key.kind in ("Secret", "GlobalSecret") and _PUBLIC_PART in key.name and has_serial
+
+
+def as_former_key(secret: Resource[SecretSpec]) -> Resource:
+    """Return a former Global's public key under a name that the present Global does not use."""
+    name = former_key_name(secret.name, secret.spec.value())
+    return replace(secret, name=name, labels={**secret.labels, DISPLAY_NAME: name})
 
 
 def replaced_by(public: Resource, get: Callable[[ResourceKey], Resource | None]) -> ResourceKey | None:
