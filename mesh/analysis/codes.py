@@ -104,9 +104,15 @@ CODES: dict[str, Code] = {
     "egress-down": Code(
         "error", "start an egress, and check that the proxies of its zone can reach its address"
     ),
+    "ingress-address-conflict": Code(
+        "error",
+        "start the ingress with raftmesh dp run --proxy-type ingress --advertise HOST:PORT, "
+        "using an address that the other zones can reach",
+    ),
     "zone-unreachable": Code(
         "error",
-        "run raftmesh doctor in that zone, and check that its ingress can be reached at its advertised address",
+        "run raftmesh doctor in that zone, and check that its ingress can be reached at its advertised address; "
+        "behind NAT, set that with --advertise",
     ),
     "unknown-destination": Code(
         "error", "correct or remove the outbound, or start the service that it names"
@@ -285,6 +291,7 @@ CODES: dict[str, Code] = {
         "warning",
         "run raftmesh mesh trust-zones on Global, or calls between the zones fail",
     ),
+    "failover-broken": Code("warning", "run the command that the warning names"),
     "policy-without-mtls": Code("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),
     "denial-of-old-id": Code("warning", "add the client's new SPIFFE ID to `deny`"),
     "policy-at-gateway": Code(

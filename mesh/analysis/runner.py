@@ -17,6 +17,7 @@ from mesh.analysis.status.population import shape_of
 from mesh.kinds.base import required
 from mesh.limits import STATUS_WORK_MAX, STATUSES_WORK_MAX
 from mesh.proxies.coverage import unmeshed_groups
+from mesh.proxies.ingress_addresses import resolved_hosts
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from mesh.work import Meter, Overrun, run_metered
@@ -292,4 +293,5 @@ def _matching_inputs(view: Reader, mesh: Resource) -> tuple[Any, ...]:
         [service.tags for service in ingress.spec.available_services] for ingress in view.list("ZoneIngress")
     ]
     unmeshed = [(group.labels, group.ports) for group in unmeshed_groups(view, mesh.name) if group.addresses]
-    return mesh, documents, services, secrets, gateways, remote_services, unmeshed
+    ingresses = resolved_hosts(view, mesh.name)
+    return mesh, documents, services, secrets, gateways, remote_services, unmeshed, ingresses

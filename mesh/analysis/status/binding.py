@@ -116,7 +116,7 @@ def _tags_of(ref: TargetRef) -> dict[str, str]:
     return {tag.key: tag.value for tag in subset_of(ref) if tag.value != "*"}
 
 
-def _matches(policy: Item, *names: str) -> Iterator[tuple[str, Match]]:
+def client_matches(policy: Item, *names: str) -> Iterator[tuple[str, Match]]:
     """Yield the field path and value of each client matcher in the named lists, such as "deny", of a permission."""
     for index, rule in enumerate(elements(policy, "rules")):
         for name in names:
@@ -138,7 +138,7 @@ def _allowed_clients(policy: Item) -> Iterator[tuple[str, dict[str, str], Match]
             if SERVICE_TAG in tags:
                 identity["spiffeID"] = {"type": "Exact", "value": service_id(mesh, tags[SERVICE_TAG])}
             yield f"spec.from[{entry.source.rule_index}]", tags, identity
-    for path, match in _matches(policy, *_ALLOWING):
+    for path, match in client_matches(policy, *_ALLOWING):
         spiffe = match.get("spiffeID") or {}
         tags = {}
         if spiffe.get("type") == "Exact" and spiffe["value"].startswith(domain_prefix(mesh)):
@@ -155,9 +155,9 @@ def _denying(binding: Sequence[Item], tags: Mapping[str, str], match: Match) -> 
         match: The SPIFFE ID matcher that describes these clients.
     """
     for policy in binding:
-        if any(covers(denial, match) for _, denial in _matches(policy, "deny")):
+        if any(covers(denial, match) for _, denial in client_matches(policy, "deny")):
             return policy.meta
-    allowed = [(policy.meta, other) for policy in binding for _, other in _matches(policy, *_ALLOWING)]
+    allowed = [(policy.meta, other) for policy in binding for _, other in client_matches(policy, *_ALLOWING)]
     if allowed:
         return None if any(_overlaps(other, match) for _, other in allowed) else allowed[-1][0]
     allowing_others = None

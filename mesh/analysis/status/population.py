@@ -34,11 +34,13 @@ class Group:
     """Proxies with equal labels, tags and outbounds, so that a policy needs to be matched against only one of them.
 
     Attributes:
+        dataplane: The first of these proxies.
         size: The number of proxies found so far. It grows while `Population.candidates` is iterated.
     """
 
     def __init__(self, reader: Reader, dataplane: Resource) -> None:
-        self._reader, self._dataplane = reader, dataplane
+        self._reader = reader
+        self.dataplane = dataplane
         self._selections: dict[tuple[str, str, str], Selection] = {}
         self.proxy = proxy_in(reader, dataplane)
         self.is_transparent = is_redirected(reader, dataplane)
@@ -73,7 +75,7 @@ class Group:
     def outbounds(self) -> frozenset[Callee]:
         """The destinations of the declared outbounds."""
         destinations: set[Callee] = set()
-        for outbound in self._dataplane.spec.networking.outbound:
+        for outbound in self.dataplane.spec.networking.outbound:
             if outbound.backend_ref is not None:
                 destinations.update(
                     resolve_outbound(self._reader, self.proxy.meta, plain(outbound.backend_ref))[:1]
@@ -100,6 +102,10 @@ class Population:
         if key not in self._groups:
             self._groups[key] = tee(self._grouped(self._dataplanes(term, by_label)), 1)[0]
         return copy.copy(self._groups[key])
+
+    def groups(self) -> Iterator[Group]:
+        """Yield all proxy groups of the mesh."""
+        return self._grouped(self.reader.list("Dataplane", self.mesh))
 
     def calls(self, group: Group, destination: Callee | None) -> bool:
         """Return whether these proxies may have a listener or cluster for a destination, or for any if it is None."""

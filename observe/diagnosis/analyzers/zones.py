@@ -12,6 +12,7 @@ from kds.rules.sharing import list_withheld
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxy_state import untrusted_zones
 from mesh.analysis.registry import Needs, analyzer
+from mesh.proxies.ingress_addresses import address_conflicts
 from mesh.reader import Reader
 from mesh.records import LINK_STATUS
 from mesh.records.links import LinkStatus
@@ -23,6 +24,17 @@ from observe.diagnosis.inputs import ClusterState, Replica, replica_check
 def check_zone_trust(state: ClusterState) -> Iterator[Diagnostic]:
     """Report the zones whose certificates other zones refuse."""
     return untrusted_zones(state.view, state.zone)
+
+
+@analyzer("ingress-address-conflict", needs=Needs.CLUSTER)
+def check_ingress_addresses(state: ClusterState) -> Iterator[Diagnostic]:
+    """Report the zones whose ingresses advertise the same address, as in private networks behind NAT."""
+    conflicts: dict[str, str] = {}
+    for mesh in state.view.list("Mesh"):
+        conflicts |= address_conflicts(state.view, mesh.name)
+    for zone, detail in conflicts.items():
+        message = "advertises the same ingress address as another zone"
+        yield diagnostic("ingress-address-conflict", ("Zone", "", zone, zone), message, detail)
 
 
 @analyzer("zone-disconnected", "zone-not-synchronised", needs=Needs.CLUSTER)

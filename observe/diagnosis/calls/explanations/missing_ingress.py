@@ -1,18 +1,30 @@
-"""Explain calls that find no endpoint, because the only instances are in a zone without an ingress. Pure."""
+"""Explain calls that cannot enter another zone, because it has no ingress or advertises a wrong address. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from mesh.analysis.services import service_name
+from mesh.proxies.ingress_addresses import address_conflicts
 from mesh.resource import DISPLAY_NAME, Resource
 from observe.diagnosis.calls.evidence import Evidence, ProbableCause, any_of, of_service
 from observe.diagnosis.calls.symptom import Symptom
 from observe.diagnosis.incremental.change_log import of_kinds
 from observe.traffic.coverage import format_names
+from observe.traffic.failures import Reason
 from raftmesh_api.topology import ServiceSummary
 
 _ENTRANCES = ("ZoneIngress", "MeshZoneAddress")
+# An ingress closes a connection with another zone's server name during the TLS handshake.
+_AT_WRONG_ADDRESS = (
+    Reason.CONNECTION_REFUSED,
+    Reason.CONNECTION_FAILED,
+    Reason.CONNECTION_CLOSED,
+    Reason.TLS_FAILED,
+    Reason.SERVER_WITHOUT_TLS,
+    Reason.SERVER_NOT_TRUSTED,
+    Reason.WRONG_IDENTITY,
+)
 
 
 def missing_ingress(symptom: Symptom) -> ProbableCause | None:
@@ -30,6 +42,21 @@ def missing_ingress(symptom: Symptom) -> ProbableCause | None:
         of_kinds(_ENTRANCES, lambda noted: noted.versions[-1].zone in zones),
     )
     return ProbableCause(symptom.problem("no-ingress", message, ""), suspects, is_configured=True)
+
+
+def conflicting_address(symptom: Symptom) -> ProbableCause | None:
+    """Return a cause if a connection to another zone fails, and that zone's ingress address is not unique."""
+    if symptom.failure.reason not in _AT_WRONG_ADDRESS or not symptom.crosses_zones:
+        return None
+    evidence = symptom.evidence
+    mesh = symptom.target.mesh
+    conflicts = evidence.once(("address conflicts", mesh), lambda: address_conflicts(evidence.view, mesh))
+    if symptom.zone not in conflicts:
+        return None
+    message = "cannot be reached at the advertised address of its ingress"
+    problem = symptom.problem("ingress-address-conflict", message, conflicts[symptom.zone])
+    suspects = of_kinds(_ENTRANCES, lambda noted: noted.versions[-1].zone in conflicts)
+    return ProbableCause(problem, suspects, is_configured=True)
 
 
 def member_services(evidence: Evidence, service: ServiceSummary) -> Iterator[Resource]:

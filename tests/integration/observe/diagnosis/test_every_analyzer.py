@@ -55,6 +55,7 @@ from tests.support.identity.documents import identity, inline, permission, root,
 from tests.support.kubernetes.custom_resources import CONNECTED, GLOBAL
 from tests.support.mesh.analysis.documents import NOON, insight
 from tests.support.policies.binding import UNENFORCED, binding
+from tests.support.xds.model.other_zones import ingress
 
 Fault = Callable[[Api, pytest.MonkeyPatch], None]
 
@@ -291,6 +292,18 @@ EXAMPLES = {
         [decode(WEB | {"labels": WEST})],
         GLOBAL,
     ),
+    "check_failover": Example(
+        "failover-broken",
+        "has no port 80 there",
+        policy(
+            "MeshMultiZoneService",
+            "db",
+            selector={"meshService": {"matchLabels": WEST}},
+            ports=[{"port": 80}],
+        ),
+        [decode(mesh_service("db", 81) | {"labels": WEST})],
+        GLOBAL,
+    ),
     "check_kuma_zones": Example(
         "not-for-kuma-zones",
         "Kuma has no MeshOPA",
@@ -486,6 +499,11 @@ EXAMPLES = {
             mesh_service("db", identities=[{"type": "SpiffeID", "value": "spiffe://west.test/db"}])
             | {"labels": WEST},
         ],
+    ),
+    "check_ingress_addresses": Example(
+        "ingress-address-conflict",
+        "--advertise",
+        stored=[decode(ingress(zone, zone=zone)) for zone in ("east", "west")],
     ),
     "check_zone_links": Example(
         "zone-disconnected", "is not connected to Global", stored=[ZONE], environ=GLOBAL

@@ -688,6 +688,19 @@ def test_global_sees_an_outbound_that_leads_nowhere() -> None:
     assert [(each.code, each.name) for each in on_global({}, calling("c"))] == [("unknown-destination", "a")]
 
 
+def test_tls_is_not_blamed_if_two_zones_advertise_one_address() -> None:
+    networking = {"address": "10.0.0.9", "port": 1, "advertisedAddress": "10.0.0.9", "advertisedPort": 1}
+    east, west = (
+        {"type": "ZoneIngress", "name": zone, "zone": zone, "networking": networking}
+        for zone in ("east", "west")
+    )
+    failing = call("ab", Failure(Reason.TLS_FAILED))
+    assert "tls-mismatch" in {problem.code for problem in on_global(failing, west)}
+    remedies = {problem.code: problem.remedy for problem in on_global(failing, east, west)}
+    assert "tls-mismatch" not in remedies
+    assert "--advertise" in remedies["ingress-address-conflict"]
+
+
 def test_global_names_an_instance_as_its_zone_does() -> None:
     (problem,) = on_global(call("ab", REFUSED._replace(instance="b-1-x")))
     assert problem.instances == ("b-1",) and problem.detail.startswith("b-1: ")
