@@ -101,17 +101,28 @@ def server_ca(config: Config, server: Server) -> str:
     return "".join(anchor.public_bytes(Encoding.PEM).decode() for anchor in anchors)
 
 
+def is_certified(config: Config, server: Server, host: str) -> bool:
+    """Return whether the certificate of one of this replica's servers is valid for a host. Reads files."""
+    settings = _settings_of(config, server)
+    certificate, _ = server_files(config, settings.tls_cert_file, settings.tls_key_file)
+    return any(fnmatch(host.lower(), name.lower()) for name in _names_in(certificate))
+
+
 def _settings_of(config: Config, server: Server) -> Https | DpServer | GlobalKds:
     if server == "api":
         return config.api_server.https
     return config.dp_server if server == "proxies" else config.multizone.global_.kds
 
 
+def _names_in(certificate: Path) -> list[str]:
+    with contextlib.suppress(OSError, ValueError):
+        return host_names(x509.load_pem_x509_certificate(certificate.read_bytes()))
+    return []
+
+
 def _certified_host(hosts: list[str], certificate: Path, node_id: str) -> str:
     """Return the first host that clients can verify. An operator's own certificate may only have a DNS name."""
-    names: list[str] = []
-    with contextlib.suppress(OSError, ValueError):
-        names = host_names(x509.load_pem_x509_certificate(certificate.read_bytes()))
+    names = _names_in(certificate)
     certified = [host for host in hosts if any(fnmatch(host, name) for name in names)]
     public_names = [name for name in names if name not in (*LOCAL_HOSTS, node_id) and "*" not in name]
     return (certified or public_names or hosts)[0]

@@ -17,7 +17,8 @@ READ_BYTES = 1 << 16
 CONNECT_S = 5.0  # short, so that an address that drops packets leaves time for the others
 
 # The results of OpenSSL's verification (X509_V_ERR_…).
-_WRONG_TIME, _WRONG_NAME = (9, 10), (62, 64)
+_WRONG_TIME = (9, 10)
+WRONG_NAME = (62, 64)
 
 
 class ResponseTooLarge(Exception):
@@ -95,7 +96,7 @@ def decoded_body(content: bytearray) -> Any:
 
 def certificate_problem(error: ssl.SSLCertVerificationError) -> str:
     """Return why a server's certificate was not accepted, and what to do."""
-    if error.verify_code in _WRONG_NAME:
+    if error.verify_code in WRONG_NAME:
         remedy = (
             "use an address that the certificate is valid for; `raftmesh doctor` on the replica lists them"
         )

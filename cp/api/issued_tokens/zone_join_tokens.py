@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
+
 from aiohttp import web
 
 from cp.api.context import Context
@@ -11,11 +14,12 @@ from cp.api.requests.auth import user_of
 from cp.api.routing import Reply, read_body, route
 from cp.auth.rights import Right
 from cp.auth.tokens import TEN_YEARS_S, ZONE
-from cp.enrollment.addresses import replica_urls
+from cp.enrollment.addresses import is_certified, replica_urls
 from cp.enrollment.join_tokens import VALID_S_MAX
 from cp.enrollment.zone_tokens import ZONE_TOKEN_VALID_S, ZoneJoin
 from cp.http_errors import Problem, not_valid
 from cp.zones.admission import is_zone_name
+from cp.zones.enrollment.client import uncertified_host
 from kds.channel import CannotConnect, GlobalAddress
 from mesh.errors import FieldError
 from mesh.formats.durations import parse_lifetime_s
@@ -45,6 +49,9 @@ async def create_zone_join_token(request: web.Request, context: Context) -> Repl
     )
     claims = join.claims(body.zone)
     addresses = [_enrollment_url(url) for url in urls]
+    # With the operator's own CA, a load balancer may terminate TLS with a certificate that is unknown here.
+    if body.addresses and not kds.tls_cert_file:
+        await _check_certified(context, body.addresses)
     token = await issue_join_token(
         request,
         context,
@@ -70,6 +77,17 @@ async def create_ingress_join_token(request: web.Request, context: Context) -> R
     valid_s = _lifetime_s("validFor", body.valid_for, VALID_S_MAX)
     token = await issue_join_token(request, context, "proxy", ZONE, join.claims(context.zone), valid_s)
     return Reply(ZoneJoinToken(context.zone, token), with_keys=True)
+
+
+async def _check_certified(context: Context, urls: Sequence[str]) -> None:
+    """Raise Problem unless a zone can verify Global at one of these URLs. The others may name other replicas."""
+    published = await replica_urls(context.config, context.store, context.live.view, "kds")
+    replica_hosts = {GlobalAddress(url).host_port[0] for url in published}
+    hosts = [GlobalAddress(url).host_port[0] for url in urls]
+    for host in hosts:
+        if host in replica_hosts or await asyncio.to_thread(is_certified, context.config, "kds", host):
+            return
+    raise _invalid("addresses", uncertified_host(hosts[0]))
 
 
 def _check_name(zone: str) -> None:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import ssl
+from urllib.parse import urlsplit
 
 import msgspec
 
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.net.fetch import FetchError, fetch, open_session
 from cp.zones.enrollment.messages import BODY_BYTES_MAX, PATH, Request, Response
+from mesh.proxies.host_addresses import is_ip
 from raftmesh_api.transport.join_token import JoinToken
+from raftmesh_api.transport.responses import WRONG_NAME
 from raftmesh_api.transport.tls import verifying_context
 
 CONNECT_TIMEOUT_S = 5.0
@@ -29,6 +32,7 @@ async def request_enrollment(token: JoinToken, request: Request) -> tuple[Respon
     headers = {"Authorization": f"Bearer {token.credential}"}
     data = msgspec.json.encode(request)
     failures = []
+    rejections = []
     async with open_session(timeout_s=TIMEOUT_S, connect_timeout_s=CONNECT_TIMEOUT_S, tls=tls) as session:
         for address in token.addresses:
             try:
@@ -37,13 +41,38 @@ async def request_enrollment(token: JoinToken, request: Request) -> tuple[Respon
                 )
                 response = _decode(address, status, body)
             except FetchError as error:
-                failures.append(str(error).replace(PATH, ""))
+                rejection = getattr(error.__cause__, "certificate_error", None)
+                if isinstance(rejection, ssl.SSLCertVerificationError):
+                    rejections.append(_explain_rejection(address, rejection))
+                else:
+                    failures.append(str(error).replace(PATH, ""))
             else:
                 ordered = dict.fromkeys((address, *token.addresses))
                 return response, tuple(url.replace("https://", "grpcs://", 1) for url in ordered)
+    if rejections:
+        raise CannotEnroll("\n".join([*rejections, *failures]))
     raise CannotEnroll(
         f"no replica of Global is available ({'; '.join(failures)}); let the zone's replicas reach this port, "
         "or create a token with `raftmesh zone join-token --address`"
+    )
+
+
+def uncertified_host(host: str) -> str:
+    """Return the error message, with its remedy, for a host that is missing from Global's certificate."""
+    remedy = f"restart its replicas with `raftmesh cp run --dns-name {host}`"
+    if is_ip(host):
+        remedy = (
+            "use a DNS name for that address and restart its replicas with `raftmesh cp run --dns-name NAME`"
+        )
+    return f"Global's certificate is not valid for {host}; {remedy}, or use your own certificate; then create a token"
+
+
+def _explain_rejection(address: str, error: ssl.SSLCertVerificationError) -> str:
+    if error.verify_code in WRONG_NAME:
+        return uncertified_host(urlsplit(address).hostname or address)
+    return (
+        f"cannot verify Global's certificate at {address} ({error.verify_message.rstrip('.')}); "
+        "check the clocks and that no load balancer terminates TLS, and create a new token"
     )
 
 

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from mesh.documents.codec import decode
+from mesh.kinds.policy_checks import DEPRECATED_SUBSET
 from mesh.proxies.callers import UnknownService, caller_ids, server_target
 from mesh.resource import ORIGIN
 from mesh.view import View
@@ -71,7 +72,8 @@ def allow(
         "spec": spec,
     }
     operations = [Put(document)]
-    planned = check_write(client, operations, {}, yes=safeguards.yes)
+    # Only a MeshSubset can select a service by its tags, so the advice to use labels cannot be followed.
+    planned = check_write(client, operations, {}, yes=safeguards.yes, expected=[DEPRECATED_SUBSET])
     written = safeguards.transact(client, operations, planned, reason or f"allow {caller}")
     summary = f'MeshTrafficPermission "{name}" lets {", ".join(ids)} call {server or "all services"}'
     return safeguards.report(client, written.guard, output, document, [summary])

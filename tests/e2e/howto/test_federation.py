@@ -8,12 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.howto.federation import TRAFFIC, run, terminals
+from tests.support.howto.federation import TRAFFIC, run, start, start_replica, terminals
 from tests.support.howto.pages import (
     PAGES,
     Step,
     Terminal,
-    block_in,
     in_background,
     readme_block,
     steps,
@@ -76,17 +75,28 @@ def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal
 
 
 def test_the_block_of_the_readme_ends_in_a_call(hosts: dict[str, Terminal]) -> None:
-    invite, join, ingress, allow, caller, call = readme_block("Connect running clusters")
+    block = readme_block("Connect running clusters")
+    global_, cluster, init, backend, invite, join, ingress, allow, caller, call = block
     east, west = (hosts[zone] for zone in ZONES)
-    run(hosts["global"], block_in("howto/federation.md", "MODE=global").partition("raftmesh zone")[0])
+    start(east, "app", "python3 -m raftmesh.demo.service --name backend --version east --port 8080")
+    start_replica(hosts["global"], global_)
+    printed = ""
     for zone in ZONES:
-        run(hosts[zone], block_in("howto/federation.md", "mesh init"))
-        (token,) = re.findall(r"^rmj2\.\S+", run(hosts["global"], invite.replace("east", zone)), re.MULTILINE)
-        run(hosts[zone], join.replace("TOKEN", token))
+        start_replica(hosts[zone], cluster)
+        printed += run(hosts[zone], init)
+    start(east, "backend", backend)
+    for zone in ZONES:
+        invitation = run(hosts["global"], invite.replace("east", zone))
+        (token,) = re.findall(r"^rmj2\.\S+", invitation, re.MULTILINE)
+        printed += invitation + run(hosts[zone], join.replace("TOKEN", token))
     run(east, in_background(ingress, "ingress"))
-    assert "which no proxy has" not in run(east, allow)
+    run(east, "raftmesh get meshservices | grep -c backend", "1")
+    printed += run(east, allow)
+    assert "warning" not in printed.lower()
     run(west, in_background(caller, "probe"))
     assert '"version": "east"' in run(west, call)
+    for name in ("global", *ZONES):
+        run(hosts[name], "raftmesh doctor", "…\n…0 errors, 0 warnings…\n")
 
     # Another service of that zone is denied, and its own zone knows the remedy.
     run(west, in_background("raftmesh dp run guest --outbound 10003=backend@east:8080", "guest"))

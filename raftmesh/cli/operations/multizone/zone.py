@@ -78,7 +78,8 @@ def _global(connection: Connection) -> Client:
     client = connection.client()
     if (mode := client.call("GET", "/config").body.get("mode")) != "global":
         raise CommandError(
-            f"this is not a global control plane (mode: {mode}); give the address of Global with --cp-address"
+            f"this is not a global control plane (mode: {mode}); start one with "
+            "`RAFTMESH_MODE=global raftmesh cp run`, or give the address of a running one with --cp-address"
         )
     return client
 

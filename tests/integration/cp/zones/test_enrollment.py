@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,15 +10,21 @@ import pytest
 
 from chaos.builders import dataplane, mesh
 from chaos.memory.store import MemoryStore
+from chaos.stored_resources import transaction_of
 from chaos.waiting import REACTION_S, eventually
+from cp.auth import tokens
 from cp.auth.tokens import unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.zones.enrollment.client import request_enrollment
 from cp.zones.enrollment.messages import Offer, Request
 from cp.zones.link_target import link_target
 from dp.ports import free_port
+from kds.apply.batch import Batch
+from kds.rules.incoming import FromGlobal
 from mesh.kinds.security.revoked_instances import revoked_instances
+from mesh.proxies.identity import TRUSTED_ZONE
 from mesh.records import GLOBAL_REPLICAS, LINK_STATUS, ZONE_REMOVAL
+from mesh.resource import ResourceKey
 from raftmesh_api.transport.join_token import parse_join_token
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
@@ -33,8 +40,12 @@ BUILTIN = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "buil
 async def on_global(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
     monkeypatch.setattr("cp.zones.zone_side.CHECK_S", 0.05)
     monkeypatch.setattr("raftmesh.cli.operations.multizone.zone_join.POLL_S", 0.05)
+    return await start_global(make_api, MemoryStore(node_id="cp-1", cluster_id="global"))
+
+
+async def start_global(make_api: ApiFactory, store: MemoryStore) -> Api:
     api = await make_api(
-        MemoryStore(node_id="cp-1", cluster_id="global"),
+        store,
         KUMA_MODE="global",
         RAFTMESH_MULTIZONE_GLOBAL_KDS_GRPC_PORT=str(free_port()),
         RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_ZONE_TOKEN_ENABLE_ISSUER="true",
@@ -282,3 +293,61 @@ async def test_a_mesh_gets_mtls_after_the_join(api: Api, on_global: Api, cli: Cl
         assert f"spiffe://{name}.east.mesh.local/" in permission.text
     await eventually(lambda: on_global.worker.live.view.list("MeshIdentity", "default"), within_s=REACTION_S)
     assert "in each zone that has none" in (await cli("mesh", "init", api=on_global)).err
+
+
+async def test_zones_move_to_a_new_global(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+    successor = await start_global(make_api, MemoryStore(node_id="cp-1", cluster_id="successor"))
+    zones = {"east": await make_api(), "west": await make_api()}
+    east = zones["east"].worker.live
+
+    def trusts_both(api: Api) -> bool:
+        shared = [trust for trust in api.worker.live.view.list("MeshTrust") if trust.origin == "global"]
+        return {trust.labels.get(TRUSTED_ZONE) for trust in shared} == set(zones)
+
+    def east_accepts_tokens_of(issuer: Api) -> bool:
+        claims = tokens.zone_claims("east", ["ingress"])
+        token = tokens.issue(issuer.worker.live.view, tokens.ZONE, claims, int(time.time()), 60)
+        try:
+            return bool(tokens.verify(east.view, tokens.ZONE, token, time.time()))
+        except tokens.InvalidToken:
+            return False
+
+    for name, zone in zones.items():
+        assert (await cli("mesh", "init", api=zone)).status == 0
+        await eventually(lambda zone=zone: zone.worker.live.view.list("MeshTrust"), within_s=REACTION_S)
+        await join(cli, zone, await invite(cli, on_global, name))
+    await eventually(lambda: all(map(trusts_both, zones.values())), within_s=REACTION_S)
+    for name, zone in zones.items():
+        await leave(zone, on_global, name)
+        await join(cli, zone, await invite(cli, successor, name))
+    await eventually(lambda: all(map(trusts_both, zones.values())), within_s=REACTION_S)
+    await eventually(lambda: east_accepts_tokens_of(successor), within_s=REACTION_S)
+    await eventually(lambda: not LINK_STATUS.get(east.view, "east").problems, within_s=REACTION_S)
+    assert east_accepts_tokens_of(on_global)
+
+    # The zone's link uses the first key of the new Global, so the end of a rotation is applied to the zone directly.
+    batch = Batch(east.view, FromGlobal())
+    batch.remove(ResourceKey("GlobalSecret", "", f"{tokens.ZONE.public_prefix}-1"))
+    assert not [secret for secret in batch.view.list("GlobalSecret") if "public-key" in secret.name]
+
+
+async def test_a_host_outside_the_certificate_is_rejected_with_the_remedy(
+    api: Api, on_global: Api, cli: Cli
+) -> None:
+    ran = await cli("zone", "join-token", "east", "--address=grpcs://nat.test:5685", api=on_global)
+    assert ran.status == 1 and "--dns-name nat.test" in ran.err
+
+    # This address also leads to the loopback interface.
+    uncertified = kds_url(on_global).replace("127.0.0.1", "0.0.0.0")
+    token = await invite(cli, on_global, "east", "--address=grpcs://127.0.0.1:1", f"--address={uncertified}")
+    assert "certificate is not valid for 0.0.0.0" in await refusal(cli, api, token)
+
+
+async def test_global_forgets_the_zone_of_its_time_as_a_standalone_cluster(
+    make_api: ApiFactory, on_global: Api
+) -> None:
+    standalone = (await make_api(RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false")).worker.live
+    (zone,) = await eventually(lambda: standalone.view.list("Zone"), within_s=REACTION_S)
+    outcome = await on_global.store.submit(transaction_of(zone))
+    await on_global.worker.live.wait_for(outcome.index, REACTION_S)
+    await eventually(lambda: not on_global.worker.live.view.list("Zone"), within_s=REACTION_S)
