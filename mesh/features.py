@@ -47,6 +47,7 @@ class Feature(Gate):
     WATERMARKS = 4, "noticing reverted disks"
     ZONE_REVOCATIONS = 4, "revoking an instance in a zone"
     KEY_ROTATION = 4, "replacing all keys"
+    DRAINS = 5, "draining an instance"
     FORMER_KEYS = 5, "accepting the tokens of both a former and a new Global"
 
 
