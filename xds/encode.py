@@ -199,6 +199,36 @@ def draining_frame(frame: bytes) -> bytes:
     return field(2, serialize(endpoint))
 
 
+@lru_cache(maxsize=4096)
+def tagged_frame(frame: bytes, tag: str, value: str) -> bytes:
+    """Return the frame of an endpoint with one more tag for subset load balancing."""
+    endpoint = _lb_endpoint(frame)
+    endpoint.metadata.filter_metadata[LB_METADATA][tag] = value
+    return field(2, serialize(endpoint))
+
+
+def forwarded_frame(frame: bytes, proxies: Sequence[tuple[str, int]]) -> bytes:
+    """Return the frame of an endpoint with a placeholder address, which is reached at these addresses and ports.
+
+    Envoy tries them in their order (Happy Eyeballs): the next one after a failure, or after 300 ms.
+    """
+    lb_endpoint = _lb_endpoint(frame)
+    endpoint = lb_endpoint.endpoint
+    for address, port in proxies:
+        endpoint.additional_addresses.add(
+            address={"socket_address": {"address": address, "port_value": port}}
+        )
+    # Health checks use only one address.
+    endpoint.health_check_config.address.CopyFrom(endpoint.additional_addresses[0].address)
+    return field(2, serialize(lb_endpoint))
+
+
+def sockets_of(lb_endpoint: Any) -> list[Any]:
+    """Return the SocketAddresses at which an LbEndpoint is reached, without the placeholder of `forwarded_frame`."""
+    endpoint = lb_endpoint.endpoint
+    return [entry.address.socket_address for entry in endpoint.additional_addresses or [endpoint]]
+
+
 def _lb_endpoint(frame: bytes) -> Any:
     return msg("envoy.config.endpoint.v3.LocalityLbEndpoints").FromString(frame).lb_endpoints[0]
 

@@ -23,7 +23,7 @@ from bench.data_path import balancing, load
 from bench.data_path.ablation import ABLATIONS, HANDSHAKES, ablation_patch, handshake_patch
 from bench.data_path.meshes import ECHO_MODULE, BenchMesh, System
 from bench.harness import Figure, Report, digits, percentile
-from chaos.harness import kit
+from chaos.harness import kit, placement
 from chaos.harness.isolation import isolated
 from chaos.harness.namespaces import Network
 from raftmesh.demo.launcher import THIS_BUILD
@@ -34,7 +34,7 @@ FORMER = "d1564a98"
 AGAINST = "other-build"
 # The cases in one zone, with their numbers of instances. Memory comes first, because Envoy reuses what it has freed.
 INSTANCES = {"memory": 1, "cpu": 1, "large": 1, "slow": 5, "failing": 5, "dropped": 2}
-DEFAULT_CASES = (*INSTANCES, "connection", "balancing", "zones")
+DEFAULT_CASES = (*INSTANCES, "connection", "balancing", "placement", "zones")
 ROUND_TRIP_S = 0.05
 REQUESTS_PER_TURN = 1000
 CONNECTIONS_PER_TURN = 80
@@ -81,6 +81,8 @@ class Benchmark:
             await self._connection(systems[0])
         if "balancing" in cases:
             await self._balancing(systems[0])
+        if "placement" in cases:
+            await self._placement(systems[0])
         if "zones" in cases:
             await self._across_zones(systems)
         if "profile" in cases or self._has_missed_cpu_target:
@@ -199,6 +201,20 @@ class Benchmark:
         async with self._mesh(system, "balancing", balancing.services()) as mesh:
             await mesh.start(balancing.policies())
             await balancing.measure(mesh, self._report)
+
+    async def _placement(self, system: System) -> None:
+        if self._report.quick:
+            self._report.note("placement is left out: its ejections need a full run")
+            return
+        for route in ("direct", "egress"):
+            async with self._mesh(system, route, {}) as mesh, placement.TwoZones(mesh.harness) as zones:
+                await zones.start(has_egress=route == "egress")
+                await zones.set_faults(active=True)
+                results = await zones.send(placement.CELLS, placement.DURATION_S)
+            for (case, where), served in results.items():
+                self._report.figure(
+                    f"harmed: {case}, {where}, {route}", placement.harmed_percent(served), "%"
+                )
 
     async def _across_zones(self, systems: Sequence[System]) -> None:
         throughputs = {}

@@ -99,7 +99,7 @@ async def get(machine: Machine, port: int, path: str = "/") -> tuple[int, str]:
     return int(head.split()[1]), body.decode(errors="replace")
 
 
-async def _stream(writer: asyncio.StreamWriter) -> None:
+async def stream_forever(writer: asyncio.StreamWriter) -> None:
     """Send a byte each second, until that raises OSError."""
     writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
     while True:
@@ -216,7 +216,7 @@ class Proxy(Machine):
             while True:
                 request = await reader.readuntil(b"\r\n\r\n")
                 if request.startswith(f"GET {STREAM_PATH} ".encode()):
-                    await _stream(writer)
+                    await stream_forever(writer)
                 head = f"HTTP/1.1 {self.status} {HTTPStatus(self.status).phrase}"
                 writer.write(f"{head}\r\nContent-Length: {len(self.name)}\r\n\r\n{self.name}".encode())
                 if b"connection: close" in request.lower():

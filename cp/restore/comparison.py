@@ -19,6 +19,7 @@ from mesh.naming import admin_name
 from mesh.proxies.listener_parts import prefix_of
 from mesh.proxies.types import SERVER_LISTENER
 from xds import demand_requests
+from xds.encode import sockets_of
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.envoy.resources import dynamic_config
 from xds.proto import msg
@@ -174,8 +175,8 @@ def _usable_endpoints(assignment: Encoded) -> Iterator[tuple[int, Address]]:
     for locality in message.endpoints:
         for lb_endpoint in locality.lb_endpoints:
             if lb_endpoint.health_status in _IN_USE:
-                socket = lb_endpoint.endpoint.address.socket_address
-                yield locality.priority, (socket.address, socket.port_value)
+                for socket in sockets_of(lb_endpoint):
+                    yield locality.priority, (socket.address, socket.port_value)
 
 
 def describe_changes(

@@ -45,6 +45,8 @@ class Behind(NamedTuple):
         available: Whether at least one proxy has a ready inbound for each port.
         services, spiffe_ids: The identities that the proxies present to clients.
         unreachable: Whether the service is available only because of unreachable proxies.
+        preferred: The names of the ready and reachable Dataplanes; none if they are a minority, which must not get
+            all traffic (ADR 65).
     """
 
     counts: Count = Count()
@@ -52,6 +54,7 @@ class Behind(NamedTuple):
     services: tuple[str, ...] = ()
     spiffe_ids: tuple[str, ...] = ()
     unreachable: bool = False
+    preferred: tuple[str, ...] = ()
 
 
 @derivation
@@ -60,12 +63,15 @@ def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = (
     names = candidates(ctx, mesh, selector)
     proxies = [found for name in names if (found := one_behind(ctx, mesh, name, selector, ports)) is not None]
     counts = [proxy.counts for proxy in proxies]
+    preferred = tuple(name for proxy in proxies for name in proxy.preferred)
+    is_minority = 2 * len(preferred) < sum(proxy.available for proxy in proxies)
     return Behind(
         Count(sum(count.connected for count in counts), sum(count.healthy for count in counts), len(counts)),
         any(proxy.available for proxy in proxies),
         tuple(sorted({name for proxy in proxies for name in proxy.services})),
         tuple(sorted({name for proxy in proxies for name in proxy.spiffe_ids})),
         {proxy.unreachable for proxy in proxies if proxy.available} == {True},
+        () if is_minority else preferred,
     )
 
 
@@ -92,12 +98,14 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     if (spiffe_ids or is_pod(dataplane)) and not services and has_mesh_ca(ctx, mesh):
         services = set(services_of(dataplane))
     online = is_online(ctx, mesh, name)
+    unreachable = ready and is_unreachable(ctx, *dataplane.key)
     return Behind(
         Count(int(online is True), int(ready and online is not False), 1),
         ready,
         tuple(services),
         spiffe_ids,
-        ready and is_unreachable(ctx, *dataplane.key),
+        unreachable,
+        (name,) if ready and not unreachable else (),
     )
 
 

@@ -9,6 +9,7 @@ import msgspec
 from cp.services.hostnames import names_of
 from cp.services.limits import LISTED_MEMBERS_MAX
 from cp.services.proxies import Behind, proxies_behind
+from mesh.admission.labels import ZONE_INGRESS_LISTENER
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, Vip
 from mesh.kinds.proxies.pods import is_of_service
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
@@ -29,6 +30,8 @@ from xds.engine import Context, derivation
 from xds.model.identity.server_identities import certified_behind
 from xds.model.inputs.endpoints import Selector, multi_zone_members, service_selector
 from xds.model.inputs.facts import mesh_facts
+from xds.model.inputs.slots import slot_table
+from xds.model.inputs.versions import version_split
 
 
 class Found(msgspec.Struct, frozen=True):
@@ -38,6 +41,7 @@ class Found(msgspec.Struct, frozen=True):
         members: The MeshServices that a MeshMultiZoneService selects.
         has_mtls: Whether the mesh issues certificates to its proxies.
         certified: Whether the service's proxies have their certificates.
+        slotted: The Dataplanes that get instance slots; None if the service needs no slot table.
     """
 
     addresses: tuple[Address, ...]
@@ -46,6 +50,7 @@ class Found(msgspec.Struct, frozen=True):
     members: tuple[MatchedMeshService, ...] = ()
     has_mtls: bool = False
     certified: bool = False
+    slotted: tuple[str, ...] | None = None
 
 
 @derivation
@@ -61,12 +66,34 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
         if selector.service:
             proxies = _with_switching_identities(ctx, mesh, name, proxies)
         certified = has_mtls and certified_behind(ctx, mesh, selector, "")
-        return Found(names.addresses, names.generators, proxies, has_mtls=has_mtls, certified=certified)
+        return Found(
+            names.addresses,
+            names.generators,
+            proxies,
+            has_mtls=has_mtls,
+            certified=certified,
+            slotted=_slotted(ctx, mesh, name, proxies),
+        )
     if kind == "MeshMultiZoneService":
         members = [member(ctx, mesh, service) for service in multi_zone_members(ctx, mesh, name)]
         members.sort(key=lambda service: (service.name, service.namespace, service.zone))
         return Found(names.addresses, names.generators, members=tuple(members))
     return Found(names.addresses, names.generators)
+
+
+def _slotted(ctx: Context, mesh: str, name: str, proxies: Behind) -> tuple[str, ...] | None:
+    if not slot_table(ctx, mesh, name) and not _has_ingress(ctx, mesh):
+        return None
+    # Callers give all slots equal shares, whereas the ingress knows the weights of versions.
+    return proxies.preferred if version_split(ctx, mesh, name) is None else ()
+
+
+@derivation
+def _has_ingress(ctx: Context, mesh: str) -> bool:
+    """Return whether other zones can call a mesh's services in this zone."""
+    if ctx.lookup("by_label", "Dataplane", mesh, ZONE_INGRESS_LISTENER, "enabled"):
+        return True
+    return any(ingress.origin != "global" for ingress in ctx.list("ZoneIngress", ""))
 
 
 def _with_switching_identities(ctx: Context, mesh: str, name: str, proxies: Behind) -> Behind:

@@ -16,6 +16,7 @@ from kds.link_status import permissions_of
 from kds.rules.receiver import Withheld
 from mesh.confinement.uses import NotConfined
 from mesh.documents.plain_values import plain
+from mesh.kinds.services.slots import with_slot_table
 from mesh.policy import producers
 from mesh.policy.matching.destination import resolve
 from mesh.policy.metadata import Meta
@@ -85,7 +86,9 @@ def affected_keys(before: View, after: View, changes: Changes) -> Iterator[Resou
 
 def _as_target(resource: Resource | None) -> object:
     """Return a resource's labels and ports. References to it must be resolved again when these change."""
-    return None if resource is None else (resource.labels, getattr(resource.spec, "ports", ()))
+    if resource is None:
+        return None
+    return with_slot_table(resource.labels, ()), getattr(resource.spec, "ports", ())
 
 
 def _of_zone(reader: Reader, zone: str) -> Iterator[Resource]:

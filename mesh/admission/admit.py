@@ -25,6 +25,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS
+from mesh.kinds.services.slots import slot_table_in, with_slot_table
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
@@ -160,10 +161,12 @@ def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[Fi
 
 
 def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
-    """Carry the stored SERVING label over to a ZoneIngress, or to a MeshZoneAddress whose spec is unchanged.
+    """Return a resource with the stored labels that tell other zones which proxies serve.
 
-    See mesh/proxies/serving.py for the label. Other resources are returned unchanged.
+    These are a MeshService's slot table, and SERVING of a ZoneIngress or of a MeshZoneAddress that has not changed.
     """
+    if resource.kind == "MeshService":
+        return replace(resource, labels=with_slot_table(resource.labels, slot_table_in(stored.labels)))
     keeps = ZONE_INGRESS.owns(resource) or (MESH_ZONE_ADDRESS.owns(resource) and resource.spec == stored.spec)
     if not keeps or SERVING not in stored.labels:
         return resource

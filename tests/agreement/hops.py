@@ -63,6 +63,11 @@ def _endpoints(proxy: Proxy, cluster: Json) -> list[Json]:
     return [each for listed in find(assignment, "lbEndpoints") for each in listed]
 
 
+def _addresses(endpoint: Json) -> list[Json]:
+    """Return an endpoint's addresses, without the placeholder of an instance in another zone."""
+    return list(endpoint["endpoint"].get("additionalAddresses") or [endpoint])
+
+
 def _socket(value: Json) -> Socket:
     found = next(find(value, "socketAddress"), {})
     return found.get("address", ""), found.get("portValue", 0)
@@ -123,7 +128,8 @@ class Network:
                 for endpoint in endpoints:
                     call = Call(client, cluster["name"], port, _upstream_tls(cluster, endpoint))
                     if not self._is_unsupported(call):
-                        yield from self._follow(call, _socket(endpoint), ())
+                        for address in _addresses(endpoint):
+                            yield from self._follow(call, _socket(address), ())
 
     def _has_way(self, client: Proxy, port: Port) -> bool:
         """With mTLS, each zone has an ingress."""
@@ -178,7 +184,8 @@ class Network:
             if not endpoints and call.port and call.port.resource.display_name != "anchor":
                 yield call.fails(f"no endpoints behind {server.resource.name}", server)
             for endpoint in endpoints:
-                yield from self._follow(call, _socket(endpoint), way)
+                for address in _addresses(endpoint):
+                    yield from self._follow(call, _socket(address), way)
         elif call.tls is not None:
             yield call.fails("TLS reaches an application", server)
         else:

@@ -32,6 +32,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
         has_unmeshed: Whether endpoints may be pods without a sidecar.
         keeps_address, keeps_http_version: Whether calls keep the address and HTTP version that the application chose
             (ADR 246).
+        slot_counts, selects_zones, spreads_over_zones: See xds/envoy/resources/remote_instances.py.
     """
 
     name: str
@@ -53,6 +54,9 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     has_unmeshed: bool = False
     keeps_address: bool = False
     keeps_http_version: bool = False
+    slot_counts: tuple[tuple[str, int], ...] = ()
+    selects_zones: bool = False
+    spreads_over_zones: bool = False
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):

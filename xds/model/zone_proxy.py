@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from xds.model.identity import tls
 from xds.model.inputs.client import Counting
+from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 
@@ -19,6 +20,7 @@ class Chain:
         configs, permissions: The policy configs and the permissions for this server name.
         rules: The client-specific policy configs.
         service: The destination's display name.
+        subsets: The endpoint tags that a caller can select by ALPN. Each gets a further filter chain (ADR 271).
     """
 
     sni: str
@@ -29,6 +31,7 @@ class Chain:
     permissions: str = ""
     rules: KindConfigs = ()
     service: str = ""
+    subsets: Pairs = ()
 
 
 @dataclass(frozen=True, slots=True)

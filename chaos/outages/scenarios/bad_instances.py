@@ -31,11 +31,7 @@ NO_FALLBACKS: Patches = {
 NO_MARKS: Patches = {
     "xds.envoy.messages.failing_instances:mark_responses": lambda original: lambda draft: None
 }
-EJECTS_INGRESSES: Patches = {
-    "xds.envoy.resources.backends:_with_fallbacks": lambda original: (
-        lambda *arguments, is_local: original(*arguments, is_local=True)
-    )
-}
+NO_SLOTS: Patches = {"cp.services.core:assign_slots": lambda original: lambda table, dataplanes: ()}
 
 
 async def _start(rig: Rig, instances: int) -> tuple[Cluster, Proxy, list[Proxy]]:
@@ -167,17 +163,23 @@ async def doctor_names_an_ejected_instance(rig: Rig) -> None:
     await _until_named(cluster, backends[0], "application-errors")
 
 
-@scenario(BadInstancesAreAvoided, broken={"ejecting-ingresses": EJECTS_INGRESSES})
+@scenario(BadInstancesAreAvoided, broken={"no-slots": NO_SLOTS})
 async def bad_instance_behind_an_ingress(rig: Rig) -> None:
-    """A service has instances in two zones, and the remote one responds with 500. Its ingress keeps its share."""
+    """One of two instances in another zone responds with 500. It is ejected, and its sibling keeps its share."""
     global_, east, west = await rig.two_zones(skipCreatingInitialPolicies=[])
     await global_.put(EVEN_OVER_ZONES)
-    web, local, remote, _ = await asyncio.gather(
+    web, local, bad, sibling, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["backend"]),
         rig.proxy(east, "backend-1"),
         rig.proxy(west, "backend-2"),
+        rig.proxy(west, "backend-3"),
         rig.proxy(west, "ingress-west"),
     )
-    await _until_all_respond(web, [local, remote])
-    remote.status = 500
-    _check_even(rig, await _responders(web), [local, remote], "with errors behind the ingress")
+    traffic = await rig.traffic(web, "backend", local, bad, sibling)
+    await traffic.stop()
+    _check_even(rig, await _responders(web), [local, bad, sibling], "with healthy instances")
+    bad.status = 500
+    await _failures_until_ejected(rig, web, bad)
+    responders = await _responders(web)
+    del responders[bad.name]  # it is tried again from time to time
+    _check_even(rig, responders, [local, sibling], "with errors behind the ingress")

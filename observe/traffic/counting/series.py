@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import NamedTuple
 
+from mesh.kinds.services.slots import is_placeholder
 from mesh.resource import Resource
 from observe.traffic.counting import outcomes
 from observe.traffic.counting.outcomes import ATTEMPTS, FAILURES, Logged, Outcome
@@ -111,7 +112,9 @@ class Reader(NamedTuple):
             return self._inbound(named, outcome, peer, _valid(_ADDRESS, endpoint))
         address = ""
         if outcome.shares == ATTEMPTS:
-            named, address = "", _valid(_ADDRESS, named)
+            # The placeholder of an instance in another zone would mean nothing to users.
+            address = "" if is_placeholder(named) else _valid(_ADDRESS, named)
+            named = ""
         elif side == sides.PASSTHROUGH:
             address, peer = peer, ""
         protocol = "http" if kind in ("rq", "timed", "try") else "tcp"

@@ -33,7 +33,7 @@ from tests.support.howto.hosts import (
     next_release,
     version_of,
 )
-from tests.support.howto.pages import BLOCK_S, block_in, command_in
+from tests.support.howto.pages import BLOCK_S, block_in, command_in, yaml_in
 from tests.support.paths import ROOT
 
 MISSING = missing(["unshare", "ip", "iptables", "curl", "micromamba"])
@@ -288,6 +288,8 @@ async def calls_across_zones(journey: Journey) -> None:
 
 async def a_service_in_both_zones(journey: Journey) -> None:
     await journey.hosts["global"].shell(block_in(FAILOVER, "raftmesh apply"))
+    spreading = yaml_in("operations/zones.md", "localityAwareness")
+    await journey.hosts["global"].shell(f"raftmesh apply -f - <<'EOF'\n{spreading}EOF\n")
     await start_probe_in_east(journey, "east-failover", FAILOVER)
     await journey.call("east-failover", TO_ANY_ZONE, "east", "west")
 

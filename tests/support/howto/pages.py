@@ -63,6 +63,12 @@ def block_in(page: str, fragment: str, tree: Path = ROOT) -> str:
     raise AssertionError(f"docs/{page} has no block with {fragment!r}")
 
 
+def yaml_in(page: str, fragment: str) -> str:
+    """Return the first YAML block of a page below docs/ that contains the fragment."""
+    blocks = FENCED.findall((ROOT / "docs" / page).read_text())
+    return next(str(block) for language, block in blocks if language == "yaml" and fragment in block)
+
+
 def command_in(page: str, fragment: str) -> str:
     """Return the first line of code, or else inline code, of a page below docs/ that contains the fragment."""
     text = (ROOT / "docs" / page).read_text()

@@ -50,6 +50,12 @@ def _endpoints(assignment: Json) -> list[str]:
     for locality in assignment.get("endpoints", ()):
         zone = locality.get("locality", {}).get("zone", "")
         for endpoint in locality["lbEndpoints"]:
+            if proxies := endpoint["endpoint"].get("additionalAddresses"):
+                # A declared difference: Kuma has one endpoint for all instances behind a zone proxy (ADR 271).
+                for proxy in proxies:
+                    at = proxy["address"]["socketAddress"]
+                    weights[locality.get("priority", 0), zone, at["address"], at["portValue"]] = 1
+                continue
             at = endpoint["endpoint"]["address"]["socketAddress"]
             key = (locality.get("priority", 0), zone, at["address"], at["portValue"])
             weights[key] = weights.get(key, 0) + endpoint.get("loadBalancingWeight", 1)

@@ -18,6 +18,7 @@ from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.naming import EGRESS_SERVICE
 from mesh.policy.matching.proxy import any_proxy
 from mesh.proxies.identity import zone_of_proxy
+from mesh.resource import ZONE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.messages.load_assignment import locality_assignment
@@ -42,6 +43,7 @@ from xds.model.inputs.other_zones import (
     remote_endpoints,
     remote_service_endpoints,
     remote_services,
+    remote_slot_counts,
 )
 from xds.model.zone_proxy import Chain
 from xds.types import SECRET, Encoded
@@ -114,9 +116,13 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bo
         for port in facts.ports:
             name = shared_cluster_name(facts, port, unified=unified)
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
-            chains += [Chain(sni, name) for sni in known]
+            subsets: Pairs = ()
+            if kind == "MeshMultiZoneService":
+                counts = remote_slot_counts(ctx, kind, mesh, stored, port.number, zone)
+                subsets = tuple((ZONE_TAG, other) for other, count in counts if count)
+            chains += [Chain(sni, name, subsets=subsets) for sni in known]
             query = remote_assignment.query(name, kind, mesh, stored, port.number, zone)
-            items[name] = passed_items(ctx, name, query, caps_rto)
+            items[name] = passed_items(ctx, name, query, caps_rto, subsets)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 
 

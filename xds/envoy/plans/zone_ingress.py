@@ -22,7 +22,7 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.plans.sidecar import ProxyPlan, admin_items
 from xds.envoy.resources import assignments
 from xds.envoy.resources.backends import Item, shared_cluster_name
-from xds.envoy.resources.zone_proxy import passed_items, zone_listener
+from xds.envoy.resources.zone_proxy import local_instances, passed_items, zone_listener
 from xds.model.identity import tls
 from xds.model.inputs.client import Client
 from xds.model.inputs.facts import Destination, Pairs, destination, destinations, mesh_facts, pairs
@@ -102,11 +102,11 @@ def mesh_chains(
         for port in facts.ports:
             name = shared_cluster_name(facts, port, unified=unified)
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
-            chains += [Chain(sni, name) for sni in known]
-            query = assignments.assignment.query(name, kind, mesh, stored, port.number, ClientLocality(zone))
+            query, subsets = local_instances(ctx, name, facts, port.number, zone)
+            chains += [Chain(sni, name, subsets=subsets) for sni in known]
             if kind == "MeshExternalService":
                 query = assignments.egress_assignment.query(name, mesh, stored, zone)
-            items[name] = passed_items(ctx, name, query, caps_rto)
+            items[name] = passed_items(ctx, name, query, caps_rto, subsets)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 
 

@@ -11,7 +11,11 @@ from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.kubernetes_services import outside_endpoints, unmeshed_endpoints
 from xds.model.inputs.localities import ClientLocality
-from xds.model.inputs.other_zones import endpoints_for_zone, service_endpoints_for_zone
+from xds.model.inputs.other_zones import (
+    endpoints_behind_ingress,
+    endpoints_for_zone,
+    service_endpoints_for_zone,
+)
 from xds.model.inputs.versions import in_subsets, tagged_split, version_split
 from xds.types import Encoded
 
@@ -24,10 +28,19 @@ def assignment(
     if kind == "MeshExternalService":
         endpoints = external_endpoints(ctx, mesh, name, place.zone, False)
     else:
-        endpoints = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone)
+        endpoints = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone, place.slots)
     for service in place.unmeshed:
         endpoints += in_subsets(unmeshed_endpoints(ctx, service), version_split(ctx, mesh, service.name))
     return locality_assignment(cluster, _in_networks(endpoints, place.networks), place)
+
+
+@derivation
+def slot_assignment(
+    ctx: Context, cluster: str, kind: str, mesh: str, name: str, port: int, zone: str
+) -> Encoded:
+    """Return the assignment in which a zone ingress selects a destination's instances by their slots."""
+    endpoints = endpoints_behind_ingress(ctx, kind, mesh, name, port, zone)
+    return locality_assignment(cluster, endpoints, ClientLocality(zone))
 
 
 @derivation

@@ -29,7 +29,7 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.policies import hooks
 from xds.envoy.policies.circuitbreaker import detects_outliers
 from xds.envoy.policies.healthcheck import sends_requests
-from xds.envoy.resources import assignments
+from xds.envoy.resources import assignments, remote_instances
 from xds.envoy.resources.external_service import (
     client_secret,
     client_secret_name,
@@ -64,10 +64,10 @@ from xds.model.inputs.kubernetes_services import (
     with_affinity,
 )
 from xds.model.inputs.localities import ClientLocality
-from xds.model.inputs.other_zones import is_in_other_zones, other_zones
+from xds.model.inputs.other_zones import is_in_other_zones, local_split, other_zones
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.protocols import service_exists, service_protocol
-from xds.model.inputs.versions import global_split, tagged_split, version_split
+from xds.model.inputs.versions import global_split, tagged_split
 from xds.model.outbound import Backend
 from xds.model.telemetry import TelemetrySource
 from xds.model.unmeshed import kubernetes_ports, with_unmeshed
@@ -317,10 +317,11 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         return _direct_items(ctx, profile, facts, port, policies)
     backend = _backend(ctx, profile, facts, port, policies, ids or ())
     place = replace(locality_of(profile, policies), zone_first=True, networks=profile.networks)
-    is_local = not external and not backend.remote
-    backend, place = _with_fallbacks(profile, backend, place, is_local=is_local)
-    if is_local:
-        backend, place = with_split(backend, place, version_split(ctx, profile.mesh, name))
+    if backend.remote and not external and not profile.proxyless:
+        backend, place = remote_instances.with_slots(ctx, backend, place, facts, port_number)
+    may_eject = not external and remote_instances.may_eject(backend)
+    backend, place = _with_fallbacks(profile, backend, place, may_eject=may_eject)
+    backend, place = with_split(backend, place, local_split(ctx, kind, profile.mesh, name, profile.zone))
     services = kubernetes_ports(ctx, facts, port_number)
     backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
@@ -370,10 +371,10 @@ def _backend(
 
 
 def _with_fallbacks(
-    profile: Profile, backend: Backend, place: ClientLocality, *, is_local: bool
+    profile: Profile, backend: Backend, place: ClientLocality, *, may_eject: bool
 ) -> tuple[Backend, ClientLocality]:
-    """Enable default outlier detection and load balancing, if all endpoints are instances in the client's zone."""
-    if not is_local:
+    """Enable default outlier detection and load balancing, if the destination's endpoints may be ejected."""
+    if not may_eject:
         return backend, place  # one failing instance must not eject a zone proxy that serves many
     if profile.proxyless:
         return backend, place  # gRPC has neither these detectors nor a panic mode
@@ -529,7 +530,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     )
     place = replace(locality_of(profile, policies), networks=profile.networks)
     is_remote = is_in_other_zones(ctx, profile.mesh, service, profile.zone)
-    backend, place = _with_fallbacks(profile, backend, place, is_local=not is_remote)
+    backend, place = _with_fallbacks(profile, backend, place, may_eject=not is_remote)
     spans_zones = is_remote and global_split(ctx, profile.mesh, service) is not None
     split = tagged_split(ctx, profile.mesh, service)
     backend, place = with_split(backend, place, split, spans_zones=spans_zones)
@@ -555,7 +556,7 @@ def outside_backend_items(ctx: Context, profile: Profile, cluster: str, record: 
         peer_drain_s=profile.peer_drain_s,
         has_unmeshed=True,
     )
-    backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies), is_local=True)
+    backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies), may_eject=True)
     return eds_items(ctx, backend, assignments.outside_assignment.query(cluster, record, place))
 
 

@@ -16,7 +16,7 @@ from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats, transpar
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
-from xds.envoy.resources import split_clusters
+from xds.envoy.resources import remote_instances, split_clusters
 from xds.model.inputs.client import Counting
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, is_http
 from xds.model.outbound import Backend, Outbound
@@ -53,6 +53,7 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
         transparency.keep_http_version(draft)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
+    remote_instances.complete_cluster(draft, backend)
     if backend.tls is not None and backend.has_unmeshed:
         cluster.allow_unmeshed(draft)
     plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))

@@ -12,12 +12,13 @@ from collections.abc import Iterator
 from itertools import groupby
 
 from mesh import naming
+from mesh.kinds.services.slots import SLOT_TAG, alpn_selector
 from mesh.policy.metadata import with_section
 from mesh.work import spend
 from xds.ecds.split import encode_listener
-from xds.encode import encode
+from xds.encode import LB_METADATA, encode
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import ADS, Draft, named_extension, seconds, serialized, wrap_value
+from xds.envoy.draft import ADS, Draft, Fields, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks
@@ -33,11 +34,13 @@ from xds.model.inputs.facts import (
     HTTP2_PROTOCOLS,
     Destination,
     DestinationPort,
+    Pairs,
     destination,
     destinations,
     is_http,
 )
 from xds.model.inputs.localities import ClientLocality
+from xds.model.inputs.other_zones import local_slot_count
 from xds.model.inputs.policy_config import KindConfigs, Matched
 from xds.model.telemetry import TelemetrySource
 from xds.model.zone_proxy import Chain, ZoneListener
@@ -58,7 +61,11 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     hcm.add_tls_inspector(draft)
     # Envoy rejects two chains with the same SNI, which services in different zones may have. The first one wins.
     chains = (next(same) for _, same in groupby(value.chains, key=lambda chain: chain.sni))
-    draft["filter_chains"] = [_chain(value, chain) for chain in chains] or [_placeholder_chain(value)]
+    drafts = []
+    for chain in chains:
+        drafts.append(_chain(value, chain))
+        drafts += [_select_subset(_chain(value, chain), *subset) for subset in chain.subsets]
+    draft["filter_chains"] = drafts or [_placeholder_chain(value)]
     transparency.complete_last_hop(draft)
     if value.listener_keepalive:
         transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
@@ -94,6 +101,14 @@ def _chain(value: ZoneListener, chain: Chain) -> Draft:
     return draft
 
 
+def _select_subset(draft: Draft, tag: str, value: str) -> Draft:
+    """Narrow a filter chain to the callers that select a tag, and to the endpoints that have it."""
+    draft["filter_chain_match"]["application_protocols"] = [alpn_selector(tag, value)]
+    for proxy in hcm.tcp_proxies({"filter_chains": [draft]}):
+        proxy["metadata_match"] = {"filter_metadata": {LB_METADATA: Fields({tag: value})}}
+    return draft
+
+
 def _filter(chain: Chain) -> Draft:
     if not is_http(chain.protocol):
         return hcm.tcp_proxy(chain.cluster, chain.cluster)
@@ -105,21 +120,43 @@ def _filter(chain: Chain) -> Draft:
 
 
 @derivation
-def passed_cluster(ctx: Context, name: str, checked: bool, caps_rto: bool) -> Encoded:
+def passed_cluster(ctx: Context, name: str, checked: bool, caps_rto: bool, subset_tag: str) -> Encoded:
     """Return a zone proxy's EDS cluster for TLS passthrough. It needs no TLS, as the bytes are already encrypted."""
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
+    if subset_tag:
+        # A caller's knowledge may be outdated, for example while Global is down.
+        draft["lb_subset_config"] = {
+            "fallback_policy": "ANY_ENDPOINT",
+            "subset_selectors": [{"keys": [subset_tag]}],
+        }
+        # By default, Envoy delays a change of tags for a second, during which callers already use them.
+        draft["common_lb_config"] = {"update_merge_window": seconds(0)}
     transparency.complete_cluster(draft, caps_rto=caps_rto)
     plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
     return cluster.with_checks(plain) if checked else plain
 
 
-def passed_items(ctx: Context, name: str, assignment: Query, caps_rto: bool) -> tuple[Item, Item]:
+def passed_items(
+    ctx: Context, name: str, assignment: Query, caps_rto: bool, subsets: Pairs = ()
+) -> tuple[Item, Item]:
     """Return a cluster to which a zone proxy forwards bytes, and its assignment."""
     spend(_WORK_PER_DESTINATION)
     assigned = assignments.name_of(ctx, assignment)
-    return Item(CLUSTER, name, passed_cluster.query(name, assigned != name, caps_rto)), Item(
-        ENDPOINT, assigned, assignment
-    )
+    subset_tag = subsets[0][0] if subsets else ""
+    query = passed_cluster.query(name, assigned != name, caps_rto, subset_tag)
+    return Item(CLUSTER, name, query), Item(ENDPOINT, assigned, assignment)
+
+
+def local_instances(
+    ctx: Context, name: str, target: Destination, port: int, zone: str
+) -> tuple[Query, Pairs]:
+    """Return the assignment of an ingress's cluster for a local service, and the slots that callers can select."""
+    key = (target.kind, target.mesh, target.name)
+    count = local_slot_count(ctx, *key, zone)
+    if count <= 1:
+        return assignments.assignment.query(name, *key, port, ClientLocality(zone)), ()
+    subsets = tuple((SLOT_TAG, str(slot)) for slot in range(count))
+    return assignments.slot_assignment.query(name, *key, port, zone), subsets
 
 
 # --- resources of a zone proxy --------------------------------------------------------------------
@@ -189,14 +226,16 @@ def _ingress(
         of_name = policy_config.sni_configs(ctx, facts.mesh, names, sni)
         rules = policy_config.sni_rules_by_client(ctx, facts.mesh, names, sni)
         known = (*tls.readable_snis(target, port), *([tls.hashed_sni(target, port)] if hashed else []))
+        query, subsets = local_instances(ctx, name, target, port.number, facts.zone)
+        if "MeshRateLimit" in dict(of_name + rules):
+            subsets = ()  # each filter chain would count for itself, and so multiply the limit
         chains += [
-            Chain(server_name, name, configs=of_name, rules=rules, service=target.display_name)
+            Chain(
+                server_name, name, configs=of_name, rules=rules, service=target.display_name, subsets=subsets
+            )
             for server_name in known
         ]
-        query = assignments.assignment.query(
-            name, target.kind, target.mesh, target.name, port.number, ClientLocality(facts.zone)
-        )
-        items += passed_items(ctx, name, query, client.caps_rto)
+        items += passed_items(ctx, name, query, client.caps_rto, subsets)
     return chains, items
 
 

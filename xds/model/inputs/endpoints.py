@@ -75,6 +75,7 @@ class Endpoint(NamedTuple):
         labels: Its Dataplane's labels.
         subset: Its version, if its service has a version split (xds/model/inputs/versions.py).
         is_last_resort: Whether it is not ready but may serve, and so gets requests if there is no other endpoint.
+        dataplane: The name of its Dataplane, if it has one.
     """
 
     zone: str
@@ -86,6 +87,7 @@ class Endpoint(NamedTuple):
     labels: Pairs = ()
     subset: Subset | None = None
     is_last_resort: bool = False
+    dataplane: str = ""
 
 
 @derivation
@@ -114,7 +116,17 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
             zone = dict(tags).get(ZONE_TAG, "")
             endpoints.append(
-                Endpoint(zone, frame, tags, address, port, unreachable, facts.labels, None, is_last_resort)
+                Endpoint(
+                    zone,
+                    frame,
+                    tags,
+                    address,
+                    port,
+                    unreachable=unreachable,
+                    labels=facts.labels,
+                    is_last_resort=is_last_resort,
+                    dataplane=name,
+                )
             )
     return tuple(endpoints)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from enum import IntEnum
 
 import msgspec
 
@@ -31,6 +32,20 @@ OTHERS_WEIGHT = 1
 _UNSET = (None, LocalZone(), CrossZone())
 
 
+class SlotUse(IntEnum):
+    """How a client uses the instance slots of other zones (ADR 271).
+
+    Attributes:
+        NONE: It has one endpoint for each zone proxy.
+        PER_INSTANCE: It has one for each slot.
+        PER_PATH: It has one for each slot and zone proxy, because its health checks probe only one address.
+    """
+
+    NONE = 0
+    PER_INSTANCE = 1
+    PER_PATH = 2
+
+
 @dataclass(frozen=True, slots=True)
 class ClientLocality:
     """A client's locality, and the settings that determine its endpoints and their priorities.
@@ -41,7 +56,7 @@ class ClientLocality:
         cross_zone: Whether the client has a certificate, without which it cannot reach other zones.
         tags: The client's tags.
         ejects: Whether it has outlier detection, and so may fail over at any time.
-        ejects_by_default: Whether it has the fallback outlier detection instead, which must not cause a failover.
+        ejects_by_default: Whether it has the fallback detection instead, which must not use unreachable endpoints.
         keeps_removed: Whether it keeps using a removed endpoint while that passes its health checks.
         unmeshed: The Service ports at which it also calls pods without a sidecar.
         networks: Its container networks, outside of which it reaches no endpoint; () for any other client.
@@ -57,6 +72,7 @@ class ClientLocality:
     keeps_removed: bool = False
     unmeshed: tuple[ServicePort, ...] = ()
     networks: tuple[str, ...] = ()
+    slots: SlotUse = SlotUse.NONE
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:
@@ -69,6 +85,11 @@ def priority_of(zone: str, place: ClientLocality) -> int | None:
     """Return the priority of a zone's endpoints for clients at `place`; None if they get no traffic."""
     config = _awareness(place)
     return 0 if config is None else _priority(zone, place.zone, config)
+
+
+def spreads_over_zones(place: ClientLocality) -> bool:
+    """Return whether all zones have the same priority for clients at `place`."""
+    return _awareness(place) is None
 
 
 def _awareness(place: ClientLocality) -> LocalityAwareness | None:
@@ -154,7 +175,9 @@ def _includes_zone(target: ToZone, zone: str) -> bool:
 def overprovisioning(place: ClientLocality) -> int | None:
     """Return the overprovisioning factor: Envoy fails over if less than 100/factor of the endpoints are healthy."""
     config = _awareness(place)
-    if config is None or not _has_locality_rules(config):
+    # With Envoy's own factor, the ejection of one of three instances would already send calls to other zones.
+    may_fail_over = place.ejects_by_default and place.slots is not SlotUse.NONE
+    if config is None or not (_has_locality_rules(config) or may_fail_over):
         return None
     given = config.cross_zone.failover_threshold if config.cross_zone else None
     threshold = number(FAILOVER_PERCENTAGE if given is None else given.percentage) or FAILOVER_PERCENTAGE

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
@@ -20,11 +21,13 @@ from mesh.kinds.proxies.addresses import is_local
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS, ZONE_SERVICES
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS
+from mesh.kinds.services.slots import VACANT
 from mesh.kinds.zone import ZONE
 from mesh.proxies.host_addresses import ip_of, ips_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
 from mesh.proxies.unreachable import UNREACHABLE_LABEL, is_unreachable
+from mesh.records.version_splits import VersionSplit
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.encode import endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
@@ -37,6 +40,8 @@ from xds.model.inputs.endpoints import (
     service_endpoints,
 )
 from xds.model.inputs.facts import Pairs, destination, mesh_facts, protocol_of
+from xds.model.inputs.localities import SlotUse
+from xds.model.inputs.slots import slot_endpoints, slot_table, with_slot_tags
 from xds.model.inputs.versions import global_split, in_subsets, tagged_split, version_split
 
 T = TypeVar("T")
@@ -279,7 +284,7 @@ def _through_egresses(
 
 @derivation
 def endpoints_for_zone(
-    ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str, cross_zone: bool
+    ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str, cross_zone: bool, slots: SlotUse
 ) -> tuple[Endpoint, ...]:
     """Return the endpoints of one port of a destination for clients in a zone: local ones, then those of other zones.
 
@@ -295,7 +300,75 @@ def endpoints_for_zone(
     endpoints = list(itertools.chain.from_iterable(local))
     if cross_zone and zone:
         remote = _through_egresses(ctx, mesh, zone, _remote(ctx, kind, mesh, name, port, zone))
-        endpoints.extend(remote_endpoint.endpoint() for remote_endpoint in remote)
+        members_by_zone = _remote_members(ctx, kind, mesh, name, port, zone)
+        endpoints.extend(_by_slot(ctx, mesh, remote, tuple(members_by_zone), slots))
+    return _distinct(endpoints)
+
+
+def _by_slot(
+    ctx: Context, mesh: str, remote: Iterable[RemoteEndpoint], members: Pairs, use: SlotUse
+) -> Iterator[Endpoint]:
+    """Yield an endpoint for each instance slot of the zones that have slots, and for each proxy of the other zones.
+
+    Args:
+        remote: The zone proxies through which the destination is reached, grouped by zone.
+        members: The zone and the stored name of each of its MeshServices.
+    """
+    for zone, group in itertools.groupby(remote, key=lambda proxy: proxy.zone):
+        proxies = list(group)
+        services = [
+            name for owner, name in members if owner == zone and use and _is_available(ctx, mesh, name)
+        ]
+        tables = [slot_table(ctx, mesh, service) for service in services]
+        addresses = [(proxy.address, proxy.port) for proxy in proxies if not proxy.unreachable]
+        has_slots = bool(tables) and all(set(table) - {VACANT} for table in tables)
+        # If most proxies are unreachable, the caller must check each of them (ADR 65).
+        if not has_slots or 2 * len(addresses) < len(proxies):
+            yield from (proxy.endpoint() for proxy in proxies)
+        elif use is SlotUse.PER_PATH:
+            for address in addresses:
+                yield from slot_endpoints(zone, tables, [address])
+        else:
+            # Slots seldom divide evenly among the proxies, so each service begins with another one.
+            first = zlib.crc32(services[0].encode()) % len(addresses)
+            yield from slot_endpoints(zone, tables, addresses[first:] + addresses[:first])
+
+
+@derivation
+def remote_slot_counts(
+    ctx: Context, kind: str, mesh: str, name: str, port: int, own: str
+) -> tuple[tuple[str, int], ...]:
+    """Return each other zone that offers a port of a destination, with its number of slots, including vacant ones."""
+    counts: Counter[str] = Counter()
+    for zone, member in _remote_members(ctx, kind, mesh, name, port, own):
+        counts[zone] = max(counts[zone], len(slot_table(ctx, mesh, member)))
+    return tuple(counts.items())
+
+
+@derivation
+def local_slot_count(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> int:
+    """Return the number of slots that a destination has in this zone, including vacant ones."""
+    members = (member for member in _members(ctx, kind, mesh, name) if _is_local(ctx, mesh, member, zone))
+    return max((len(slot_table(ctx, mesh, member)) for member in members), default=0)
+
+
+def local_split(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> VersionSplit | None:
+    """Return a version split of a destination's MeshServices in this zone, preferring one that needs weights."""
+    members = (member for member in _members(ctx, kind, mesh, name) if _is_local(ctx, mesh, member, zone))
+    splits = filter(None, (version_split(ctx, mesh, member) for member in members))
+    return max(splits, key=lambda split: split.is_partial, default=None)
+
+
+def endpoints_behind_ingress(
+    ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str
+) -> tuple[Endpoint, ...]:
+    """Return the local endpoints of one port of a destination, tagged with their slots."""
+    endpoints: list[Endpoint] = []
+    for member in _members(ctx, kind, mesh, name):
+        if _is_local(ctx, mesh, member, zone):
+            endpoints += with_slot_tags(
+                _local_endpoints(ctx, mesh, member, port), slot_table(ctx, mesh, member)
+            )
     return _distinct(endpoints)
 
 
@@ -323,8 +396,10 @@ def remote_endpoints(
     ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str
 ) -> tuple[Endpoint, ...]:
     """Return the zone ingresses through which an egress reaches a destination in other zones."""
-    endpoints = (remote.endpoint() for remote in _remote(ctx, kind, mesh, name, port, zone))
-    return _distinct(endpoints)
+    remote = _remote(ctx, kind, mesh, name, port, zone)
+    members = tuple(_remote_members(ctx, kind, mesh, name, port, zone))
+    # The caller has chosen the slot. These endpoints only let the egress fall back on another ingress.
+    return _distinct(_by_slot(ctx, mesh, remote, members, SlotUse.PER_INSTANCE))
 
 
 def _members(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:

@@ -51,6 +51,7 @@ from tests.support.kubernetes import derived
 from tests.support.kubernetes.custom_resources import config_of, custom, service
 from tests.support.mesh.gateways import mesh_gateway
 from tests.support.xds.envoy.worlds import view_of
+from xds.model.inputs.localities import SlotUse
 from xds.model.inputs.other_zones import endpoints_for_zone
 
 
@@ -183,7 +184,9 @@ def test_a_route_in_kubernetes_is_named_and_left_alone(namespace: str, is_shifte
     made = plan_canary(view, versions, [10], control_plane)
     assert not made.warnings
     first = plan_contents(view, made.steps[0], config_of(), allow_everything).view
-    endpoints = endpoints_for_zone(Names(first, ""), "MeshService", "default", "web.shop", 80, "", False)
+    endpoints = endpoints_for_zone(
+        Names(first, ""), "MeshService", "default", "web.shop", 80, "", False, SlotUse.NONE
+    )
     assert [endpoint.subset and endpoint.subset.percent for endpoint in endpoints] == [90, 10]
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh
 from mesh.admission.defaults import default_documents
+from mesh.kinds.services.slots import SLOTS_LABEL
 from tests.support.xds.envoy.policies.sidecar import HTTP_CLUSTER, TCP_CLUSTER, Sidecar, to
 from tests.support.xds.envoy.worlds import Json, node, rendered, view_of
 from tests.support.xds.model.other_zones import everywhere, far_service, ingress
@@ -63,7 +64,7 @@ def test_a_longer_ejection_time_raises_its_limit() -> None:
     assert Sidecar(edited).cluster(HTTP_CLUSTER)["outlierDetection"]["maxEjectionTime"] == "60s"
 
 
-def test_a_service_with_instances_in_another_zone_is_unchanged() -> None:
+def test_a_tagged_service_with_instances_in_another_zone_is_unchanged() -> None:
     offer = {"mesh": "default", "instances": 2, "tags": {"kuma.io/service": "api", **HTTP}}
     documents = [*INSTANCES, ingress("in") | {"availableServices": [offer]}]
     with_fallbacks = config(*documents, *FALLBACKS)
@@ -73,13 +74,24 @@ def test_a_service_with_instances_in_another_zone_is_unchanged() -> None:
     assert with_fallbacks[CLUSTER]["api"] == without[CLUSTER]["api"]
 
 
-def test_remote_and_external_services_are_unchanged() -> None:
+def test_remote_services_get_outlier_detection_and_external_ones_do_not() -> None:
     spec = {"match": {"port": 80, "protocol": "http"}, "endpoints": [{"address": "10.2.0.1", "port": 80}]}
     external = {"type": "MeshExternalService", "mesh": "default", "name": "pay", "spec": spec}
     external["status"] = {"vip": {"ip": "242.0.0.1"}}
     clusters = config(far_service(), everywhere(), external, *FALLBACKS)[CLUSTER]
-    ejects = ["outlierDetection" in cluster for name, cluster in clusters.items() if "svc_" in name]
-    assert ejects == [False] * 3
+    ejects = {
+        name.split("_")[-2]: "outlierDetection" in clusters[name] for name in clusters if "svc_" in name
+    }
+    assert ejects == {"msvc": True, "mzsvc": True, "extsvc": False}
+
+
+@pytest.mark.parametrize("labels", [{}, {SLOTS_LABEL: "aaabbb"}])
+def test_a_spread_service_ejects_only_if_the_other_zone_has_slots(labels: dict[str, str]) -> None:
+    member = far_service()
+    member["labels"] = {**member["labels"], "app": "api", **labels}
+    spread = to("MeshLoadBalancingStrategy", {"localityAwareness": {"disabled": True}})
+    cluster = config(member, everywhere(), spread, *FALLBACKS)[CLUSTER]["default_api___mzsvc_80"]
+    assert ("outlierDetection" in cluster) == bool(labels)
 
 
 def test_an_ejection_moves_no_traffic_to_an_unreachable_instance() -> None:

@@ -1,0 +1,123 @@
+"""A call to another zone is as safe as a local one (ADR 271)."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections import Counter
+from collections.abc import Mapping
+
+import pytest
+import yaml
+
+from chaos.harness.mesh import MeshHarness
+from chaos.harness.placement import (
+    CELLS,
+    DURATION_S,
+    EAST,
+    WEST,
+    Case,
+    Cell,
+    Placement,
+    TwoZones,
+    harmed_percent,
+)
+from chaos.harness.proxies import STREAM_PATH
+from chaos.waiting import eventually
+from tests.support.howto.pages import yaml_in
+
+pytestmark = [pytest.mark.isolated, pytest.mark.long]
+
+HEALTHY = [(case, placement) for case, placement in CELLS if not case.fault]
+REMOTE = [(case, placement) for case, placement in HEALTHY if placement is Placement.OTHER]
+PING_S = 12
+"""The time within which a caller gives up a connection to a dead host."""
+
+
+async def send(zones: TwoZones, cells: list[Cell], duration_s: int, step: str) -> dict[Cell, Counter[str]]:
+    results = await zones.send(cells, duration_s)
+    for (case, placement), served in results.items():
+        print(f"{step}: {case}, {placement}: {harmed_percent(served):.1f} % harmed, {dict(served)}")
+    return results
+
+
+def assert_bounds(results: Mapping[Cell, Counter[str]]) -> None:
+    for cell, served in results.items():
+        case, placement = cell
+        if case.is_whole_zone:
+            assert served[EAST] > served.total() / 2, cell
+            continue
+        assert harmed_percent(served) <= 2 * harmed_percent(results[case, Placement.OWN]) + 2, cell
+        healthy = placement.instances[1:] if case.fault else placement.instances
+        assert min(served[name] for name in healthy) >= served.total() / len(placement.instances) / 2, cell
+        if placement is Placement.FAILOVER:
+            assert not served[EAST], cell
+
+
+async def open_stream(zones: TwoZones, cell: Cell) -> socket.socket:
+    caller, port = zones.outbound(cell)
+    stream = zones.enter_context(await caller.connect("127.0.0.1", port))
+    stream.sendall(f"GET {STREAM_PATH} HTTP/1.1\r\nHost: test\r\n\r\n".encode())
+    await assert_flows(stream)
+    return stream
+
+
+async def assert_flows(stream: socket.socket) -> None:
+    # The first read may return old data.
+    for _ in range(2):
+        assert await asyncio.wait_for(asyncio.get_running_loop().sock_recv(stream, 1 << 20), 30)
+
+
+@pytest.mark.parametrize("route", ["direct", "egress"])
+async def test_bad_instances_and_ingresses_are_avoided_in_any_zone(harness: MeshHarness, route: str) -> None:
+    async with TwoZones(harness) as zones:
+        await zones.start(has_egress=route == "egress")
+        # Least request counts open streams, so these use a service whose shares are not checked. It gets ejections.
+        ejected = (Case("http", "503", is_whole_zone=True), Placement.SPREAD)
+        cells = [(Case("tcp"), Placement.OTHER), *[ejected] * 8]
+        streams = await asyncio.gather(*(open_stream(zones, cell) for cell in cells))
+        streams[0].shutdown(socket.SHUT_WR)
+        await zones.set_faults(active=True)
+        results = await send(zones, list(CELLS), DURATION_S, "bad instances")
+        await zones.set_faults(active=False)
+
+        # A drain vacates a slot, and a new ingress replaces all endpoints. The streams must survive both.
+        ingress = await harness.proxy(zones.west, "ingress-second")
+        for name in WEST:
+            drain = f"/meshes/default/dataplanes/{name}/_drain"
+            await zones.west.call("PUT", drain, {"drained": True})
+            await zones.send(REMOTE, 2)
+            await zones.west.call("PUT", drain, {"drained": False})
+        await zones.until_all_serve(CELLS)
+
+        await ingress.kill()
+        after_kill = await send(zones, REMOTE, 5, "killed ingress")
+        await ingress.start()
+        await zones.send(REMOTE, 5)
+        await ingress.die()
+        await send(zones, REMOTE, PING_S, "ingress loses power")
+        after_loss = await send(zones, REMOTE, PING_S, "ingress without power")
+
+        await asyncio.gather(*map(assert_flows, streams))
+        assert not any(served[""] for served in (*after_kill.values(), *after_loss.values()))
+        assert_bounds(results)
+
+
+async def test_spread_calls_survive_a_zone_that_loses_power(harness: MeshHarness) -> None:
+    global_, east, west = await harness.two_zones(skipCreatingInitialPolicies=[])
+    web, local, ingress, *remote = await asyncio.gather(
+        harness.proxy(east, "web-1", calls=["backend"]),
+        harness.proxy(east, "backend-1"),
+        harness.proxy(west, "ingress-west"),
+        *(harness.proxy(west, f"backend-{number}") for number in (2, 3, 4)),
+    )
+    await global_.put(*yaml.safe_load_all(yaml_in("operations/zones.md", "localityAwareness")))
+    traffic = await harness.traffic(web, "backend", local, *remote, ports=web.ports_of("backend")[:1])
+    await asyncio.gather(ingress.die(), west.replicas[0].die())
+    lost_at = time.monotonic()
+    await eventually(
+        lambda: traffic.since(lost_at + 2 * PING_S), "the connections to west have timed out", poll_s=1
+    )
+    await traffic.stop()
+    assert not traffic.failures(), traffic.summary()

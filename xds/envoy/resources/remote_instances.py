@@ -1,0 +1,87 @@
+"""Lets a caller balance over the instances of other zones as it does over local ones (ADR 271).
+
+Each endpoint names its slot by an additional ALPN protocol. A zone proxy or a server that does not know it ignores it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from mesh.kinds.services.slots import SLOT_TAG, alpn_selector
+from mesh.resource import ZONE_TAG
+from xds.engine import Context
+from xds.envoy.draft import Draft, Fields, copy_draft, seconds
+from xds.envoy.messages import cluster, sockets
+from xds.model.inputs.facts import Destination, is_http, mesh_facts
+from xds.model.inputs.localities import ClientLocality, SlotUse, spreads_over_zones
+from xds.model.inputs.other_zones import remote_slot_counts
+from xds.model.outbound import Backend
+
+RECONNECT_S = 120
+"""The age at which a connection takes no new requests. One that was opened to a vacant slot has another instance."""
+SPREAD_PANIC_PERCENT = 10
+"""A bad zone may have most of the instances. With Envoy's 50%, panic mode would keep sending calls there."""
+
+
+def with_slots(
+    ctx: Context, backend: Backend, place: ClientLocality, facts: Destination, port: int
+) -> tuple[Backend, ClientLocality]:
+    """Return a backend and its client's locality for a destination that may have instances in other zones."""
+    counts = remote_slot_counts(ctx, facts.kind, facts.mesh, facts.name, port, place.zone)
+    is_multi_zone = facts.kind == "MeshMultiZoneService"
+    settings = mesh_facts(ctx, facts.mesh)
+    backend = msgspec.structs.replace(
+        backend,
+        slot_counts=counts,
+        # Its server name does not tell an egress which zone the caller has chosen.
+        selects_zones=is_multi_zone and settings is not None and settings.zone_egress,
+        spreads_over_zones=is_multi_zone and bool(counts) and spreads_over_zones(place),
+    )
+    has_health_checks = "MeshHealthCheck" in dict(backend.configs)
+    return backend, replace(place, slots=SlotUse.PER_PATH if has_health_checks else SlotUse.PER_INSTANCE)
+
+
+def may_eject(backend: Backend) -> bool:
+    """Return False if one bad instance could eject a whole zone, and so move its regular load to the other zones."""
+    return not backend.spreads_over_zones or all(count for _, count in backend.slot_counts)
+
+
+def complete_cluster(draft: Draft, backend: Backend) -> None:
+    """Edit a cluster whose transport socket is complete."""
+    if backend.tls is None or not any(count for _, count in backend.slot_counts):
+        return
+    # A vacant slot passes health checks, because the ingress falls back on another instance.
+    draft["ignore_health_on_host_removal"] = True
+    zones_share_a_priority = backend.spreads_over_zones or len(backend.slot_counts) > 1
+    if zones_share_a_priority:
+        # Unlike ejections, failed health checks cannot be the result of a client's requests.
+        is_checked = backend.checked or "health_checks" in draft
+        percent = cluster.CHECKED_PANIC_PERCENT if is_checked else SPREAD_PANIC_PERCENT
+        balancing = draft.setdefault("common_lb_config", {})
+        balancing.setdefault("healthy_panic_threshold", {"value": percent})
+
+    matches = []
+    for zone, count in backend.slot_counts:
+        # A single slot needs no selector, which saves a TLS context.
+        if count > 1 or backend.selects_zones:
+            sni = dict(backend.tls.sni_by_zone).get(zone, backend.tls.sni)
+            matches += [_socket_match(draft, zone, slot, sni) for slot in range(count)]
+    if not matches:
+        return
+    # The first match wins, and the others name only a zone.
+    draft["transport_socket_matches"] = [*matches, *draft.get("transport_socket_matches", ())]
+    if is_http(backend.protocol):
+        options = cluster.http_options(draft)["common_http_protocol_options"]
+        if not any(options.get("max_connection_duration", {}).values()):
+            options["max_connection_duration"] = seconds(RECONNECT_S)
+
+
+def _socket_match(draft: Draft, zone: str, slot: int, sni: str) -> Draft:
+    tags = {ZONE_TAG: zone, SLOT_TAG: str(slot)}
+    socket = copy_draft(draft["transport_socket"])
+    socket["typed_config"]["sni"] = sni
+    context = sockets.common_context(socket)
+    context["alpn_protocols"] = [*context["alpn_protocols"], *(alpn_selector(*tag) for tag in tags.items())]
+    return {"name": f"{zone}_{slot}", "match": Fields(tags), "transport_socket": socket}
