@@ -398,6 +398,7 @@ PROXIES = (
         "feature-stable-inbound-listeners",
         "feature-shared-listener-parts",
         "feature-embedded-dns",
+        "feature-port-probes",
         "feature-otel-via-kuma-dp",
         **ADMIN,
     ),
