@@ -55,10 +55,9 @@ _PUBLISHED_LATER: Final = (
 _OWN_RESOLVER: Final = "%s names a DNS server of this host, so queries to other servers are not redirected"
 PORTS_SHOWN: Final = 20
 _SIOCSIFADDR: Final = 0x8916  # netdevice(7)
-# The seconds for which Linux tracks a connection after a reset. A call from the same port waits that long (ADR 269).
-_CLOSE_TIMEOUT: Final = Path("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close")
-_DEFAULT_CLOSE_TIMEOUT_S: Final = 10
-_SHORT_CLOSE_TIMEOUT_S: Final = 1
+# The seconds for which Linux tracks a connection that was reset or never answered: by default, and with our rules.
+# A call from the same port waits that long (ADR 269).
+_CONNTRACK_TIMEOUTS_S: Final = {"close": (10, 1), "syn_sent": (120, 5)}
 _CAPTURED: Final = (
     "these ports now lead to the proxy, although other rules forward them: %s; specify the ports that should stay "
     "published with --exclude-inbound-ports"
@@ -237,7 +236,8 @@ def _replace_rules(
         routes.set_reply_routes(_served_families(applied) if is_preserved else ())
         if not in_pod:  # a pod has a default route, and its image has no `ip`
             routes.add_virtual_route()
-        _replace_close_timeout(_DEFAULT_CLOSE_TIMEOUT_S, _SHORT_CLOSE_TIMEOUT_S)
+        for state, (default_s, short_s) in _CONNTRACK_TIMEOUTS_S.items():
+            _replace_conntrack_timeout(state, default_s, short_s)
         for test in tests:
             test()
     except BaseException:
@@ -247,12 +247,13 @@ def _replace_rules(
     return applied
 
 
-def _replace_close_timeout(old_s: int, new_s: int) -> None:
-    """Change conntrack's timeout for reset connections, unless an administrator has chosen another value."""
+def _replace_conntrack_timeout(state: str, old_s: int, new_s: int) -> None:
+    """Change conntrack's timeout for a TCP state, unless an administrator has chosen another value."""
+    setting = Path(f"/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_{state}")
     # In a container, /proc/sys is read-only.
     with contextlib.suppress(OSError):
-        if int(_CLOSE_TIMEOUT.read_text()) == old_s:
-            _CLOSE_TIMEOUT.write_text(str(new_s))
+        if int(setting.read_text()) == old_s:
+            setting.write_text(str(new_s))
 
 
 def _served_families(with_rules: Iterable[Family]) -> list[Family]:
@@ -470,7 +471,8 @@ def uninstall(settings: Settings) -> bool:
     """Remove our rules, and those of Kuma, from all packet filters. False if there were none. Raises CannotInstall."""
     removed = _remove(settings, unless={})
     if removed:
-        _replace_close_timeout(_SHORT_CLOSE_TIMEOUT_S, _DEFAULT_CLOSE_TIMEOUT_S)
+        for state, (default_s, short_s) in _CONNTRACK_TIMEOUTS_S.items():
+            _replace_conntrack_timeout(state, short_s, default_s)
     routes.remove_virtual_route()
     routes.set_reply_routes(())
     record.remove()

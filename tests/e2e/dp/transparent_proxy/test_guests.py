@@ -343,6 +343,27 @@ def test_a_call_from_a_former_port_of_the_proxy_is_redirected(site: Site, docker
                 assert application.recv(100) == b"outbound"
 
 
+@pytest.mark.long
+def test_a_call_from_the_port_of_an_unanswered_attempt_does_not_hang(site: Site, docker: str) -> None:
+    install(merge_settings([]), PROXY_UID, [])
+    address = (CLIENT_ADDRESS, 81)
+    with entered(site.switch):
+        server = socket.create_server(address, backlog=0)
+    # The first connection fills the backlog, so the server does not answer the second.
+    with server, connect_as_proxy(address):
+        os.seteuid(PROXY_UID)
+        try:
+            with socket.socket() as unanswered:
+                unanswered.setblocking(False)
+                unanswered.connect_ex(address)
+                source = unanswered.getsockname()
+        finally:
+            os.seteuid(0)
+    # By default, Linux would track the attempt for two minutes.
+    with socket.create_connection(address, 30, source) as application:
+        assert application.recv(100) == b"outbound"
+
+
 @pytest.mark.parametrize(
     "outbound", [{"excludePorts": [81]}, {"includePorts": [80]}, {"excludePortsForUIDs": ["tcp:81:0"]}]
 )
