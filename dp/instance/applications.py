@@ -21,6 +21,9 @@ _DUMP_REQUEST: Final = 0x301
 _LISTEN_STATE: Final = 1 << 10
 _HEADER: Final = struct.Struct("IHH8x")
 _SOURCE_OFFSET: Final = _HEADER.size + 8
+_ATTRIBUTES_OFFSET: Final = _HEADER.size + 72
+# The attribute INET_DIAG_SKV6ONLY with its length, and the value 1.
+_IPV6_ONLY: Final = struct.pack("HHB", 5, 11, 1)
 _RECEIVE_BYTES: Final = 32768
 
 # On a redirected host, connections from Envoy's source addresses reach the application itself.
@@ -108,15 +111,18 @@ def _has_listener(application: Application) -> bool:
     wanted = _parse(application.address)
     # An IPv6 socket may also accept IPv4, as those of Java and Go do.
     for family in dict.fromkeys((_family(application), socket.AF_INET6)):
-        for address in _listening_addresses(family, application.port):
+        for address, is_ipv6_only in _listeners(family, application.port):
+            if is_ipv6_only and wanted.version == 4:
+                continue
             bound = getattr(address, "ipv4_mapped", None) or address
             if bound.is_unspecified or bound == wanted:
                 return True
     return False
 
 
-def _listening_addresses(family: socket.AddressFamily, port: int) -> Iterator[IPv4Address | IPv6Address]:
-    """Yield the addresses that listen on a TCP port. /proc/net/tcp would also walk the table of connections."""
+def _listeners(family: socket.AddressFamily, port: int) -> Iterator[tuple[IPv4Address | IPv6Address, bool]]:
+    """Yield the address of each socket that listens on a TCP port, and whether it has IPV6_V6ONLY."""
+    # Reading /proc/net/tcp would also walk the table of connections.
     request = struct.pack("BB2xI", family, socket.IPPROTO_TCP, _LISTEN_STATE) + struct.pack("!H46x", port)
     address_end = _SOURCE_OFFSET + (4 if family == socket.AF_INET else 16)
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
@@ -130,5 +136,6 @@ def _listening_addresses(family: socket.AddressFamily, port: int) -> Iterator[IP
                 if status := struct.unpack_from("i", messages, _HEADER.size)[0]:
                     raise OSError(-status, "sock_diag failed")
                 return
-            yield _parse(messages[_SOURCE_OFFSET:address_end])
+            is_ipv6_only = _IPV6_ONLY in messages[_ATTRIBUTES_OFFSET:length]
+            yield _parse(messages[_SOURCE_OFFSET:address_end]), is_ipv6_only
             messages = messages[length:]

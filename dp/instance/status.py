@@ -17,6 +17,8 @@ GRACE_S: Final = 0.7
 # An application that flaps returns to the endpoints only this often, which bounds the writes to the log.
 RETURNS_PER_S: Final = 0.1
 RETURNS_AT_ONCE: Final = 6
+# More gaps than these in quick succession are a crash loop, and get no grace period.
+GAPS_AT_ONCE: Final = 2
 
 
 @dataclass(slots=True)
@@ -25,6 +27,7 @@ class _History:
     stopped_at: float | None = None
     is_reported: bool = False
     returns: TokenBucket = field(default_factory=lambda: TokenBucket(RETURNS_PER_S, RETURNS_AT_ONCE))
+    gaps: TokenBucket = field(default_factory=lambda: TokenBucket(RETURNS_PER_S, GAPS_AT_ONCE))
 
     def observe(self, is_stopped: bool, now: float) -> None:
         if not is_stopped:
@@ -34,6 +37,8 @@ class _History:
             return
         if self.stopped_at is None:
             self.stopped_at = now
+            if self.has_listened and not self.gaps.take(now):
+                self.is_reported = True
         if not self.has_listened or now >= self.stopped_at + GRACE_S:
             self.is_reported = True
 

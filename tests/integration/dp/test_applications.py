@@ -39,3 +39,11 @@ def test_an_application_behind_dnat_or_on_another_host_counts_as_running() -> No
         assert not is_stopped("127.0.0.1", 80)
         assert_not_called(server)
     assert not is_stopped("192.0.2.1", 81)
+
+
+@pytest.mark.skipif(not has_ipv6(), reason="needs IPv6")
+def test_an_ipv6_only_socket_does_not_serve_an_ipv4_address() -> None:
+    with socket.create_server(("::", 0), family=socket.AF_INET6) as server:
+        port = server.getsockname()[1]
+        assert is_stopped("127.0.0.1", port)
+        assert not is_stopped("::1", port)

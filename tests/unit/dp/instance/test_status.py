@@ -40,3 +40,9 @@ def test_a_flapping_application_is_damped_and_returns_when_it_is_stable() -> Non
     sent = reports("xx______" * 300 + "x" * 44)
     assert len(sent) <= 2 * (RETURNS_AT_ONCE + 611 * RETURNS_PER_S)
     assert not sent[-1][1]
+
+
+def test_a_crash_loop_with_short_gaps_is_reported_and_damped() -> None:
+    sent = reports("xx__" * 60)
+    assert sent[0] == (2.5, True)
+    assert len(sent) <= 1 + 2 * (RETURNS_AT_ONCE + 60 * RETURNS_PER_S)
