@@ -77,7 +77,9 @@ def plan_drain(view: View, key: ResourceKey, request: DrainRequest, actor: str) 
     if dataplane is None and recorded is None:
         detail = f"name: mesh {key.mesh!r} has no Dataplane {key.name!r}; see `raftmesh get dataplanes`"
         raise Problem(404, TITLE, detail)
-    drain = Drain(request.reason, actor) if request.drained else None
+    # An operator repeats the command to wait for open calls again.
+    reason = request.reason or (recorded.reason if recorded else "")
+    drain = Drain(reason, actor) if request.drained else None
     if drain == recorded and (insight is None or insight.spec.drain == drain):
         return None
 
@@ -86,7 +88,7 @@ def plan_drain(view: View, key: ResourceKey, request: DrainRequest, actor: str) 
     if drain is None:
         writes.append(Delete(Key(*DRAINED.key(_suffix(key)))))
     else:
-        record = DrainedInstance(key.mesh, key.name, request.reason, actor)
+        record = DrainedInstance(key.mesh, key.name, reason, actor)
         writes.append(put_of(DRAINED.resource(record, _suffix(key))))
     if drain is not None and dataplane is not None:
         _check_drainable(dataplane, insight)

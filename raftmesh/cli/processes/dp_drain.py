@@ -130,7 +130,10 @@ def _own_work_dir() -> Path:
     running = [path for path in candidates if path.lstat().st_uid == os.geteuid() and _has_runner(path)]
     if len(running) != 1:
         found = "several proxies" if running else "no proxy with a default work directory"
-        raise BadInput(f"NAME: is required, because this user runs {found}; see `raftmesh get dataplanes`")
+        raise BadInput(
+            f"NAME: is required, because no installed proxy is running, and this user runs {found}; "
+            "see `raftmesh get dataplanes`"
+        )
     return running[0]
 
 
@@ -167,5 +170,6 @@ def _wait_until_idle(read_stats: Callable[[], str], wait_s: float) -> bool:
                 break
             progress.show(f"waiting for the callers to leave: {active} requests or connections are open")
             time.sleep(POLL_S)
-    warn(f"{active} requests or connections are still open, and calls by address may still arrive")
+    still_open = f"{active} requests or connections are still open, and " if active else ""
+    warn(f"{still_open}calls may still arrive; repeat the command to wait longer")
     return False
