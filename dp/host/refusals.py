@@ -26,6 +26,8 @@ _PROBED: Final = {
 _ADDRESS_TYPES: Final = {"ip": "ipv4_addr", "ip6": "ipv6_addr"}
 # A port that was open is not probed again for this long, so the connections of a busy client stay in the kernel.
 _OPEN_FOR: Final = "500ms"
+# Firewalls commonly limit the SYNs to this port, as `ufw limit` does, and would count the probes.
+_SSH_PORT: Final = 22
 _SYN: Final = "tcp flags & (syn | ack) == syn"
 _ENQUEUE: Final = f"meta mark set {QUEUED_MARK} accept"
 _RESET: Final = "reject with tcp reset"
@@ -72,22 +74,27 @@ def _incoming(settings: Settings, state: RunnerState) -> Iterator[str]:
     if not (state.is_starting or state.stopped):
         return
     envoy_port = settings.redirect.inbound.port
+    refuse = f"meta mark set {REFUSED_MARK} accept"
     # The runner's report may be old, so the kernel looks for the socket again. It does so by the packet's destination,
     # which therefore is the application's for a moment.
     for header in _PROBED:
         restore = f"{header} daddr set ct reply {header} saddr tcp dport set {envoy_port}"
         yield from _chain(
-            f"lookup_{header}", f"socket transparent <= 1 {restore} accept", f"{restore} {_RESET}"
+            f"lookup_{header}", f"socket transparent <= 1 {restore} accept", f"{restore} {refuse}"
         )
     redirected = f"tcp dport {envoy_port} {_SYN} ct status dnat"
-    rules = [f"{redirected} {_RESET}"] if state.is_starting else []
+    rules = [f"{redirected} {refuse}"] if state.is_starting else []
     for inbound_port, ip, port in state.stopped:
         rules.append(
             f"{redirected} ct original proto-dst {inbound_port} "
             f"{_header(ip)} daddr set {ip} tcp dport set {port} goto lookup_{_header(ip)}"
         )
+    # After this hook, the packet may be attached to a TIME-WAIT socket of Envoy, which the lookup would return.
+    yield from _chain("arriving", "type filter hook prerouting priority 101;", *rules)
     # This comes after the host's firewall, so a client that it blocks learns nothing.
-    yield from _chain("incoming", "type filter hook input priority 101;", *rules)
+    yield from _chain(
+        "incoming", "type filter hook input priority 101;", f"meta mark {REFUSED_MARK} {redirected} {_RESET}"
+    )
 
 
 def _outgoing(settings: Settings, state: RunnerState) -> Iterator[str]:
@@ -141,4 +148,4 @@ def _select_calls(state: RunnerState) -> Iterator[str]:
             yield f"{destination} {{ {', '.join(services)} }} {_ENQUEUE}"
         if virtual := [ip for ip in state.virtual_ips if _header(ip) == header]:
             yield f"{header} daddr {{ {', '.join(virtual)} }} return"
-        yield f'oifname != "lo" {header} daddr {{ {ranges} }} {_ENQUEUE}'
+        yield f'oifname != "lo" tcp dport != {_SSH_PORT} {header} daddr {{ {ranges} }} {_ENQUEUE}'

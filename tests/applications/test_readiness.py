@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import socket
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -36,6 +38,7 @@ TCP_PORT = 9000
 # The application has another port than the service.
 MAPPED_PORT = 9001
 ACTIVATED_PORT = 7000
+SOURCE_PORT = 20000
 NAME = "api.svc.mesh.local"
 SERVER = f"/usr/bin/python3 {ROOT}/tests/applications/programs/named_server.py {NAME}"
 API_UNIT = f"""[Service]
@@ -177,6 +180,32 @@ async def test_a_stopped_service_refuses_connections_only_until_it_listens(site:
             await start_api(host)
 
 
+async def test_a_stopped_application_is_refused_from_the_port_of_a_recent_connection(site: Site) -> None:
+    server = site.servers[0]
+    outsider = site.cluster.replicas[0]
+    loop = asyncio.get_running_loop()
+
+    async def call_until_closed() -> None:
+        with outsider.new_socket() as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            client.bind(("", SOURCE_PORT))
+            await loop.sock_connect(client, (server.address, TCP_PORT))
+            await loop.sock_sendall(client, b"hello")
+            while await loop.sock_recv(client, 1024):
+                pass
+
+    # Envoy closes a connection without TLS first, and so keeps its socket in TIME-WAIT.
+    await call_until_closed()
+    assert f":{SOURCE_PORT}" in await server.shell("ss -Htn state time-wait")
+    await server.shell("systemctl stop api")
+    try:
+        await eventually(partial(is_refused, outsider, server.address, TCP_PORT), "refusal", poll_s=0.1)
+        with pytest.raises(ConnectionRefusedError):
+            await call_until_closed()
+    finally:
+        await start_api(server)
+
+
 async def test_a_reload_that_binds_again_refuses_no_connection(site: Site) -> None:
     server = site.servers[0]
     peer = site.servers[1]
@@ -207,6 +236,7 @@ async def test_a_drained_host_stays_drained_through_a_reboot(site: Site) -> None
     async with site.traffic() as traffic:
         await server.shell("raftmesh dp drain --reason 'kernel update'")
         drained_at = time.monotonic()
+        await server.shell("raftmesh dp drain --wait 0s")
         await server.shut_down()
         await server.boot()
         await finish_boot(server)
