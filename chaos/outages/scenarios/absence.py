@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 from chaos.harness.traffic import request
 from chaos.outages.promises import UnreachableIsNotDead
@@ -54,3 +55,22 @@ async def zone_revokes_without_global(rig: Rig) -> None:
     await traffic.served_by(backend)
     await east.raftmesh("readmit", "dataplane", "web-2")
     await eventually(lambda: is_served(True), "web-2 is served again", poll_s=0.2)
+
+
+@scenario(UnreachableIsNotDead)
+async def drain_outlives_the_control_plane(rig: Rig) -> None:
+    """The control plane dies and returns while an instance is drained. That gets no call until the drain ends."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    drained, other = await asyncio.gather(rig.proxy(cluster, "backend-1"), rig.proxy(cluster, "backend-2"))
+    web = await rig.proxy(cluster, "web-1", calls=["backend"])
+    traffic = await rig.traffic(web, "backend", drained, other)
+    await cluster.raftmesh("dp", "drain", drained.name)
+    drained_at = time.monotonic()
+    await cluster.kill()
+    await cluster.start()
+    await rig.watch(15)
+    servers = {sent.served_by for sent in traffic.since(drained_at)}
+    rig.check(drained.name not in servers, "the drained instance got calls")
+    await cluster.raftmesh("dp", "drain", drained.name, "--end")
+    await traffic.served_by(drained)

@@ -12,7 +12,7 @@ from chaos.harness.clusters import KDS_PORT, Cluster
 from chaos.harness.mesh import HIDING_KINDS, MESH, Style
 from chaos.harness.proxies import INBOUND_PORTS, REDIRECTION, STREAM_PATH, TCP, Proxy
 from chaos.harness.traffic import request
-from chaos.outages.promises import NamingIsUnnoticed, NeverBackwards, TenantsAreApart
+from chaos.outages.promises import NamingIsUnnoticed, NeverBackwards, TenantsAreApart, UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import RigFailed
@@ -337,3 +337,33 @@ async def unnamed_clusters_federate(rig: Rig) -> None:
     await global_.raftmesh("doctor", "--wait=1m")
     await east.raftmesh("mesh", "rollout", "resume")
     await rig.watch(5)
+
+
+@scenario(UnreachableIsNotDead)
+async def zone_moves_to_a_new_global(rig: Rig) -> None:
+    """Global is lost for good, and its zone joins a new one. Proxies start with the tokens of both."""
+    former, successor, east = await asyncio.gather(
+        rig.cluster("global", 1, {"mode": "global"}),
+        rig.cluster("successor", 1, {"mode": "global"}),
+        rig.cluster("east", 1),
+    )
+    await rig.mesh(east)
+    await _join(east, former)
+    backend = await rig.proxy(east, "backend-1")
+    await rig.traffic(await rig.proxy(east, "web-1", calls=["backend"]), "backend", backend)
+
+    async def ingress_with_token_of(issuer: Cluster) -> Proxy:
+        east.issuer = issuer
+        ingress = await rig.proxy(east, f"ingress-{issuer.name}", start=False)
+        # The harness only knows the name of a zone that has it in its settings.
+        claims = {"zone": "east", "scope": ["ingress"], "validFor": "1h"}
+        ingress.token = await issuer.call("POST", "/tokens/zone", claims)
+        return ingress
+
+    earlier = await ingress_with_token_of(former)
+    later = await ingress_with_token_of(successor)
+    await former.kill()
+    await east.raftmesh("zone", "leave")
+    await _join(east, successor)
+    await later.start()
+    await earlier.start()

@@ -45,6 +45,8 @@ COVERED_BY: dict[str | Feature, str] = {
     Feature.WATERMARKS: "all-disks-are-reverted",
     Feature.KEY_ROTATION: "key-rotation-outlives-the-leader",
     Feature.ZONE_REVOCATIONS: "zone-revokes-without-global",
+    Feature.FORMER_KEYS: "zone-moves-to-a-new-global",
+    Feature.DRAINS: "drain-outlives-the-control-plane",
 }
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 
