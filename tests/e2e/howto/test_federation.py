@@ -79,10 +79,12 @@ def test_the_block_of_the_readme_ends_in_a_call(hosts: dict[str, Terminal]) -> N
     global_, cluster, init, backend, invite, join, ingress, allow, caller, call = block
     east, west = (hosts[zone] for zone in ZONES)
     start(east, "app", "python3 -m raftmesh.demo.service --name backend --version east --port 8080")
-    start_replica(hosts["global"], global_)
+    # These hosts share a file system, and so would share the default data directory.
+    own_directory = "RAFTMESH_RAFT_DATA_DIR=data"
+    start_replica(hosts["global"], f"{own_directory} {global_}")
     printed = ""
     for zone in ZONES:
-        start_replica(hosts[zone], cluster)
+        start_replica(hosts[zone], f"{own_directory} {cluster}")
         printed += run(hosts[zone], init)
     start(east, "backend", backend)
     for zone in ZONES:
