@@ -139,7 +139,7 @@ CODES: dict[str, Code] = {
     ),
     "permission-denied": Code(
         "error",
-        "allow the caller in a MeshTrafficPermission (raftmesh docs howto/allow-only)",
+        "allow the caller with raftmesh mesh allow CALLER --to SERVICE (raftmesh docs howto/allow-only)",
     ),
     "opa-absent": Code(
         "error",

@@ -4,10 +4,21 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.kinds.proxies.pods import workload_name
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.kinds.services.meshservice import MESH_SERVICE, MeshService
-from mesh.naming import domain_prefix
-from mesh.proxies.identity import PATH_BY_SERVICE, TRUSTED_ZONE, shared_trust_name
+from mesh.naming import domain_prefix, service_id
+from mesh.proxies.identity import (
+    PATH_BY_SERVICE,
+    TRUSTED_ZONE,
+    announced_ids,
+    identity_for,
+    is_in_use,
+    services_of,
+    shared_trust_name,
+    trust_domain,
+)
+from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -44,10 +55,43 @@ def caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
     return [f"{prefix}service/{service}" for prefix in prefixes]
 
 
+def local_caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
+    """Return the SPIFFE IDs of a service in the local zone. It need not run yet. Raises UnknownService."""
+    proxies = [
+        proxy
+        for proxy in reader.list("Dataplane", mesh)
+        if service in (*services_of(proxy), workload_name(proxy.labels))
+    ]
+    for resource in _services_named(reader, mesh, service):
+        if resource.origin != "global":
+            proxies += dataplanes_of(reader, resource)
+    ids: set[str] = set()
+    for proxy in proxies:
+        ids.update(announced_ids(reader, proxy, zone))
+        if identity_for(reader, proxy) is None:
+            # A certificate of Mesh.mtls has one ID for each service of its proxy.
+            names = services_of(proxy)
+            ids.update(service_id(mesh, name) for name in ([service] if service in names else names))
+    return sorted(ids or _future_ids(reader, mesh, service, zone))
+
+
+def _future_ids(reader: Reader, mesh: str, service: str, zone: str) -> set[str]:
+    """Return the SPIFFE IDs that a local service without proxies will get. Raises UnknownService."""
+    ids = set()
+    for identity in MESH_IDENTITY.list(reader, mesh):
+        template = identity.spec.spiffe_id
+        if not is_in_use(identity) or template is None or template.path != PATH_BY_SERVICE:
+            raise UnknownService(
+                f"no proxy of {service!r} has an identity in mesh {mesh!r}; check the name, or start it first"
+            )
+        ids.add(f"{domain_prefix(trust_domain(identity, zone))}service/{service}")
+    return ids or {service_id(mesh, service)}
+
+
 def server_target(reader: Reader, mesh: str, service: str, zone: str) -> dict[str, Any]:
     """Return the targetRef that selects a service's proxies in a zone ("" for all zones). Raises UnknownService."""
     named = _services_named(reader, mesh, service)
-    targets = [_target_of(resource.spec) for resource in named if zone in ("", resource.zone)]
+    targets = [_target_of(resource.spec) for resource in named if not zone or resource.origin != "global"]
     if not targets or not all(targets):
         raise UnknownService(
             f"no MeshService {service!r} selects proxies here; start the service, and run this in its zone"

@@ -16,13 +16,13 @@ from msgspec.structs import replace
 from mesh.analysis.analyzers.permissions import PERMISSION
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.grants import admitting, lists_caller
 from mesh.analysis.registry import Needs, analyzer
-from mesh.analysis.status.binding import client_matches, covers
 from mesh.analysis.status.population import Group, Population, shape_of
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.naming import service_id
 from mesh.policy.matching.targetref import matched
-from mesh.policy.values import Item, elements
+from mesh.policy.values import Item
 from mesh.proxies.coverage import has_mtls, intended_identity
 from mesh.proxies.identity import caller_name, services_of, valid_id
 from mesh.proxies.ingress_addresses import resolved_hosts
@@ -189,13 +189,13 @@ def _denied_callers(
     denied = []
     admitted_zones = set()
     for caller in callers:
-        if all(_admits(policies, caller) for policies in inbounds[zone]):
+        if all(admitting(policies, caller.spiffe_ids) for policies in inbounds[zone]):
             admitted_zones.add(caller.zone)
         elif caller.spiffe_ids:
             denied.append(caller)
     for caller in denied:
         at_home = inbounds.get(caller.zone, [])
-        is_admitted_at_home = any(_admits(policies, caller) for policies in at_home)
+        is_admitted_at_home = any(admitting(policies, caller.spiffe_ids) for policies in at_home)
         if caller.is_declared:
             # A caller that its own zone denies is not meant to reach the service at all.
             if is_admitted_at_home or not at_home:
@@ -205,30 +205,11 @@ def _denied_callers(
             yield caller
 
 
-def _admits(policies: Sequence[Item], caller: _Caller) -> bool:
-    """Return whether an inbound's permissions may admit a caller. Conditions on tags or server names count as met."""
-    if any(_lists(policy, caller, "deny") for policy in policies):
-        return False
-    if any(policy.spec.get("rules") for policy in policies):
-        return any(_lists(policy, caller, "allow", "allowWithShadowDeny") for policy in policies)
-    entries = (entry for policy in policies for entry in elements(policy, "from"))
-    return any(entry["default"].get("action") != "Deny" for entry in entries)
-
-
-def _lists(policy: Item, caller: _Caller, *actions: str) -> bool:
-    for _, match in client_matches(policy, *actions):
-        sni = None if "deny" in actions else match.get("sni")
-        for spiffe_id in caller.spiffe_ids:
-            if covers(match, {"spiffeID": {"type": "Exact", "value": spiffe_id}, "sni": sni}):
-                return True
-    return False
-
-
 def _permission_obstacle(caller: _Caller, member: Resource, inbounds: Inbounds) -> _Obstacle:
     client = f"{caller.name}@{caller.zone}"
     spiffe_id = caller.spiffe_ids[0]
     for policy in (policy for policies in inbounds for policy in policies):
-        if _lists(policy, caller, "deny"):
+        if lists_caller(policy, caller.spiffe_ids, "deny"):
             reason = f'{PERMISSION} "{policy.meta.display_name}" denies {client}'
             return _Obstacle(reason, f"exempt {spiffe_id} from its `deny`, and run `raftmesh apply`")
     reason = f"no permission allows {client}"

@@ -24,7 +24,7 @@ from mesh.reader import Reader
 from mesh.resource import K8S_NAMESPACE, SERVICE_TAG, ZONE, Resource
 from mesh.work import spend
 
-_ALLOWING = ("allow", "allowWithShadowDeny")
+ALLOWING = ("allow", "allowWithShadowDeny")
 
 
 class Encounter(NamedTuple):
@@ -138,7 +138,7 @@ def _allowed_clients(policy: Item) -> Iterator[tuple[str, dict[str, str], Match]
             if SERVICE_TAG in tags:
                 identity["spiffeID"] = {"type": "Exact", "value": service_id(mesh, tags[SERVICE_TAG])}
             yield f"spec.from[{entry.source.rule_index}]", tags, identity
-    for path, match in client_matches(policy, *_ALLOWING):
+    for path, match in client_matches(policy, *ALLOWING):
         spiffe = match.get("spiffeID") or {}
         tags = {}
         if spiffe.get("type") == "Exact" and spiffe["value"].startswith(domain_prefix(mesh)):
@@ -157,7 +157,7 @@ def _denying(binding: Sequence[Item], tags: Mapping[str, str], match: Match) -> 
     for policy in binding:
         if any(covers(denial, match) for _, denial in client_matches(policy, "deny")):
             return policy.meta
-    allowed = [(policy.meta, other) for policy in binding for _, other in client_matches(policy, *_ALLOWING)]
+    allowed = [(policy.meta, other) for policy in binding for _, other in client_matches(policy, *ALLOWING)]
     if allowed:
         return None if any(_overlaps(other, match) for _, other in allowed) else allowed[-1][0]
     allowing_others = None

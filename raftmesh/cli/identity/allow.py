@@ -1,31 +1,43 @@
-"""`raftmesh mesh allow`: write the permission for a service of another zone."""
+"""`raftmesh mesh allow`: write or remove the permission for one service to call another."""
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import click
 
+from mesh.analysis.grants import TargetPermissions, admitting, lists_caller, without_caller
+from mesh.analysis.status.binding import ALLOWING, client_matches
 from mesh.documents.codec import decode
 from mesh.kinds.policy_checks import DEPRECATED_SUBSET
-from mesh.proxies.callers import UnknownService, caller_ids, server_target
-from mesh.resource import ORIGIN
+from mesh.policy.binding import PERMISSION
+from mesh.policy.matching.proxy import item_of
+from mesh.proxies.callers import UnknownService, caller_ids, local_caller_ids, server_target
+from mesh.resource import ORIGIN, SERVICE_TAG
 from mesh.view import View
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
+from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import output_option, reason_option
 from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client
-from raftmesh_api.transactions import Put
+from raftmesh.client.errors import NotFound
+from raftmesh_api.transactions import Delete, Operation, Put, Written
 from raftmesh_api.zones import GET_GLOBAL_LINK
 
 
 @command("allow")
-@click.argument("caller", metavar="SERVICE@ZONE", help="the calling service and its zone")
+@click.argument(
+    "caller", metavar="SERVICE[@ZONE]", help="the calling service, and its zone if that is another one"
+)
 @click.option("--to", "server", metavar="SERVICE", help="the called service (default: all)")
+@click.option("--remove", is_flag=True, help="remove this permission, also from the policies of `suggest`")
 @mesh_option()
 @safeguard_options
 @reason_option
@@ -34,52 +46,179 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
 def allow(
     caller: str,
     server: str | None,
+    remove: bool,
     mesh: str,
     safeguards: Safeguards,
     reason: str,
     output: str,
     connection: Connection,
 ) -> int:
-    """Allow the calls of a service of another zone.
+    """Allow a service to call another, or remove that permission.
 
-    It writes a MeshTrafficPermission with that service's SPIFFE ID. In a zone, it applies to the services of that zone;
+    It writes a MeshTrafficPermission with the caller's SPIFFE ID. In a zone, it applies to the services of that zone;
     on Global, to those of all zones.
     """
-    service, _, zone = caller.partition("@")
-    if not service or not zone:
-        raise click.UsageError("SERVICE@ZONE: must name both, such as web@east")
+    service, separator, zone = caller.partition("@")
+    if not service or (separator and not zone):
+        raise click.UsageError("SERVICE[@ZONE]: must be a name such as web or web@east")
     # An unset shell variable must not open all services.
     if server == "":
         raise click.UsageError("--to: must name a service; omit it to allow the calls to all services")
     client = connection.client()
-    mode = client.call("GET", "/config").body["mode"]
-    view = _view_of(client, mesh)
     try:
-        ids = caller_ids(view, mesh, service, zone)
-        matches = [{"spiffeID": {"type": "Exact", "value": spiffe_id}} for spiffe_id in ids]
-        spec: dict[str, Any] = {"rules": [{"default": {"allow": matches}}]}
-        if server:
-            own_zone = "" if mode == "global" else client.request(GET_GLOBAL_LINK).zone
-            spec["targetRef"] = server_target(view, mesh, server, own_zone)
+        grant = _resolve(client, mesh=mesh, caller=caller, server=server or "", remove=remove)
     except UnknownService as error:
         raise CommandError(str(error)) from None
-    name = f"{service}-of-{zone}" + (f"-to-{server}" if server else "")
-    document = {
-        "type": "MeshTrafficPermission",
-        "mesh": mesh,
-        "name": name,
-        "labels": {ORIGIN: mode},
-        "spec": spec,
-    }
-    operations = [Put(document)]
-    # Only a MeshSubset can select a service by its tags, so the advice to use labels cannot be followed.
-    planned = check_write(client, operations, {}, yes=safeguards.yes, expected=[DEPRECATED_SUBSET])
-    written = safeguards.transact(client, operations, planned, reason or f"allow {caller}")
-    summary = f'MeshTrafficPermission "{name}" lets {", ".join(ids)} call {server or "all services"}'
-    return safeguards.report(client, written.guard, output, document, [summary])
+    call = f"{', '.join(grant.ids)} call {server or 'all services'}"
+    if remove:
+        written = _write(client, _removal(client, grant), safeguards, reason or f"no longer allow {caller}")
+        lines = [f'{PERMISSION} "{result.name}" no longer lets {call}' for result in written.results]
+        return safeguards.report(client, written.guard, output, {"results": list(written.results)}, lines)
+    put = _addition(client, grant)
+    written = _write(client, [put], safeguards, reason or f"allow {caller}")
+    summary = f'{PERMISSION} "{grant.name}" lets {call}'
+    return safeguards.report(client, written.guard, output, put.resource, [summary])
+
+
+@dataclass(frozen=True)
+class _Grant:
+    """The permission that the arguments describe.
+
+    Attributes:
+        origin: The control plane's mode, "zone" or "global".
+        server: The called service; "" for all.
+        ids: The caller's SPIFFE IDs.
+        target: The targetRef that selects the called service.
+    """
+
+    view: View
+    mesh: str
+    origin: str
+    caller: str
+    server: str
+    ids: list[str]
+    target: dict[str, Any]
+
+    @property
+    def name(self) -> str:
+        """The policy's name. `suggest` uses other names, so a later suggestion does not overwrite it."""
+        name = self.caller.replace("@", "-of-")
+        if self.server or "@" not in self.caller:
+            name += f"-to-{self.server or 'all'}"
+        return name.replace("_", "-")
+
+
+def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: bool) -> _Grant:
+    """Look up the caller's IDs and the server's selector. Raises UnknownService and CommandError."""
+    mode = client.call("GET", "/config").body["mode"]
+    service, _, zone = caller.partition("@")
+    if mode == "global" and not zone:
+        raise CommandError(
+            f"on Global, the caller needs a zone; specify {service}@ZONE, or run this in its zone"
+        )
+    own_zone = "" if mode == "global" else client.request(GET_GLOBAL_LINK).zone
+    view = _view_of(client, mesh)
+    if zone in ("", own_zone):
+        ids = local_caller_ids(view, mesh, service, own_zone)
+    else:
+        ids = caller_ids(view, mesh, service, zone)
+    try:
+        target = server_target(view, mesh, server, own_zone) if server else {"kind": "Mesh"}
+    except UnknownService:
+        if not remove:
+            raise
+        # A permission outlives its service. Generated MeshServices select their proxies by this tag.
+        target = {"kind": "MeshSubset", "tags": {SERVICE_TAG: server}}
+    return _Grant(view=view, mesh=mesh, origin=mode, caller=caller, server=server, ids=ids, target=target)
 
 
 def _view_of(client: Client, mesh: str) -> View:
     client.index()  # the replica must not be behind
-    kinds = ("MeshIdentity", "MeshTrust", "MeshService")
-    return View.of(decode(document) for kind in kinds for document in client.list(kind, mesh=mesh))
+    documents = [client.get("Mesh", mesh).document]
+    for kind in ("MeshIdentity", "MeshTrust", "MeshService", "Dataplane", PERMISSION):
+        documents += client.list(kind, mesh=mesh)
+    return View.of(map(decode, documents))
+
+
+def _addition(client: Client, grant: _Grant) -> Put:
+    """Return the write that allows the caller. Raises CommandError if it would overwrite other rules."""
+    matches = [{"spiffeID": {"type": "Exact", "value": spiffe_id}} for spiffe_id in grant.ids]
+    spec: dict[str, Any] = {"rules": [{"default": {"allow": matches}}]}
+    if grant.server:
+        spec["targetRef"] = grant.target
+    version = 0
+    with contextlib.suppress(NotFound):
+        stored = client.get(PERMISSION, grant.name, mesh=grant.mesh)
+        version = stored.version
+        if not _allows_only(stored.document, grant.ids):
+            raise CommandError(
+                f'{PERMISSION} "{grant.name}" exists and has other rules; delete it, or add {grant.ids[0]} with '
+                f"`raftmesh edit meshtrafficpermission {grant.name} --mesh {grant.mesh}`"
+            )
+    inbounds = TargetPermissions(grant.view, grant.mesh, grant.target).inbounds
+    applied = {policy.meta.display_name: policy for policies in inbounds for policy in policies}
+    for name, policy in applied.items():
+        if lists_caller(policy, grant.ids, "deny"):
+            warn(f'{PERMISSION} "{name}" denies {grant.caller}, and takes precedence; edit or delete it')
+    head = {"type": PERMISSION, "mesh": grant.mesh, "name": grant.name, "labels": {ORIGIN: grant.origin}}
+    return Put({**head, "spec": spec}, if_version=version)
+
+
+def _allows_only(document: dict[str, Any], ids: Sequence[str]) -> bool:
+    """Return whether a permission has no rule but for this caller, whose trust domain may have changed since."""
+    policy = item_of(decode(document))
+    suffixes = tuple("/" + spiffe_id.rpartition("/")[2] for spiffe_id in ids)
+    listed = [
+        match["spiffeID"]["value"] for _, match in client_matches(policy, "allow") if match.get("spiffeID")
+    ]
+    rest = without_caller(policy.spec, [spiffe_id for spiffe_id in listed if spiffe_id.endswith(suffixes)])
+    return not rest.get("rules") and not rest.get("from")
+
+
+def _removal(client: Client, grant: _Grant) -> list[Operation]:
+    """Return the writes that remove the caller from the server's own permissions. Raises CommandError."""
+    permissions = TargetPermissions(grant.view, grant.mesh, grant.target)
+    operations: list[Operation] = []
+    afterwards = {resource.name: resource for resource in grant.view.list(PERMISSION, grant.mesh)}
+    for name, resource in list(afterwards.items()):
+        policy = item_of(resource)
+        # A copy from another control plane can only be changed there.
+        if resource.origin not in ("", grant.origin) or not lists_caller(policy, grant.ids, *ALLOWING):
+            continue
+        if name != grant.name and not permissions.is_dedicated(policy):
+            continue
+        stored = client.get(PERMISSION, name, mesh=grant.mesh)
+        spec = without_caller(stored.document["spec"], grant.ids)
+        if spec == stored.document["spec"]:
+            continue
+        if spec["rules"]:
+            document = {**stored.document, "spec": spec}
+            operations.append(Put(document, if_version=stored.version))
+            afterwards[name] = decode(document)
+        else:
+            operations.append(Delete(PERMISSION, grant.mesh, name, stored.version))
+            del afterwards[name]
+    wider = set()
+    for policies in permissions.inbounds:
+        kept = [
+            item_of(afterwards[policy.meta.name]) for policy in policies if policy.meta.name in afterwards
+        ]
+        wider |= {f'"{policy.meta.display_name}"' for policy in admitting(kept, grant.ids)}
+    call = f"{grant.caller} call {grant.server or 'other services'}"
+    still_allowed = (
+        f"{PERMISSION} {', '.join(sorted(wider))} still lets {call}; "
+        "edit or delete it at the control plane where it was written"
+    )
+    if not operations:
+        raise CommandError(
+            "nothing was removed: " + (still_allowed if wider else f"no {PERMISSION} lets {call}")
+        )
+    if wider:
+        warn(still_allowed)
+    return operations
+
+
+def _write(client: Client, operations: Sequence[Operation], safeguards: Safeguards, reason: str) -> Written:
+    # Only a MeshSubset can select a service by its tags, so the advice to use labels cannot be followed.
+    planned = check_write(client, operations, {}, yes=safeguards.yes, expected=[DEPRECATED_SUBSET])
+    return safeguards.transact(client, operations, planned, reason)

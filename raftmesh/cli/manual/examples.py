@@ -116,6 +116,8 @@ readmit expired-tokens  # after machines were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have
+mesh allow api --to web  # let one more service of this zone call web
+mesh allow api --to web --remove  # take that permission away
 mesh allow web@west --to backend  # let a service of another zone call one of this zone
 mesh rotate-ca --mesh shop  # replace its CA without a failed request
 mesh rollout follow --mesh shop  # watch a rotation after its terminal was closed
