@@ -31,8 +31,8 @@ from cp.auth.tokens import (
     signed_with_newest,
     verify,
 )
-from cp.proxies.lifecycle.presence import belongs_to_proxy, insight_key
 from mesh.admission.zone_naming import in_named_zone
+from mesh.proxies.insights import belongs_to_proxy, insight_key
 from mesh.proxies.serving import has_deregistered
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES, JOINED_NAME

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from cp.auth.proxy_binding import describe
 from cp.enrollment.join_tokens import name_suffix
-from cp.proxies.lifecycle.presence import proxy_key
 from cp.runtime.reconciliation.controller import Context, Controller, own_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.proxies.credential import credential_in
+from mesh.proxies.insights import proxy_key
 from mesh.records import JOINED_NAME
 from mesh.resource import ResourceKey
 from mesh.transactions import put_of, require_unchanged

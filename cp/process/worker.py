@@ -47,6 +47,7 @@ from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.loading.learned_destinations import DestinationLearner
 from cp.proxies.server.server import Proxies, ReportSinks
+from cp.restore.holds import Holds
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Controller, Environment, Placement, discover
@@ -379,6 +380,7 @@ class Worker:
         )
         self._source = source
         self.metrics.registry.register(ProxyCertificates(issuer, self.live.clock.now))
+        holds = Holds(self.live, self.connections, source.certificate_names, source.relearn)
         proxies = Proxies(
             self.config,
             self.store,
@@ -389,13 +391,14 @@ class Worker:
             self.context.instance,
             self.number,
             issuer.issued,
+            holds,
             self.services.get(ReportSinks),
             pods=self.services.get(PodTokens) if self.config.on_kubernetes else None,
         )
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")
         await proxies.start(opened)
-        self.services.add(proxies.holds, Progress(source.when_derived, issuer.is_current))
+        self.services.add(holds, Progress(source.when_derived, issuer.is_current))
         self.services.add(proxies.refusals)
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name

@@ -15,7 +15,6 @@ from functools import partial
 
 from cp.limits import RECONNECT_S, UNRETURNED_S_MAX
 from cp.proxies.lifecycle.connections import Connections
-from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.epoch import epoch_of
 from cp.restore.hold import NewProxy, Phase, RestoreState, RunningProxy, trusts_lost_ca
 from cp.restore.reconnections import HoldReason, ReconnectionTracker, last_held
@@ -25,6 +24,7 @@ from cp.runtime.view.live import LiveView
 from kds import watermarks
 from kds.epochs import revert_count
 from mesh.kinds.observability.insights import HeldChanges
+from mesh.proxies.insights import insight_key
 from mesh.proxies.types import CACHED_EPOCHS, CACHED_WATERMARKS, KIND_OF_TYPE, type_in
 from mesh.records.values import Epoch
 from mesh.resource import ResourceKey

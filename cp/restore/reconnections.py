@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from enum import StrEnum
 
-from cp.proxies.lifecycle.presence import PROXIES, belongs_to_proxy, insight_key, is_open, newest, proxy_key
+from cp.proxies.lifecycle.presence import is_open, newest
 from cp.restore.epoch import epoch_number
 from kds.epochs import current_epoch, first_index
 from mesh.kinds.base import required
@@ -18,6 +18,7 @@ from mesh.kinds.observability.insights import HeldChanges
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.proxies.host_addresses import ip_of
+from mesh.proxies.insights import PROXIES, belongs_to_proxy, insight_key, proxy_key
 from mesh.records import LINK_STATUS, RESTORE_EPOCH
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View

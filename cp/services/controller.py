@@ -11,11 +11,12 @@ import time
 from collections.abc import Awaitable, Iterable
 from functools import partial
 
-from cp.proxies.lifecycle.presence import insight_key, ownership_kept
+from cp.proxies.lifecycle.presence import ownership_kept
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.services.core import Generators
 from cp.services.limits import ROUND_S, ROUND_SLICES
+from mesh.proxies.insights import insight_key
 from mesh.quarantine.substitutes import EffectiveView
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View

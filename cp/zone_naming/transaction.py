@@ -6,12 +6,13 @@ import base64
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from cp.proxies.lifecycle.presence import insight_key, ownership_kept
+from cp.proxies.lifecycle.presence import ownership_kept
 from cp.runtime.reconciliation.reconciler import Writes
 from mesh.admission.labels import ControlPlane, with_envoy_zone
 from mesh.admission.zone_naming import in_named_zone, replace_zone
 from mesh.kinds.security.revoked_instances import revocation_list_name, revoked_instances
 from mesh.kinds.security.secrets import SECRET, SecretSpec
+from mesh.proxies.insights import insight_key
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import ZONE_NAME
 from mesh.records.values import ZoneName

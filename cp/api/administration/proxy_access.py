@@ -23,7 +23,6 @@ from cp.enrollment.join_tokens import join_tokens_for
 from cp.enrollment.readmission import WINDOW_S_MAX, expired_tokens, readmission_record
 from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S
-from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
@@ -45,6 +44,7 @@ from mesh.kinds.security.revoked_instances import (
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.identity import identity_for
+from mesh.proxies.insights import insight_key
 from mesh.registry import KINDS
 from mesh.resource import Resource, is_proxyless
 from mesh.transactions import put_of, require_unchanged

@@ -17,13 +17,13 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from cp.proxies.lifecycle.presence import registered_version
 from cp.runtime.provenance import ACTOR
 from cp.zone_naming.transaction import relabel
 from cp.zones.joining import JOINING, LEAVING
 from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.kinds.security.rollout import RECORD
 from mesh.overview import insight_of
+from mesh.proxies.insights import registered_version
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import GLOBAL_LINK, ISSUED_TOKEN, ZONE_NAME
 from mesh.registry import CREDENTIAL_KINDS, KINDS

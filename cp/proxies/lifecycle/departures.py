@@ -37,23 +37,14 @@ from msgspec.structs import replace
 
 from cp.auth.tokens import ZONE, of_dataplanes, read_revocations
 from cp.proxies.lifecycle.duplicates import reserved_s
-from cp.proxies.lifecycle.presence import (
-    PROXIES,
-    belongs_to_proxy,
-    insight_key,
-    is_open,
-    newest,
-    newest_replaced,
-    proxy_key,
-    reconnect_s,
-    slot_of,
-)
+from cp.proxies.lifecycle.presence import is_open, newest, newest_replaced, reconnect_s, slot_of
 from cp.proxies.lifecycle.served_proxies import disconnect_writes
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.admission.zone_naming import current_name
 from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import credential_in
+from mesh.proxies.insights import PROXIES, belongs_to_proxy, insight_key, proxy_key
 from mesh.proxies.serving import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.proxies.unreachable import TOGETHER_MS, Hold, unreachable_proxies

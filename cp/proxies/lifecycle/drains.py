@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
-from cp.proxies.lifecycle.presence import insight_key, newest, registered_version
+from cp.proxies.lifecycle.presence import newest
 from cp.runtime.provenance import request_id
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
@@ -20,6 +20,7 @@ from cp.runtime.view.live import LiveView
 from mesh.features import Feature
 from mesh.kinds.observability.insights import Drain
 from mesh.kinds.proxies.pods import is_pod
+from mesh.proxies.insights import insight_key, registered_version
 from mesh.proxies.serving import closed_ports_in, takes_traffic
 from mesh.records import DRAINED
 from mesh.records.values import DrainedInstance

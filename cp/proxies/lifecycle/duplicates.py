@@ -18,10 +18,11 @@ from datetime import datetime
 from enum import Enum, auto
 
 from cp.proxies.lifecycle.node_identity import NodeIdentity
-from cp.proxies.lifecycle.presence import belongs_to_proxy, insight_key, is_open, newest
+from cp.proxies.lifecycle.presence import is_open, newest
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DisplacedRun
 from mesh.kinds.proxies.addresses import is_loopback
 from mesh.kinds.proxies.pods import is_pod
+from mesh.proxies.insights import belongs_to_proxy, insight_key
 from mesh.proxies.serving import has_deregistered
 from mesh.resource import Resource
 from mesh.view import View

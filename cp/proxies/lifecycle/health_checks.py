@@ -12,13 +12,14 @@ from typing import Any
 from cp.proxies.lifecycle.duplicates import duplicate_address, duplicate_refusal
 from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
 from cp.proxies.lifecycle.node_identity import NodeIdentity, proxy_of, run_id_in
-from cp.proxies.lifecycle.presence import insight_key, newest
+from cp.proxies.lifecycle.presence import newest
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.proxies import Hds
 from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.naming import admin_name, draining_name
 from mesh.proxies.host_addresses import at_ips
+from mesh.proxies.insights import insight_key
 from mesh.proxies.service_checks import service_checks
 from mesh.records import HOST_ADDRESS
 from mesh.resource import ResourceKey

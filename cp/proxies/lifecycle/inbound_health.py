@@ -23,11 +23,12 @@ from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
-from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced, ownership_kept
+from cp.proxies.lifecycle.presence import newest, newest_replaced, ownership_kept
 from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from mesh.documents.codec import encode_value
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.pods import is_pod
+from mesh.proxies.insights import insight_key
 from mesh.proxies.service_checks import with_results
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View

@@ -4,12 +4,6 @@ A *subscription* of an insight records one stream: which control plane served it
 shows whether the proxy is connected. Its ID, such as `cp-1/0/9f86d081`, begins with the *slot* that served it: a
 replica's node ID and a worker's number. Only one process at a time has a slot, so the current one knows which of the
 slot's streams are open, and which remain from an earlier process.
-
-The insight's `registered_version` is the version of the Dataplane that the proxy's registration wrote. While the
-Dataplane has that version, it *belongs to its proxy*, and is deleted with it. If a user writes the Dataplane, it gets
-another version, and belongs to the user. A registration writes both records in one transaction, whose index is not
-known in advance. So it writes 0, which means "the version of this insight", and the next write of the insight replaces
-that with the number.
 """
 
 from __future__ import annotations
@@ -30,16 +24,14 @@ from mesh.kinds.observability.insights import (
     RejectedResource,
     ZoneProxyInsight,
 )
-from mesh.proxies.types import INSIGHT_OF_KIND
-from mesh.resource import Resource, ResourceKey
+from mesh.proxies.insights import THIS_VERSION, belongs_to_proxy, registered_version
+from mesh.resource import Resource
 from raftstore.types import Key, Precondition, Put, VersionIs, Write
 from xds.protocol.status import StreamStatus, TypeStatus
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE
 
 Insight = TypeVar("Insight", DataplaneInsight, ZoneProxyInsight)
 
-# The kind of proxy that each kind of insight describes.
-PROXIES = {insight: proxy for proxy, insight in INSIGHT_OF_KIND.items()}
 
 # Rejected resources in an insight are replicated, so their number and messages are limited. The worker that serves
 # the stream has all of them, with the complete messages of Envoy (`GET /xds/streams`).
@@ -47,21 +39,9 @@ REJECTIONS_MAX = 20
 REASON_CHARS_MAX = 1_000
 
 SUBSCRIPTIONS_KEPT = 2  # Kuma's metrics.dataplane.subscriptionLimit
-# As `registered_version`: the Dataplane was written in the same transaction as the insight, and has the same version.
-THIS_VERSION = 0
 # Envoy under our runner detects a failed replica within 8 s by its pings, and pauses for up to 4 s between attempts.
 # A proxy that needs longer is unreachable until it is back, which costs its callers nothing.
 RECONNECT_S = 10.0
-
-
-def insight_key(proxy: ResourceKey) -> ResourceKey:
-    """Return the key of a proxy's insight."""
-    return ResourceKey(INSIGHT_OF_KIND[proxy.kind], proxy.mesh, proxy.name)
-
-
-def proxy_key(insight: ResourceKey) -> ResourceKey:
-    """Return the key of the proxy that an insight is about."""
-    return ResourceKey(PROXIES[insight.kind], insight.mesh, insight.name)
 
 
 # --- slots ---------------------------------------------------------------------------------
@@ -178,13 +158,6 @@ def reconnect_s(proxies: int, admitted_per_s: float) -> float:
 # --- ownership of a Dataplane --------------------------------------------------------------
 
 
-def registered_version(insight: Resource | None) -> int | None:
-    """Return the Dataplane version that the proxy's registration wrote; None if the proxy did not register it."""
-    if insight is None or insight.spec.registered_version is None:
-        return None
-    return int(insight.spec.registered_version) or insight.version
-
-
 def version_kept(insight: Resource | None, proxy: Resource) -> int | None:
     """Return the `registered_version` to record when a proxy sends a Dataplane that is already stored.
 
@@ -193,11 +166,6 @@ def version_kept(insight: Resource | None, proxy: Resource) -> int | None:
     last = newest(insight)
     is_old = last is not None and slot_of(last) == ("", 0)
     return proxy.version if is_old else registered_version(insight)
-
-
-def belongs_to_proxy(proxy: Resource, insight: Resource | None) -> bool:
-    """Return whether a Dataplane is deleted with its proxy: nobody has written it since the proxy registered it."""
-    return registered_version(insight) == proxy.version
 
 
 def ownership_kept(

@@ -43,22 +43,16 @@ from cp.proxies.lifecycle.duplicates import (
 from cp.proxies.lifecycle.listening import Listening, continue_subscription, with_listening
 from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import (
-    PROXIES,
-    THIS_VERSION,
     Insight,
     Slot,
-    belongs_to_proxy,
-    insight_key,
     is_open,
     newest,
     newest_replaced,
-    proxy_key,
     reconnect_s,
     record_certificate,
     record_connect,
     record_disconnect,
     record_status,
-    registered_version,
     same_status,
     version_kept,
 )
@@ -75,6 +69,14 @@ from mesh.kinds.observability.insights import (
 from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.naming import kri_of
 from mesh.proxies.identity import identity_for, is_in_use
+from mesh.proxies.insights import (
+    PROXIES,
+    THIS_VERSION,
+    belongs_to_proxy,
+    insight_key,
+    proxy_key,
+    registered_version,
+)
 from mesh.proxies.serving import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS

@@ -6,9 +6,9 @@ those that other workers write at the same moment can exceed the limit.
 
 from __future__ import annotations
 
-from cp.proxies.lifecycle.presence import insight_key, proxy_key
 from cp.proxies.lifecycle.served_proxies import Registration
 from mesh.proxies.credential import credential_in
+from mesh.proxies.insights import insight_key, proxy_key
 from mesh.reader import Reader
 from xds.config_source import StreamRefused
 

@@ -25,7 +25,7 @@ from cp.limits import INDEX_WAIT_S
 from cp.proxies.lifecycle.drains import change_drain
 from cp.proxies.lifecycle.instance_reports import InstanceReport, newer_status, watched_applications
 from cp.proxies.lifecycle.node_identity import key_of
-from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced
+from cp.proxies.lifecycle.presence import newest, newest_replaced
 from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
@@ -37,6 +37,7 @@ from mesh.kinds.observability.insights import (
     DiscoverySubscription,
     host_conditions,
 )
+from mesh.proxies.insights import insight_key
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
 from raftmesh_api.drains import DrainRequest

@@ -31,7 +31,6 @@ from cp.proxies.server.stream_authorization import BootstrapAdmission, TokenAdmi
 from cp.proxies.server.token_renewal import TokenRenewal
 from cp.proxies.server.token_watch import ProxyTokens
 from cp.proxies.server.xds_metrics import XdsMetrics
-from cp.restore.holds import Holds
 from cp.runtime.audit import RefusalLog
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import wall_time
@@ -48,6 +47,7 @@ from xds.server import stat_reports
 from xds.server.ads_server import AdsServer, Method
 from xds.server.idle import IdleQueue
 from xds.server.load_reports import LoadSink
+from xds.server.stream import Observer
 from xds.server.stream_admission import Admission, Peer, RateLimiter
 
 MoreMethods = Callable[[stat_reports.Authenticate, WatchToken], Mapping[str, Method]]
@@ -65,6 +65,13 @@ class TrafficSink(stat_reports.StatSink, LoadSink, Protocol):
 
     def stats_interval_s(self) -> float:
         """Return how often a proxy that starts now sends statistics; 0 while it must send load reports."""
+
+
+class HeldStreams(Observer, Protocol):
+    """Withholds xDS updates from proxies after a restore (cp/restore/holds.py)."""
+
+    def __len__(self) -> int:
+        """Return the number of streams on which updates are being withheld."""
 
 
 @dataclass(frozen=True)
@@ -94,6 +101,7 @@ class Proxies:
         instance: str,
         number: int,
         issued: CertificateOf,
+        holds: HeldStreams,
         sinks: ReportSinks = ReportSinks(),
         pods: PodTokens | None = None,
     ) -> None:
@@ -125,8 +133,7 @@ class Proxies:
         self._idle = IdleQueue()
         limiter = RateLimiter(streams.admission_per_second, streams.admission_burst, idle=self._idle)
         self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
-        self.holds = Holds(live, connections, source.certificate_names, source.relearn)
-        self._publish(metrics, limiter)
+        self._publish(metrics, limiter, holds)
         self._background = metrics.background_tasks()
         hds = config.dp_server.hds
         self._health = HealthChecks(hds, store, live) if hds.enabled else None
@@ -137,7 +144,7 @@ class Proxies:
         self._ads = AdsServer(
             source,
             self._stream_admission(limiter),
-            [connections, self.holds, XdsMetrics(metrics, connections), self._tokens, listening],
+            [connections, holds, XdsMetrics(metrics, connections), self._tokens, listening],
             control_plane=instance,
             drain_rate=streams.drain_per_second,
             health=self._health,
@@ -165,7 +172,7 @@ class Proxies:
         reports = stat_reports.StatReports(self._admission.admit_call, traffic, FIRST_REQUEST_TIMEOUT_S)
         return {stat_reports.METHOD: reports.serve, **more(self._admission.admit_call, self._tokens.watching)}
 
-    def _publish(self, metrics: Metrics, limiter: RateLimiter) -> None:
+    def _publish(self, metrics: Metrics, limiter: RateLimiter, holds: HeldStreams) -> None:
         metrics.gauge("xds_streams_waiting", "Streams that wait for admission.", lambda: len(limiter))
         metrics.gauge(
             "xds_streams_sent_away",
@@ -180,7 +187,7 @@ class Proxies:
         metrics.gauge(
             "xds_proxies_held",
             "Proxies that keep their configuration after a restore, or wait for their first one.",
-            lambda: len(self.holds),
+            lambda: len(holds),
         )
 
     async def start(self, listening: socket.socket) -> None:

@@ -42,7 +42,7 @@ from cp.auth.tokens import (
     unverified_claims,
 )
 from cp.proxies.lifecycle.node_identity import NodeIdentity, key_of, proxy_of
-from cp.proxies.lifecycle.presence import insight_key, version_kept
+from cp.proxies.lifecycle.presence import version_kept
 from cp.proxies.lifecycle.registration import is_stored
 from cp.proxies.lifecycle.reported_admin import is_loopback
 from cp.runtime.audit import RefusalLog
@@ -55,6 +55,7 @@ from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.pods import claims_of_pods, is_pod
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
+from mesh.proxies.insights import insight_key
 from mesh.proxies.local_addresses import local_addresses
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
 from mesh.resource import CREDENTIAL, Resource

@@ -22,13 +22,13 @@ from cp.auth.issued.renewals import RECORD_S, record_renewal
 from cp.auth.renewal import NotRenewable, Renewal, refusal_reason, renew
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
-from cp.proxies.lifecycle.presence import insight_key, registered_version
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from dp.control_plane import RENEWAL_FEATURE
 from mesh.documents.codec import encode_value
 from mesh.proxies.credential import Credential, credential_in
+from mesh.proxies.insights import insight_key, registered_version
 from mesh.proxies.types import KIND_OF_TYPE
 from mesh.resource import CREDENTIAL, Resource, ResourceKey
 from raftstore.errors import StoreError

@@ -324,7 +324,7 @@ class DataplaneInsight(Model):
     mtls: MtlsInsight | None = field(default=None, name="mTLS")
     metadata: dict[str, Any] | None = None
     open_telemetry: dict[str, Any] | None = None
-    registered_version: int | None = None  # see cp/proxies/lifecycle/presence.py
+    registered_version: int | None = None  # see mesh/proxies/insights.py
     drain: Drain | None = None  # see cp/proxies/lifecycle/drains.py
 
     @property

@@ -25,7 +25,7 @@ from cp.auth import tokens
 from cp.proxies.lifecycle import removal
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.node_identity import proxy_of
-from cp.proxies.lifecycle.presence import insight_key, is_open, newest
+from cp.proxies.lifecycle.presence import is_open, newest
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.served_proxies import Report
 from cp.runtime.metrics import Metrics
@@ -36,6 +36,7 @@ from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from mesh.kinds.observability.insights import DiscoveryServiceStats, DiscoverySubscriptionStatus
+from mesh.proxies.insights import insight_key
 from mesh.resource import Resource, ResourceKey
 from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.port import Member, Status

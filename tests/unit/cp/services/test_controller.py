@@ -11,12 +11,12 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.reconciliation.leadership import POLL_S
 from cp.runtime.view.live import LiveView
 from cp.services.controller import CONTROLLER
 from cp.services.limits import ROUND_S
+from mesh.proxies.insights import THIS_VERSION, belongs_to_proxy
 from mesh.resource import Resource
 from raftstore.errors import Unavailable
 from raftstore.port import Status

@@ -6,11 +6,11 @@ from dataclasses import replace
 from typing import Any
 
 from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
-from cp.proxies.lifecycle.presence import belongs_to_proxy
 from cp.runtime.reconciliation.reconciler import Attempt
 from mesh.documents.codec import decode, decode_value
 from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription
 from mesh.kinds.proxies.pods import POD_UID
+from mesh.proxies.insights import belongs_to_proxy
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Put, Write

@@ -7,8 +7,6 @@ from msgspec.structs import replace
 
 from cp.proxies.lifecycle.presence import (
     SUBSCRIPTIONS_KEPT,
-    THIS_VERSION,
-    belongs_to_proxy,
     record_certificate,
     record_connect,
     record_disconnect,
@@ -17,6 +15,7 @@ from cp.proxies.lifecycle.presence import (
 )
 from mesh.documents.codec import decode
 from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription, MtlsInsight
+from mesh.proxies.insights import THIS_VERSION, belongs_to_proxy
 from mesh.resource import Resource
 
 

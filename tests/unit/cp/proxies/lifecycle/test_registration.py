@@ -12,11 +12,12 @@ import pytest
 from chaos.memory.admission import admit_all
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplanes, sign
-from cp.proxies.lifecycle.presence import RECONNECT_S, belongs_to_proxy
+from cp.proxies.lifecycle.presence import RECONNECT_S
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.runtime.settings.proxies import UnreachableProxies
 from mesh.documents.codec import to_document
+from mesh.proxies.insights import belongs_to_proxy
 from mesh.proxies.self_registration import FOR_PROXY
 from raftstore.types import Op
 from tests.support.cp.proxies.world import OPERATOR, Client, World, document, node

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
 from cp.proxies.server.token_renewal import _with_credential, _with_expiry
 from mesh.documents.codec import decode_value
 from mesh.kinds.observability.insights import DataplaneInsight
 from mesh.proxies.credential import credential_in
+from mesh.proxies.insights import THIS_VERSION, belongs_to_proxy
 from mesh.resource import Resource
 from raftstore.types import Put
 
