@@ -133,7 +133,7 @@ def _bind_administrators(reader: Reader, now_s: float) -> list[dict[str, Any]]:
 
 
 def _wait_for_keys(reader: Reader, now_s: float) -> list[dict[str, Any]]:
-    raise RetryLater("the leader has yet to read the keys that Kubernetes Secrets keep")
+    raise RetryLater("the leader has not read the keys from the Kubernetes Secrets yet")
 
 
 def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:

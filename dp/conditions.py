@@ -35,8 +35,8 @@ CALM_S: Final = 45.0
 _DUTY_CYCLE: Final = 0.01
 _PROC: Final = Path("/proc")
 _RULES_LOST: Final = (
-    "another program, such as a firewall, has removed the rules, so traffic bypasses the proxy and mTLS; "
-    f"run {INSTALL} again, or use `raftmesh dp install`, which restores them by itself"
+    "another program, such as a firewall, has removed the redirection rules, so traffic bypasses the proxy "
+    f"and mTLS; run {INSTALL} again, or use `raftmesh dp install`, which restores them automatically"
 )
 
 
@@ -64,7 +64,7 @@ class HostMonitor:
         longest_pause_s = max(later - earlier for earlier, later in itertools.pairwise(times))
         self._calm_at = now + max(CALM_S, 2 * longest_pause_s)
         how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
-        self._crash_loop = f"Envoy {how}; it has ended {len(times)} times in {now - times[0]:.0f} s"
+        self._crash_loop = f"Envoy {how}; it has exited {len(times)} times in {now - times[0]:.0f} s"
         if status == -signal.SIGKILL:
             self._crash_loop += ", perhaps for lack of memory"
 
@@ -141,7 +141,7 @@ def check_local_ports(proc: Path = _PROC) -> str:
                 used[address, remote] += first <= int(port, 16) <= last
     for (_, remote), count in used.most_common(1):
         if count >= EXHAUSTED_SHARE * size:
-            return f"connections to port {int(remote.partition(':')[2], 16)} use all {size} of them"
+            return f"connections to port {int(remote.partition(':')[2], 16)} use all {size} local ports"
     return ""
 
 

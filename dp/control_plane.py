@@ -300,7 +300,7 @@ async def _from_any(
             raise BadInput(_unverified(errors, options))
         if all(isinstance(failure, _WrongPort) or _speaks_no_tls(failure) for failure in errors.values()):
             raise BadInput(
-                f"--cp-address: {', '.join(errors)} is not the port for proxies; use dpServer.port (5678 by default)"
+                f"--cp-address: {', '.join(errors)} is not the data-plane port; use dpServer.port (5678 by default)"
             )
         refused = any(isinstance(failure, _TokenRefused) for failure in errors.values())
         if refused and clock() - started >= options.refusals_s:

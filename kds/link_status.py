@@ -40,7 +40,10 @@ def newly_held(before: LinkStatus, link: LinkStatus) -> str:
     if {summary.kind for summary in held} <= {summary.kind for summary in known}:
         return ""
     kinds = ", ".join(f"{count_of((summary,))} {summary.kind}" for summary in held)
-    return f"the link of {link.zone} holds differences ({kinds}); see `raftmesh zone status {link.zone}`"
+    return (
+        f"zone {link.zone} has held changes that await confirmation ({kinds}); see `raftmesh zone status "
+        f"{link.zone}`"
+    )
 
 
 def urgent(link: LinkStatus) -> tuple[object, ...]:

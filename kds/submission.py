@@ -46,7 +46,9 @@ async def submit(txn: Txn, store: Store, *, pause_s_max: float = PAUSE_S_MAX) ->
                 pause_s = max(pause_s, error.retry_after_s)
             if str(error) != reported:
                 reported = str(error)
-                log.info("%s: waiting for the log: %s", txn.cause or txn.actor, reported)
+                log.info(
+                    "%s: cannot write to the Raft log yet, retrying: %s", txn.cause or txn.actor, reported
+                )
             await asyncio.sleep(pause_s)
 
 
@@ -54,5 +56,5 @@ async def submit_and_wait(txn: Txn, store: Store, live: LiveViews) -> Outcome:
     """Like `submit`, but return only once the view includes the transaction."""
     outcome = await submit(txn, store)
     while not await live.wait_for(outcome.index, VIEW_WAIT_S):
-        log.info("waiting for index %d of the store's feed", outcome.index)
+        log.info("waiting for this worker to reach log index %d", outcome.index)
     return outcome

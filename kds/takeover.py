@@ -97,10 +97,10 @@ def why_refused(reader: Reader, zone: str) -> str:
     if takeover is None or takeover.state == "confirmed":
         return ""
     return (
-        f"zone {zone} {takeover.found}, and this Global has not taken it over. Nothing is sent, because the zone would "
-        "delete or replace its meshes, CAs and policies. Copy them here first: `raftmesh migrate kuma --global` for "
-        "Kuma, `raftmesh zone join` for raftmesh, or restore a backup. To connect the zone to this Global as it is, "
-        f"run `raftmesh confirm zone/{zone}`"
+        f"zone {zone} {takeover.found}, and this Global has not taken it over. Syncing would delete or "
+        "replace the zone's meshes, CAs and policies. Copy them here first (`raftmesh docs "
+        "operations/zones#zones-that-already-have-meshes`), or accept that with `raftmesh confirm "
+        f"zone/{zone}`"
     )
 
 

@@ -60,13 +60,13 @@ def _to_api_clients(config: Config) -> Iterator[Grant]:
         what = "read and write everything except secrets, roles and tokens (apiServer.authn.openToNetwork is true)"
         yield Grant("every client", what, is_risky=True)
     else:
-        what = "only use /, /healthy, /ready, the page of the GUI, and join tokens"
+        what = "only use /, /healthy, /ready, the web UI's static files, and join tokens"
         yield Grant("clients without a token or client certificate", what)
     if authn.oidc.issuer:
         yield Grant("people in apiServer.authn.oidc.mappings", f"log in at {authn.oidc.issuer}")
     if authn.localhost_is_admin:
         what = "do everything on the HTTP port (apiServer.authn.localhostIsAdmin is true)"
-        yield Grant("every user, proxy and tunnel on the replica's machine", what)
+        yield Grant("every user, proxy and tunnel on the replica's host", what)
 
 
 def _to_proxies(config: Config) -> Iterator[Grant]:

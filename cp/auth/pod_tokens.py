@@ -153,8 +153,8 @@ def not_found(key: ResourceKey) -> StreamRefused:
     where = f" in mesh {key.mesh!r}" if key.mesh else ""
     return StreamRefused(
         "NOT_FOUND",
-        f"{key.kind} {key.name!r}: the token's pod has none{where}; the pod is gone, or not known yet, or its Events "
-        "say why",
+        f"{key.kind} {key.name!r}: does not exist for the token's pod{where}; the pod may be deleted or not "
+        "yet known; see its Events",
     )
 
 
@@ -296,7 +296,7 @@ class PodTokens:
 
     async def _require_review(self, token: str, claimed: PodToken) -> None:
         if not await self._passes_review(token, claimed, _Signature.UNKNOWN):
-            raise StreamRefused("UNAVAILABLE", "the API server of Kubernetes did not review the token; retry")
+            raise StreamRefused("UNAVAILABLE", "the Kubernetes API server did not review the token; retry")
 
     async def _passes_review(self, token: str, claimed: PodToken, signature: _Signature) -> bool:
         """Return True if a TokenReview accepts the token, and False if the review was skipped or got no response.
@@ -340,7 +340,8 @@ class PodTokens:
         except (ConnectionError, TimeoutError) as error:
             if clock() >= self._paused_until:
                 log.warning(
-                    "a pod's token was not reviewed, so its signature decides: %s", str(error) or "timed out"
+                    "the TokenReview of a pod's token failed, so only its signature is verified: %s",
+                    str(error) or "timed out",
                 )
             self._paused_until = clock() + PAUSE_S
             return False
@@ -355,9 +356,7 @@ class PodTokens:
 def refusal_in(status: Mapping[str, Any], claimed: PodToken, audiences: tuple[str, ...]) -> str:
     """Return why a TokenReview does not confirm a token's service account, pod and audiences, or "" if it does."""
     if not status.get("authenticated"):
-        return (
-            f"the API server of Kubernetes refuses the token: {status.get('error') or 'it is unknown':.300}"
-        )
+        return f"the Kubernetes API server rejects the token: {status.get('error') or 'it is unknown':.300}"
     user = status.get("user") or {}
     extra = user.get("extra") or {}
     reviewed = user.get("username"), extra.get(_EXTRA + "pod-name"), extra.get(_EXTRA + "pod-uid")
@@ -366,7 +365,7 @@ def refusal_in(status: Mapping[str, Any], claimed: PodToken, audiences: tuple[st
     # An authenticator that ignores audiences accepts the token without returning them.
     has_audiences = set(audiences) <= set(status.get("audiences") or ())
     if not (is_same_pod and has_audiences):
-        return "the API server of Kubernetes does not know the token as that of this pod"
+        return "the Kubernetes API server does not confirm that the token belongs to this pod"
     return ""
 
 

@@ -73,7 +73,7 @@ def held_removals(config: Config, view: View) -> Iterator[HeldChange]:
         yield HeldChange(
             id=change_id,
             reason="unreachable",
-            message="these proxies are unreachable, but may still serve requests; check that their machines are gone",
+            message="these proxies are unreachable, but may still serve requests; check that their hosts are gone",
             diff=tuple(lines[:NAMES_MAX]),
             omitted=len(lines[NAMES_MAX:]),
             digest=hashlib.blake2b("\n".join(lines).encode(), digest_size=8).hexdigest(),

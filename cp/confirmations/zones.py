@@ -112,7 +112,8 @@ def _takeover(view: View, zone: str) -> HeldChange:
     return HeldChange(
         id=f"zone/{zone}/takeover",
         reason="takeover",
-        message=why_waiting(view, zone) or f"zone {zone} would be served, whatever meshes it has",
+        message=why_waiting(view, zone)
+        or f"zone {zone} would be synced with Global, even if it has meshes of its own",
         diff=(
             f"+ the zone connects {'without' if permissions.without_token else 'with'} a token, from {networks}",
             f"~ the meshes here ({meshes or 'none'}) replace those of the same name, with their mTLS settings",

@@ -137,7 +137,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     is_free = holder is None or revocations.covers(_claims(join, name, holder, now_s))
     if holder is not None and is_own and holder.join == own["jti"]:
         if is_free:
-            raise InvalidToken("the token that this machine got with the join token is revoked")
+            raise InvalidToken("the token that this host got with the join token is revoked")
         return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), None)
     uses = JOIN_TOKEN_USES.get(reader, own["jti"]) or JoinTokenUses(own["exp"], 0)
     if uses.count >= join.uses:
@@ -196,8 +196,8 @@ def _check_name_is_free(reader: Reader, dataplane: Resource, holder: JoinedName 
     # A holder that has not registered yet is still starting.
     if holder is not None and holder.services != sorted(services):
         raise CannotEnroll(
-            f"another machine has joined as {name!r}; choose another name, or free this one with "
-            f"`raftmesh revoke dataplane-token --name {name} -m {mesh}`"
+            f"another host has joined as {name!r}; choose another name, or free this one with `raftmesh "
+            f"revoke dataplane-token --name {name} -m {mesh}`"
         )
     stored = reader.get(*dataplane.key)
     if stored is not None and not (
@@ -240,7 +240,7 @@ def claim_use(
     if uses.count >= limit:
         raise CannotEnroll(f"the join token has reached its limit of uses ({limit}); create another one")
     if holder is not None and not is_vacant:
-        raise CannotEnroll(f"another machine has already used the join token as {name!r}; create another one")
+        raise CannotEnroll(f"another host has already used the join token as {name!r}; create another one")
     records = (
         _use_record(claims, name, secret, is_pending=is_pending),
         JOIN_TOKEN_USES.resource(JoinTokenUses(claims["exp"], uses.count + 1, limit), token_id),

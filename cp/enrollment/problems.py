@@ -108,5 +108,5 @@ def _of_refusal(reader: Reader, refusal: Refusal, zone: str) -> Diagnostic:
     if is_name_proven(refusal, reader):
         return diagnostic(code, (*refusal.proxy, zone), "is refused by the control plane", detail)
     subject = ("Mesh", mesh, mesh, "") if mesh else ("Zone", "", zone, zone)
-    client = f"a machine that claims the name {name!r}" if name else "a new machine"
+    client = f"a host that claims the name {name!r}" if name else "a new machine"
     return diagnostic(code, subject, f"has refused {client}", detail)

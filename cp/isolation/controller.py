@@ -107,7 +107,7 @@ class FailureController(Collector):
         try:
             return await self._reconcile()
         except StoreError as error:
-            log.warning("a record about a failed resource is not written yet: %s", error)
+            log.warning("cannot record a resource's failure or quarantine yet, retrying: %s", error)
             await asyncio.sleep(RETRY_S)
             return now
 

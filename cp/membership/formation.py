@@ -96,10 +96,13 @@ class Formation:
             return _choose_member(members)
         if failures:
             reasons = ", ".join(f"{address} ({reason})" for address, reason in sorted(failures.items()))
-            return Wait(f"a cluster may exist at {reasons}; start those hosts, or remove them from the name")
+            return Wait(
+                f"a cluster may exist at {reasons}; start those hosts, or remove them from the DNS record"
+            )
         if self._has_seen_cluster:
             return Wait(
-                "the name no longer leads to its cluster; restore that, or restart all hosts to found a new one"
+                "the DNS name no longer resolves to its cluster; restore the DNS record, or restart all "
+                "hosts to bootstrap a new cluster"
             )
         return self._agree(states.values())
 
@@ -108,15 +111,19 @@ class Formation:
         # A host may have several addresses.
         hosts = tuple(sorted({state.host_id for state in states}))
         if own_id not in hosts:
-            return Wait("there is no cluster yet, and the name does not list this host; add its address")
+            return Wait(
+                "there is no cluster yet, and the DNS record does not list this host; add its address"
+            )
         if len(hosts) < FOUNDERS_MIN:
-            return Wait(f"a new cluster needs {FOUNDERS_MIN} empty hosts, and the name lists {len(hosts)}")
+            return Wait(
+                f"a new cluster needs {FOUNDERS_MIN} empty hosts, and the DNS record lists {len(hosts)}"
+            )
         self.state = HostState(own_id, hosts)
         if any(state.empty_hosts != hosts for state in states):
             return Wait(
-                f"all {len(hosts)} hosts are empty, but they have yet to find each other; see their logs"
+                f"all {len(hosts)} hosts are empty, but they have not all discovered each other yet; see their logs"
             )
-        return Found(hosts) if own_id == hosts[0] else Wait("another host is founding the cluster")
+        return Found(hosts) if own_id == hosts[0] else Wait("another host is bootstrapping the cluster")
 
 
 def _choose_member(members: Mapping[str, HostState]) -> Join | Wait:
@@ -124,7 +131,7 @@ def _choose_member(members: Mapping[str, HostState]) -> Join | Wait:
         # After a recovery of the quorum, two clusters have one CA.
         is_split = state.has_quorum and other.has_quorum and state.host_id not in other.members
         if is_split or state.ca_id != other.ca_id:
-            remedy = "stop the former one, or remove it from the name"
+            remedy = "stop the old cluster, or remove it from the DNS record"
             return Wait(f"{address} and {other_address} belong to different clusters; {remedy}")
     for address, state in members.items():
         if state.has_quorum:

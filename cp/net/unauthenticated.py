@@ -55,9 +55,9 @@ class UnauthenticatedConnections:
         network = network_of(address)
         of_network = [key for key, connection in self._open.items() if connection.network == network]
         if len(of_network) >= CONNECTIONS_PER_ADDRESS_MAX:
-            self._close(of_network[0], "its address has too many such connections")
+            self._close(of_network[0], "its address has too many unauthenticated connections")
         elif len(self._open) >= CONNECTIONS_MAX:
-            self._close(next(iter(self._open)), "there are too many such connections")
+            self._close(next(iter(self._open)), "there are too many unauthenticated connections")
         reason = f"it has been open for {ADMISSION_S_MAX:g} s"
         timer = asyncio.get_running_loop().call_later(ADMISSION_S_MAX, self._close, name, reason)
         self._open[name] = _Connection(network, admit, close, timer)

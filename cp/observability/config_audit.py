@@ -49,10 +49,14 @@ class Auditor:
         self._turns: Iterator[Connection] = iter(())
         registry = metrics.registry
         self._checks = Counter(
-            "xds_consistency_checks", "Proxies derived from scratch to compare.", registry=registry
+            "xds_consistency_checks",
+            "Consistency checks that regenerated a proxy's configuration from scratch.",
+            registry=registry,
         )
         self._differences = Counter(
-            "xds_consistency_differences", "Resources that were not what they should be.", registry=registry
+            "xds_consistency_differences",
+            "xDS resources that differed from the regenerated ones in a consistency check.",
+            registry=registry,
         )
 
     async def run(self) -> None:

@@ -271,7 +271,7 @@ class Worker:
         with pause_collection():
             is_complete = await self.live.wait_for(0, LOADING_S)
         while not is_complete:
-            log.info("view: waiting for the feed of the store")
+            log.info("view: waiting for the store's first snapshot")
             is_complete = await self.live.wait_for(0, 10.0)
         log.info("view: complete at index %d with %d resources", self.live.index, len(self.live.view))
 

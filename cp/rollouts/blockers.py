@@ -193,7 +193,10 @@ def _tied_to_mesh_ca(state: MeshState) -> Iterator[str]:
         and mesh.enabled_ca.mode == "PERMISSIVE"
         and not allows_plain_text(state.view, state.mesh)
     ):
-        yield "the mode PERMISSIVE ends with mtls; apply a MeshTLS with the mode Permissive, or change to STRICT"
+        yield (
+            "removing Mesh.mtls also removes its mode PERMISSIVE; apply a MeshTLS with the mode Permissive, "
+            "or change to STRICT"
+        )
 
 
 def _has_egress(state: MeshState) -> bool:

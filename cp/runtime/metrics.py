@@ -31,14 +31,23 @@ _SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0
 _LINKS = (
     ("zone_link_connected", "Whether the link between a zone and Global is connected."),
     ("zone_link_lag_events", "Events that the other side of a link has not acknowledged."),
-    ("zone_link_lag_seconds", "Age of the oldest of these events."),
-    ("zone_link_deletions_held", "Deletions of a link that wait for an operator."),
+    ("zone_link_lag_seconds", "Age of the oldest event that the other side of a link has not acknowledged."),
+    ("zone_link_deletions_held", "Deletions received over a zone link that await confirmation."),
     ("zone_link_changes_held", "Differences that either side holds until an operator confirms."),
     ("zone_link_resources_not_copied", "Resources that the other side cannot use."),
 )
 _UNREACHABLE = (
-    ("proxies_unreachable", "Proxies that lost their stream without deregistering; no mesh: zone proxies."),
-    ("proxy_removals_held", "Unreachable proxies that are kept because they are many, or the last."),
+    (
+        "proxies_unreachable",
+        ("Proxies that lost their stream without deregistering; the mesh is empty for zone proxies."),
+    ),
+    (
+        "proxy_removals_held",
+        (
+            "Unreachable proxies that are not removed, because there are many or they are the last of their "
+            "service."
+        ),
+    ),
 )
 
 
@@ -95,7 +104,7 @@ class Metrics:
         self.last_backup = self._gauge("raft_last_backup_timestamp_seconds", "Time of the last backup, or 0.")
         self.member_lag = Gauge(
             "raft_member_lag_entries",
-            "Commits that a replica lacks; on the leader.",
+            "Log entries by which a replica is behind; reported by the leader.",
             ["member"],
             registry=self.registry,
         )

@@ -176,7 +176,7 @@ def check_not_of_namespace(document: Mapping[str, Any], config: Config) -> None:
     """
     namespace = custom_resources.namespace_of(document) if "apiVersion" in document else ""
     if config.on_kubernetes and namespace not in ("", config.system_namespace):
-        reason = "a manifest of a namespace belongs into Kubernetes; use `kubectl apply`"
+        reason = "a namespaced manifest belongs in Kubernetes; use `kubectl apply`"
         raise not_valid(PROCESS, [FieldError("metadata.namespace", reason)])
 
 

@@ -56,4 +56,4 @@ def _losses(resource: Resource, reader: Reader, receiver: Receiver) -> Iterator[
         elif (
             copy is not None and part.kind == "MeshTrafficPermission" and accepted_by_zones(part) is not part
         ):
-            yield f"get a form that denies more: {SLASH}"
+            yield f"get a modified policy that denies more: {SLASH}"

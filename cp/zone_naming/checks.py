@@ -101,7 +101,7 @@ def text_blockers(view: View, name: str) -> Iterator[str]:
         for old in sorted(set(_ZONE_IN_TEXT.findall(text))):
             new = name.join(old.rsplit(UNNAMED_ZONE, 1))
             if new not in text:
-                yield f"{_describe(resource)}: contains {old!r}; make it treat {new!r} alike"
+                yield f"{_describe(resource)}: contains {old!r}; make it also match {new!r}"
 
 
 def _spiffe_ids(view: View) -> set[str]:

@@ -19,7 +19,7 @@ def advance_source(source: MeshSources, connections: Connections, view: View, ch
         source.advance(view, changes)
         return
     for connection in connections:
-        connection.stream.end("UNAVAILABLE", f"the zone has been named {zone}; connect again")
+        connection.stream.end("UNAVAILABLE", f"the zone has been named {zone}; reconnect")
     source.rename_zone(zone, view, changes)
 
 

@@ -204,7 +204,7 @@ class GlobalSide:
         for connection in [candidate for zone in zones for candidate in self.of(zone)]:
             zone, mine = connection.zone, connection.subscription
             if connection.guest is not None and connection.guest != holder_of(self._live.view, zone).rival:
-                connection.end("UNAVAILABLE", "the holder of the zone's name has changed; reconnect")
+                connection.end("UNAVAILABLE", "a different cluster now owns the zone's name; reconnect")
             if not connection.claimed.is_set():
                 continue
             insight = ZONE_INSIGHT.get(self._live.view, "", zone)

@@ -32,7 +32,7 @@ class Supervision:
             self._quorum_at = now
         for connection in list(self._context.services.get(GlobalSide).connections.values()):
             if now - self._quorum_at > WITHOUT_QUORUM_S:
-                connection.end("UNAVAILABLE", "this replica has lost its cluster; connect to another one")
+                connection.end("UNAVAILABLE", "this replica has no quorum; connect to another one")
             sending = connection.kuma.sending
             if sending is not None and sending.lag(now)[1] > UNANSWERED_S:
                 reason = f"the zone has not acknowledged a response for {UNANSWERED_S:g} s; see the log of the zone"

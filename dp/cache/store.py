@@ -60,7 +60,7 @@ class Cache:
             head = json.loads(next(chunks))
             if head["proxy"] != self._proxy:
                 raise ValueError(
-                    "is for another Dataplane, address, control plane, redirection or --work-dir"
+                    "was written for another Dataplane, address, control plane, redirection or --work-dir"
                 )
             for chunk in map(Response.FromString, chunks):
                 self.resources.setdefault(chunk.type_url, {}).update(
@@ -70,7 +70,9 @@ class Cache:
             return
         except (OSError, ValueError) as error:
             self.resources.clear()
-            log.warning("cache: %s: %s; this start needs a control plane", self._path, error)
+            log.warning(
+                "cache: %s: %s; the proxy cannot start until a control plane responds", self._path, error
+            )
             return
         self.bootstrap = Bootstrap(
             head["config"].encode(), head["address"], head["applications"], head.get("networking")

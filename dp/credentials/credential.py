@@ -81,7 +81,10 @@ class Credential:
         is_renewed = self._has_renewed if self._options.enrolls else self._state is self._kept
         if not is_renewed:
             return ""
-        return f"token: its renewal is lost with a reboot or a new container, because it is kept only in {directory}"
+        return (
+            "token: the renewed token will not survive a reboot or a new container, because it is kept only "
+            f"in {directory}"
+        )
 
     @property
     def remedy(self) -> str:

@@ -55,7 +55,7 @@ class NameService:
             pass
         except (OSError, ValueError) as error:
             log.warning(
-                "DNS: %s: %s; names are unknown until the control plane sends them", self._path, error
+                "DNS: %s: %s; mesh names do not resolve until the control plane sends them", self._path, error
             )
 
     async def listen(self, settings: Settings, installed: Installed | None) -> None:
@@ -108,7 +108,7 @@ class NameService:
     def resolver_error(self) -> str:
         """Return why the host's name servers fail all lookups; "" if they do not."""
         error = self.server.resolver.error(time.monotonic())
-        return error and f"its name servers resolve no name outside the mesh ({error})"
+        return error and f"its name servers fail all lookups outside the mesh ({error})"
 
     def missed_server(self, installed: Installed) -> str:
         """Return the message if resolv.conf names a server whose queries the rules do not redirect; else ""."""
@@ -134,7 +134,9 @@ class NameService:
             temporary.write_bytes(body)
             temporary.replace(self._path)
         except OSError as error:
-            log.warning("DNS: %s: %s; names will be unknown after a restart", self._path, error.strerror)
+            log.warning(
+                "DNS: %s: %s; mesh names are not saved for the next start", self._path, error.strerror
+            )
 
 
 def _has_ipv6() -> bool:

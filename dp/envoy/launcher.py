@@ -189,7 +189,7 @@ class Launcher:
         return False
 
     def _fail(self, running: Running, error: Exception) -> None:
-        self.failure = f"Envoy was not replaced, and process {running.pid} serves on: {error}"
+        self.failure = f"Envoy was not replaced, and process {running.pid} keeps serving: {error}"
         log.error("%s", self.failure)
 
     async def drain_left(self, drain_time_s: float) -> None:

@@ -139,7 +139,9 @@ def _compile(
         if not (check_only and error["message"].startswith("undefined function data.")):
             name = names.get(Path(error.get("location", {}).get("file", "")).name)
             if name is None:
-                reason = f"`allow` must be true or false, and `deny` no function ({error['message']})"
+                reason = (
+                    f"`allow` must be true or false, and `deny` must not be a function ({error['message']})"
+                )
                 raise RegoError(modules[0].name, reason)
             is_restricted = in_sandbox and error["message"].startswith("undefined function")
             raise RegoError(name, _describe(error) + (_SANDBOX_HINT if is_restricted else ""))

@@ -45,22 +45,24 @@ DEFAULT_UID: Final = 5678
 DEFAULT_USER: Final = "kuma-dp"
 FAMILIES: Final[Mapping[str, tuple[Family, ...]]] = {"dualstack": ("ipv4", "ipv6"), "ipv4": ("ipv4",)}
 _PUBLISHED: Final = (
-    "other rules forward these ports past the proxy, without mTLS: %s; specify the ports of mesh services with "
-    "--protect-inbound-ports"
+    "other NAT rules make these ports bypass the proxy and mTLS: %s; specify the ports of mesh services "
+    "with --protect-inbound-ports"
 )
 _PUBLISHED_LATER: Final = (
     "ports that Docker publishes later will bypass the proxy, without mTLS or further warning; specify the ports of "
     "all inbounds with --protect-inbound-ports"
 )
-_OWN_RESOLVER: Final = "%s names a DNS server of this host, so queries to other servers are not redirected"
+_OWN_RESOLVER: Final = (
+    "%s lists a DNS server that runs on this host, so queries to other servers are not redirected"
+)
 PORTS_SHOWN: Final = 20
 _SIOCSIFADDR: Final = 0x8916  # netdevice(7)
 # The seconds for which Linux tracks a connection that was reset or never answered: by default, and with our rules.
 # A call from the same port waits that long (ADR 269).
 _CONNTRACK_TIMEOUTS_S: Final = {"close": (10, 1), "syn_sent": (120, 5)}
 _CAPTURED: Final = (
-    "these ports now lead to the proxy, although other rules forward them: %s; specify the ports that should stay "
-    "published with --exclude-inbound-ports"
+    "these ports are now redirected to the proxy, although other NAT rules forward them: %s; specify the "
+    "ports that should stay published with --exclude-inbound-ports"
 )
 
 
@@ -311,7 +313,10 @@ def _check_firewalld(settings: Settings, *, has_reconciler: bool) -> None:
     if sees_loopback and _has_global_ipv6() and "ipv6" in FAMILIES[settings.ip_family_mode]:
         firewalld.check_ipv6(rules)
     if rules and settings.redirect.inbound.enabled:
-        log.warning("firewalld leaves redirected ports to the proxy; exclude those that it must keep closed")
+        log.warning(
+            "firewalld does not filter ports that are redirected to the proxy; list those that must stay "
+            "closed in --exclude-inbound-ports"
+        )
 
 
 def _packet_filter(settings: Settings, family: Family) -> Filter | None:

@@ -140,16 +140,18 @@ def disagreements(
             remedy = (
                 "start the proxy with --transparent-proxy, or run `raftmesh uninstall transparent-proxy`"
                 if settings is None
-                else f"restart the proxy with this port, or give {INSTALL} --redirect-{flow}-port "
-                f"{getattr(settings.redirect, flow).port}"
+                else (
+                    f"restart the proxy with this port, or run {INSTALL} with --redirect-{flow}-port "
+                    f"{getattr(settings.redirect, flow).port}"
+                )
             )
             yield f"{flow} traffic is redirected to port {ports[flow]}, where nothing listens; {remedy}"
     if settings is None:
         return
     if installed.has_ipv6 and settings.ip_family_mode == "ipv4":
         yield (
-            "IPv6 is redirected, but the proxy listens only for IPv4; restart it without ipFamilyMode, or give "
-            f"{INSTALL} --ip-family-mode ipv4"
+            "IPv6 is redirected, but the proxy listens only for IPv4; restart it without ipFamilyMode, or "
+            f"run {INSTALL} with --ip-family-mode ipv4"
         )
     if "dns" in ports and not options.dns_port and ports["dns"] not in listening:
         yield (
@@ -162,8 +164,8 @@ def disagreements(
     for port in installed.published_ports:
         if str(port) in own:
             yield (
-                f"port {port} of an inbound is forwarded by DNAT, past the proxy and mTLS; give {INSTALL} "
-                f"--protect-inbound-ports {port}"
+                f"port {port} of an inbound is forwarded by DNAT, which bypasses the proxy and mTLS; run "
+                f"{INSTALL} with --protect-inbound-ports {port}"
             )
 
 
@@ -176,7 +178,10 @@ def _client_address_problems(settings: Settings, installed: Installed, inbounds:
             )
         return
     if not installed.preserves_client_address:
-        yield f"the proxy preserves client addresses, but the rules do not; give {INSTALL} --preserve-client-address"
+        yield (
+            f"the proxy preserves client addresses, but the rules do not; run {INSTALL} with "
+            "--preserve-client-address"
+        )
     for inbound in inbounds:
         if inbound.get("serviceAddress"):
             yield (

@@ -222,9 +222,7 @@ class CopyWriter:
             try:
                 outcome = await submit_and_wait(txn, destination.store, destination.live)
             except StoreError as error:
-                raise CallRefused(
-                    "RESOURCE_EXHAUSTED", f"the log refuses these resources: {error}"
-                ) from error
+                raise CallRefused("RESOURCE_EXHAUSTED", f"cannot store these resources: {error}") from error
             if outcome.failed_precondition is None:
                 continue
             # The link's own preconditions come first. If one fails, this stream has lost its right to write.

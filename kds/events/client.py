@@ -26,7 +26,7 @@ class Ended(Exception):
     """
 
     def __init__(self, code: str, detail: str) -> None:
-        super().__init__(f"Global has ended the connection: {code}: {detail}")
+        super().__init__(f"Global has closed the connection: {code}: {detail}")
         self.code, self.detail = code, detail
 
 

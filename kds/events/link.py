@@ -176,7 +176,7 @@ class EventLink:
         """Wait until the local view includes every write that was committed before this call."""
         committed = await self._cluster.store.read_index(timeout_s=WRITE_TIMEOUT_S)
         while not await self._cluster.live.wait_for(committed, VIEW_WAIT_S):
-            log.info("zone %s: waiting for this replica's view", self._zone)
+            log.info("zone %s: waiting for this replica to catch up with the Raft log", self._zone)
 
     async def _note_loss(self, watermark: watermarks.Watermark | None) -> None:
         """Begin a new restore epoch if the log lacks the peer's watermark, and then raise Superseded."""

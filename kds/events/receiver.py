@@ -289,7 +289,7 @@ class Receiver:
         """
         self._after = outcome.index
         if outcome.failed_precondition == 0:
-            raise Superseded("another replica applies the events of this link")
+            raise Superseded("another replica has taken over this zone's connection")
         if outcome.failed_precondition is not None:
             # A concurrent write conflicts, such as a status update or a proxy's registration. Plan these frames again.
             self._steps.clear()

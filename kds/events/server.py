@@ -51,7 +51,7 @@ async def _served(
     except ProtocolError as error:
         return CallRefused("INVALID_ARGUMENT", str(error))
     except StoreError as error:
-        return CallRefused("UNAVAILABLE", f"this replica of Global cannot serve links: {error}")
+        return CallRefused("UNAVAILABLE", f"this replica of Global cannot serve zones: {error}")
     except (Superseded, Silent) as error:
         return CallRefused("ABORTED", str(error))
     return None

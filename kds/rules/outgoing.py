@@ -97,7 +97,7 @@ class ToZone:
             and token_keys.is_private(resource)
         ):
             remedy = f"run `raftmesh zone allow {self.receiver.name} --signing-keys`"
-            return Withheld(resource.key, f"a zone of Kuma needs this private key to admit proxies; {remedy}")
+            return Withheld(resource.key, f"a Kuma zone needs this private key to admit proxies; {remedy}")
         kinds = self.receiver.kinds
         if kinds is not None and resource.kind not in kinds:
             return Withheld(resource.key, f"the zone does not subscribe to the kind {resource.kind}")

@@ -48,7 +48,7 @@ class Rule(Enum):
     GLOBAL = "Global, from the authenticated name of the zone and the key of the copy"
     NAME = "the zone; the name of the copy must be the hash of these"
     TAGS = "the zone, but Global sets the tag `kuma.io/zone`"
-    ADDRESS = "the zone; a loopback or link-local address is not passed on to other machines"
+    ADDRESS = "the zone; a loopback or link-local address is not passed on to other hosts"
     OFFERS = "the zone; a service named like one of a proxy's own clusters is not passed on"
     PRODUCER = "the zone; passed on with the operator's consent, confined to the zone's services"
     SHARED = "the zone; other zones get it"

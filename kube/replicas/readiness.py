@@ -18,7 +18,7 @@ from raftstore.errors import StoreError
 
 # Replicas that start together have a quorum sooner.
 QUORUM_WAIT_S = 10.0
-_UNCONFIRMED = "no quorum has confirmed this replica's view yet"
+_UNCONFIRMED = "no quorum has confirmed yet that this replica is up to date"
 
 
 class Readiness:

@@ -41,9 +41,9 @@ from raftmesh_api.problems import LIST_PROBLEMS, Diagnosis, Status
     tag="summaries",
     parameters=[
         query("mesh", TEXT, "only this mesh"),
-        query("service", TEXT, "only those of this service, and of the calls from and to it"),
-        query("caller", TEXT, "with `service`: only those of the calls from this service to it"),
-        query("instance", TEXT, "only those of this proxy, and of the calls from and to its services"),
+        query("service", TEXT, "only problems of this service, and of the calls from and to it"),
+        query("caller", TEXT, "with `service`: only problems of the calls from this service to it"),
+        query("instance", TEXT, "only problems of this proxy, and of the calls from and to its services"),
         query("advice", FLAG, "also list advice: settings that may be intended, and raise no alert"),
         *READ,
     ],

@@ -56,7 +56,7 @@ class _Readers(Quota):
     tag="inspection",
     responses={"200": describe_media("text/event-stream", "the events status, request and end")},
     parameters=(
-        query("service", TEXT, "whose proxies are tapped") | {"required": True},
+        query("service", TEXT, "the service whose proxies are tapped") | {"required": True},
         query("from", TEXT, "only inbound requests of this caller"),
         query("to", TEXT, "only outbound requests to this destination"),
         query("status", TEXT, "only these statuses: 503, 5xx or 400-599; 0 is no response"),

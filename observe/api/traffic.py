@@ -45,7 +45,10 @@ from raftmesh_api.traffic import (
 )
 
 HOUR_S = STEPS * STEP_S
-_OF_SERVICE = (query("mesh", TEXT, "only this mesh"), query("service", TEXT, "only calls from and to it"))
+_OF_SERVICE = (
+    query("mesh", TEXT, "only this mesh"),
+    query("service", TEXT, "only calls from and to this service"),
+)
 _SINCE = query("since", TEXT, "how far to look back, at most 31d (default: 7d)")
 
 
@@ -60,7 +63,7 @@ class _DerivationLock(asyncio.Lock):
     tag="inspection",
     parameters=(
         *_OF_SERVICE,
-        query("window", DURATION, "of the means, at most 1h (default: 1m); 0s: the latest reports"),
+        query("window", DURATION, "the averaging period, at most 1h (default: 1m); 0s: the latest reports"),
         query("at", TIME, "the end of the window, within the last hour"),
         query("series", FLAG, "add the rates of each minute of the last hour"),
     ),

@@ -30,7 +30,9 @@ class Expirations(Collector):
             labels=["file"],
         )
         cas = GaugeMetricFamily(
-            "certificate_authority_expiration_timestamp_seconds", "End of a CA.", labels=["mesh", "backend"]
+            "certificate_authority_expiration_timestamp_seconds",
+            "Expiry time of a CA certificate.",
+            labels=["mesh", "backend"],
         )
         resources = GaugeMetricFamily(
             "certificate_resource_expiration_timestamp_seconds",

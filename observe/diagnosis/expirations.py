@@ -55,7 +55,8 @@ _LAST_S = (
 _SKEW_S = 60.0
 _REPLACE = "replace it with a renewed one, together with its chain"
 _RENEW_INTERMEDIATE = (
-    "renew the intermediate in the external CA; this ends when a proxy gets a certificate from the new one"
+    "renew the intermediate in the external CA; "
+    "the problem clears when a proxy gets a certificate from the new one"
 )
 
 Credential = Literal["certificate", "ca", "token"]

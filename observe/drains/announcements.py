@@ -31,9 +31,9 @@ ANNOUNCEMENTS_MAX = 20
 _MESSAGE_CHARS_MAX = 6_000
 _BECAUSE = {
     DrainReason.REMOVED: "their listener or filter chain is removed",
-    DrainReason.ACCESS: "access is restricted, and Envoy cannot spare the connections that are still allowed",
-    DrainReason.TRUST: "a CA is no longer trusted, and Envoy cannot spare the connections of the other CAs",
-    DrainReason.TRANSPORT: "TLS or the matching of connections changes",
+    DrainReason.ACCESS: "access is restricted, and Envoy cannot close only the connections that are now denied",
+    DrainReason.TRUST: "a CA is no longer trusted, and Envoy cannot close only the connections that use it",
+    DrainReason.TRANSPORT: "TLS or the filter chain match changes",
     DrainReason.LISTENER: "a setting of the whole listener changes",
     DrainReason.FILTERS: "the protocol changes, or a filter that the proxy cannot update in place",
 }

@@ -104,9 +104,13 @@ class Guards:
             why = "its plan cannot be read" if watched is None else "the cluster was restored from a backup"
             if watched is not None and _retreats_after_restore(guard):
                 return self._give_up(view, guard_id, guard, watched, why)
-            return self._end(view, guard_id, guard, "inconclusive", f"{why}, so nothing more is written")
+            return self._end(
+                view, guard_id, guard, "inconclusive", f"{why}, so the guard makes no further changes"
+            )
         if change := later_change(guard, view, self._live.history):
-            return self._end(view, guard_id, guard, "superseded", f"{change}, so nothing more is written")
+            return self._end(
+                view, guard_id, guard, "superseded", f"{change}, so the guard makes no further changes"
+            )
         if guard.aborted_by is not None:
             return self._undo(
                 view, guard_id, guard, watched, "aborted", f"aborted by {guard.aborted_by.name}"

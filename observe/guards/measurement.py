@@ -333,9 +333,9 @@ class Period:
             elif summary.reporting[key].heard_at > summary.now + TOLERANCE_S:
                 problems[dataplane.name] = "reports to a replica whose clock is ahead"
             elif not summary.reporting[key].detailed:
-                problems[dataplane.name] = "only sends load reports, which lack most failures"
+                problems[dataplane.name] = "only sends load reports, which omit most failures"
             elif summary.reporting[key].capped_at > summary.now - self._window_s:
-                problems[dataplane.name] = "makes more kinds of calls than are counted"
+                problems[dataplane.name] = "exceeds the limit on distinct calls in traffic reports"
         return problems
 
     def _observed_s(

@@ -70,7 +70,8 @@ async def _plan_guard(
     watched = GuardPlan(scope=scope, drain_s=drain_s, undoes_security=undoes_security)
     if not undoes_security and (opening := opening_access(preview.view, preview.base, keys)):
         return watched, [
-            f"the guard only reports harm: reverting {opening[0]} may open access; see --undo-security"
+            f"the guard will report a regression, but not undo it: reverting {opening[0]} may open access; "
+            "see --undo-security"
         ]
     return watched, []
 

@@ -150,7 +150,7 @@ class Routes:
             if divided := self._divided(route, refs, share, is_own=is_own, may_pin=_may_pin(rule)):
                 rule["default"]["backendRefs"], is_changed = divided, True
             elif is_own and self._versions.key and not any(map(self._versions.role, refs)):
-                self._warn(route, "leads to another service since an earlier canary")
+                self._warn(route, "was redirected to another service by an earlier canary")
         return shifted if is_changed else None
 
     def _implied(self, route: Resource, target: Json, rule: Json) -> list[Ref]:

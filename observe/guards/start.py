@@ -55,7 +55,7 @@ def add_guard(made: Plan, guard_id: str, guard: Guard, watched: GuardPlan, allow
     watched = replace(watched, undo=tuple(content_of(made.base, key) for key in changed))
     if len(keys) > limits.RESOURCES_MAX or len(msgspec.json.encode(watched)) > limits.PLAN_BYTES_MAX:
         limit = f"{limits.RESOURCES_MAX} resources and {limits.PLAN_BYTES_MAX >> 10} KiB of their content"
-        raise Problem(413, TITLE, f"a guard keeps at most {limit}; change fewer at once")
+        raise Problem(413, TITLE, f"a guard can undo at most {limit}; change fewer at once")
     others = all_guards(made.base)
     if conflict := next(_conflicts(guard, keys, others), ""):
         raise Problem(409, TITLE, conflict)

@@ -299,7 +299,7 @@ def _assess_rate(before: Sample, made: Rate, pause_s: float, comparisons: int) -
     drop = comparison.compare_rates(made, usual, alpha=ALPHA / comparisons)
     if not (_has_stopped(drop) and _is_doubtful(drop, comparisons)):
         return []
-    detail = f"they have stopped, with {drop.observed:.1f} per second against {drop.reference:.1f}"
+    detail = f"they have stopped, with {drop.observed:.1f} per second compared with {drop.reference:.1f}"
     return [Assessment("vanished" if drop.is_worse and made.duration_s >= pause_s else "doubtful", detail)]
 
 
@@ -360,7 +360,9 @@ def assess(
         return Assessment("doubtful" if has_begun else "too-few", detail)
     if all(difference.is_no_worse for difference, _ in (*tests, latency)):
         return Assessment("ok")
-    return Assessment("too-few", f"{after.sample.calls} calls, against {before.calls}, are too few to tell")
+    return Assessment(
+        "too-few", f"the sample is too small: {after.sample.calls} calls, and {before.calls} in the baseline"
+    )
 
 
 _Test = tuple[Difference, Assessment]

@@ -57,16 +57,24 @@ class TrafficMetrics(registry.Collector):
         yield from self._of_edges(totals, active)
         yield self._of_inbounds(recent, totals)
         for name, text, level in (
-            ("reporting_proxies", "Proxies that report here.", len(current)),
+            ("reporting_proxies", "Proxies that send their traffic reports here.", len(current)),
             ("edges", "Known pairs of caller and destination.", len(table)),
             ("edges_unpublished", "Edges beyond traffic.metricsEdges.", len(rows) - len(self._published)),
         ):
             yield GaugeMetricFamily(f"mesh_traffic_{name}", text, level)
         for name, text, count in (
             ("reports", "Reports received.", collector.reports),
-            ("reports_lost", "Reports that were missing between two others of a proxy.", collector.lost),
-            ("reports_capped", "Reports of which a part exceeded a limit.", collector.capped),
-            ("edges_dropped", "Times that an edge found no room.", table.dropped),
+            (
+                "reports_lost",
+                "Traffic reports that were lost, judging by gaps in a proxy's sequence.",
+                collector.lost,
+            ),
+            ("reports_capped", "Traffic reports that were truncated at a limit.", collector.capped),
+            (
+                "edges_dropped",
+                ("Times that a pair of caller and destination was dropped because the table was full."),
+                table.dropped,
+            ),
         ):
             yield CounterMetricFamily(f"mesh_traffic_{name}", text, count)
 
@@ -79,13 +87,15 @@ class TrafficMetrics(registry.Collector):
             "mesh_traffic_errors", "Failures that the caller's proxy sees.", labels=LABELS
         )
         failures = CounterMetricFamily(
-            "mesh_traffic_failures", "The same, by reason.", labels=(*LABELS, "reason")
+            "mesh_traffic_failures",
+            "Failures that the caller's proxy sees, by reason.",
+            labels=(*LABELS, "reason"),
         )
         responses = CounterMetricFamily(
-            "mesh_traffic_responses", "By class of status.", labels=(*LABELS, "status")
+            "mesh_traffic_responses", "HTTP responses, by status class.", labels=(*LABELS, "status")
         )
         retried = CounterMetricFamily(
-            "mesh_traffic_retried", "Failed attempts that a retry hid.", labels=LABELS
+            "mesh_traffic_retried", "Failed attempts that were retried.", labels=LABELS
         )
         active = GaugeMetricFamily("mesh_traffic_active", "Open requests or connections.", labels=LABELS)
         latency = HistogramMetricFamily(

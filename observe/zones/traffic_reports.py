@@ -98,7 +98,11 @@ def encode_report(summary: Summary) -> bytes:
                 break
             rows.append(Raw(row))
     left_out = len(summary.edges) - len(rows)
-    warnings = [f"{left_out} edges are too many for Global; ask the zone"] if left_out else []
+    warnings = (
+        [f"{left_out} pairs of caller and destination are too many for Global; ask the zone"]
+        if left_out
+        else []
+    )
     observed = [(source, summary.spans(source)[-limits.SPANS_MAX :]) for source in summary.observed]
     series = list(summary.series.items())[: limits.SERIES_MAX]
     report = _Report(

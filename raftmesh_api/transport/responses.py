@@ -101,7 +101,7 @@ def certificate_problem(error: ssl.SSLCertVerificationError) -> str:
             "use an address that the certificate is valid for; `raftmesh doctor` on the replica lists them"
         )
     elif error.verify_code in _WRONG_TIME:
-        remedy = "renew the certificate, or correct the clock of this machine"
+        remedy = "renew the certificate, or correct the clock of this host"
     else:
         remedy = (
             "specify its CA with --ca-cert-file or RAFTMESH_CP_CA_CERT_FILE: the cluster's ca.pem, or tls/server.pem "

@@ -58,7 +58,7 @@ def align(journal: Journal, snapshot: SnapshotMeta | None) -> None:
         what = (
             f"the newest snapshot ends at {covered}"
             if covered
-            else "there is no snapshot of the entries before"
+            else "there is no snapshot of the earlier entries"
         )
         raise Corrupt(
             f"the log starts at index {journal.first_index} but {what}: restore the snapshot file, "

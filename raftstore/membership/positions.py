@@ -86,12 +86,12 @@ def bound_of(positions: Mapping[str, Position], connected: Collection[str]) -> B
     """Return the term and log position that restrict a reverted replica's votes, or why they are not known yet."""
     newest = max(positions.values(), key=lambda position: position.last_entry)
     if missing := [voter for voter in newest.voters if voter not in positions]:
-        return f"it waits for {', '.join(missing)}, or for a leader that readmits it"
+        return f"it waits for {', '.join(missing)}, or for a leader to restore its vote"
     last_entry = max((positions[voter].last_entry for voter in newest.voters), default=newest.last_entry)
     for peer in sorted(connected):
         # An observer cannot be elected, so the voters would overwrite these entries.
         if peer not in newest.voters and positions[peer].checkpoint.commit_index > last_entry[1]:
-            return f"only {peer} has the later writes; recover the quorum from it, or stop it to give them up"
+            return f"only {peer} has the later writes; recover the quorum from it, or stop it to discard those writes"
     return Bound(max(position.checkpoint.term for position in positions.values()), last_entry)
 
 
@@ -137,8 +137,9 @@ class Positions:
         self._capable.add(peer)
         if checkpoint.commit_index <= self._node.commit_index and not self._has_entry(checkpoint):
             return (
-                f"{peer} and {self._node.id} have committed different writes at index {checkpoint.commit_index}, "
-                "because reverted or copied disks continued without one of them"
+                f"{peer} and {self._node.id} have committed different writes at index "
+                f"{checkpoint.commit_index}, because replicas with reverted or copied disks formed a quorum "
+                "without one of them"
             )
         return ""
 
@@ -209,7 +210,7 @@ class Positions:
         is_kept = self._node.term >= own.term and self._has_entry(own)
         if not is_kept and self._is_trusted():
             log.warning(
-                "the disk of %s was reverted or copied: %s knew it with entry %d and term %d",
+                "the disk of %s was reverted or copied: %s has already seen it at index %d and term %d",
                 *(self._node.id, peer, own.commit_index, own.term),
             )
             self._directory.mark_as_outdated()

@@ -399,7 +399,9 @@ class Transport:
         members = {self._seen_at.get(peer, host) for peer, (host, _) in self._addresses.items()}
         evicted = self._slots.add(link, host_of(link.where), members)
         if evicted is not None:
-            evicted.refuse("too many connections without a hello; the oldest is closed", "disconnected")
+            evicted.refuse(
+                "too many connections have not completed the handshake; the oldest is closed", "disconnected"
+            )
 
     async def _handshake(self, sock: socket.socket, link: Link) -> None:
         try:
@@ -480,11 +482,7 @@ class Transport:
             for link in [*self._links.values(), *self._pending]:
                 allowed = limits.SILENCE_S if link.peer else limits.HANDSHAKE_S
                 if now - link.received_at > allowed:
-                    why = (
-                        f"nothing received for {allowed:g} s"
-                        if link.peer
-                        else "no hello within the time limit"
-                    )
+                    why = f"nothing received for {allowed:g} s" if link.peer else "the handshake timed out"
                     link.refuse(why, "disconnected")
                 elif link.peer and now - link.sent_at >= limits.PING_S:
                     link.append(ping)

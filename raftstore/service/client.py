@@ -288,7 +288,7 @@ class SocketStore:
                         return
                     case (int(), "error", name, message, details):
                         raise error_from_wire(name, message, details)
-        raise Unavailable(f"the store at {self.path} cannot be reached, or has ended")
+        raise Unavailable(f"the store at {self.path} cannot be reached, or has exited")
 
     # --- requests ---------------------------------------------------------------------------------
 

@@ -234,7 +234,7 @@ async def test_empty_hosts_wait_while_a_cluster_may_exist(
     harness: MeshHarness, cluster: NamedCluster
 ) -> None:
     first, _ = await cluster.add(2)
-    await first.until_logged("needs 3 empty hosts, and the name lists 2")
+    await first.until_logged("needs 3 empty hosts, and the DNS record lists 2")
     absent = await cluster.new_host()
     cluster.hosts.append(absent)
     (third,) = await cluster.add()

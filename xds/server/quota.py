@@ -64,7 +64,7 @@ class Quota:
             oldest = next(iter(streams))
             self.end(oldest)
             log.warning(
-                "proxy %s: more than %d streams, ending the oldest; check whether several proxies use this name",
+                "proxy %s: more than %d streams, closing the oldest; check whether several proxies use this name",
                 node_id,
                 self._per_proxy,
             )

@@ -110,7 +110,9 @@ class StatReports:
         await self._authenticate(node, call.headers)
         on_admitted(node.id)
         if self._sink is not None and not self._sink.accepts(node):
-            raise StreamRefused("RESOURCE_EXHAUSTED", "the proxy reports more often than its bootstrap says")
+            raise StreamRefused(
+                "RESOURCE_EXHAUSTED", "the proxy reports more often than the interval in its bootstrap allows"
+            )
         data = await read_request(call, STAT_REPORT_BYTES_MAX, self._timeout_s)
         if self._sink is not None and data:
             try:

@@ -207,7 +207,7 @@ async def _record_backup(context: Context) -> None:
             Txn((put_of(record),), actor=ACTOR, request_id=request_id(), cause="a backup was made")
         )
     except StoreError as error:
-        log.warning("backup: is complete, but `raftmesh doctor` may not know of it: %s", error)
+        log.warning("the backup is complete, but recording it for `raftmesh doctor` failed: %s", error)
 
 
 async def _keep_certificate(context: Context) -> None:
@@ -220,7 +220,7 @@ async def _keep_certificate(context: Context) -> None:
         origin = Origin(actor=ACTOR, cause="a backup contains the certificate that proxies trust")
         await context.resources.write([PutOp(document)], origin)
     except (StoreError, Problem) as error:
-        log.warning("backup: without the server's certificate, which proxies trust: %s", error)
+        log.warning("the backup does not include the server certificate that proxies trust: %s", error)
 
 
 async def _changed_cluster(context: Context) -> ClusterStatus:
@@ -243,7 +243,8 @@ def operable_store(context: Context) -> Operable:
         raise Problem(
             405,
             "Method not Allowed",
-            "this replica runs store and worker in one process and cannot have peers; to grow, run `raftmesh "
-            "cluster token`, after setting raft.embedded to never if you have set it or raft.tlsDir",
+            "this replica runs store and worker in one process and cannot have peers; add replicas with "
+            "`raftmesh cluster token` (if raft.embedded or raft.tlsDir is set, first set raft.embedded to "
+            "never)",
         )
     return store

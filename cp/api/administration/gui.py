@@ -50,7 +50,7 @@ _PAGE = {"200": describe_media("text/html", "the page")}
 @route(
     f"GET {GUI_PATH}/{{path:.*}}",
     right=Right.NOTHING,
-    summary="The GUI, at any of its paths",
+    summary="The web UI, at any of its paths",
     responses=_PAGE,
 )
 async def get_gui(request: web.Request, context: Context, path: str | None = None) -> web.Response:

@@ -64,7 +64,7 @@ async def create_sign_in_link(request: web.Request, context: Context) -> Reply[S
     The browser gets the request's own user token, or a session in place of the local token.
     """
     if not context.config.api_server.gui.enabled:
-        raise bad_request("the GUI is disabled; set apiServer.gui.enabled to true", TITLE)
+        raise bad_request("the web UI is disabled; set apiServer.gui.enabled to true", TITLE)
     token, reusable = token_of(request), request.query.get("reusable", "false")
     if reusable not in ("true", "false"):
         raise bad_request("reusable: must be true or false", TITLE)
@@ -121,7 +121,7 @@ async def create_session(request: web.Request, context: Context) -> web.Response
             await claim_link(context.store, context.live, link)
         token = context.local_admin.redeem(code, now_s)
     except StoreError as error:
-        detail = "no quorum has confirmed the link; run `raftmesh gui` for a new one"
+        detail = "the sign-in link cannot be verified without a quorum; run `raftmesh gui` for a new one"
         raise Problem(503, TITLE, detail) from error
     except InvalidLink as error:
         raise Problem(403, TITLE, f"{error}; run `raftmesh gui` for a new link") from None

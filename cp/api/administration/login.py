@@ -55,7 +55,9 @@ class _Logins:
     def admit(self, request: web.Request) -> Iterator[Provider]:
         """Admit a request, and yield the provider, whose errors become responses. Raises Problem."""
         if not self._settings.issuer:
-            raise Problem(404, TITLE, "this control plane has no provider; set apiServer.authn.oidc")
+            raise Problem(
+                404, TITLE, "this control plane has no OpenID Connect provider; set apiServer.authn.oidc"
+            )
         self._count(network_of(request.remote or ""))
         try:
             with self._quota.acquire(request.remote or ""):

@@ -138,7 +138,7 @@ async def get_readiness(context: Context) -> web.Response:
     if status is not None and any(member.role == "removed" for member in status.members):
         reason = "this replica was removed from the cluster"
     elif not (reason or (live.ready and live.has_synced_view and live.was_current)):
-        reason = "no quorum has confirmed this replica's view yet"
+        reason = "no quorum has confirmed yet that this replica is up to date"
     ready = not reason
     body = {
         "status": "ready" if ready else "not ready",
@@ -153,7 +153,7 @@ def _public_reason(cut_off: str) -> str:
     """Say why the view may be stale, without the names of members, because anyone may ask."""
     if OVERLOADED in cut_off:
         return f"this replica {OVERLOADED}"
-    return "no quorum confirms this replica's view; see `raftmesh cluster members`"
+    return "no quorum confirms that this replica is up to date; see `raftmesh cluster members`"
 
 
 @route(

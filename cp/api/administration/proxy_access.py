@@ -93,8 +93,9 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
             raise Problem(
                 409,
                 TITLE,
-                f"the mesh has its maximum of {REVOKED_INSTANCES_MAX} revoked instances, or of {OF_OWNERS_MAX} from "
-                "its owners; remove those whose certificates have expired with `raftmesh readmit dataplane`",
+                f"the mesh has its maximum of {REVOKED_INSTANCES_MAX} revoked instances, or of "
+                f"{OF_OWNERS_MAX} revoked by non-administrators; remove those whose certificates have "
+                "expired with `raftmesh readmit dataplane`",
             )
         known = known.with_id(entry.encode())
         return known.with_id(token.id) if _is_own(token, instance) else known
@@ -244,8 +245,9 @@ def _token_warnings(token: Credential, instance: Instance) -> Iterator[str]:
         return
     if ID.fullmatch(token.id):
         yield (
-            "its token has no name and stays valid, so its holder can register as another instance; replace it on "
-            f"the other machines, then run `raftmesh revoke dataplane-token --id {token.id} -m {instance.mesh}`"
+            "its token has no name and stays valid, so its holder can register as another instance; replace "
+            f"it on the other hosts, then run `raftmesh revoke dataplane-token --id {token.id} -m "
+            f"{instance.mesh}`"
         )
     else:
         yield "no token of this instance is on record; if it has one, revoke that too"
@@ -254,7 +256,7 @@ def _token_warnings(token: Credential, instance: Instance) -> Iterator[str]:
 def _join_token_warnings(context: Context, view: View, instance: Instance) -> Iterator[str]:
     if instance.pod_uid:
         return
-    consequence = "the machine can enroll again under another name"
+    consequence = "the host can enroll again under another name"
     if context.config.mode == "global":
         # Only the zone has the records of its join tokens.
         yield f"with a join token, {consequence}; see `raftmesh get tokens` in zone {instance.zone}"

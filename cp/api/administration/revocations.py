@@ -337,7 +337,7 @@ def _warnings(request: web.Request, context: Context, asked: TokenRevocation, ke
 def _remaining_tokens(tokens: Sequence[IssuedToken]) -> Iterator[str]:
     if tokens:
         names = some_of([f"{token.name or token.type} ({token.id})" for token in tokens], _NAMES_SHOWN)
-        yield f"tokens that it issued are not revoked ({len(tokens)}): {names}; to end them, add --with-issued"
+        yield f"tokens that it issued are not revoked ({len(tokens)}): {names}; to revoke them, add --with-issued"
 
 
 def _remaining_instances(
@@ -350,7 +350,7 @@ def _remaining_instances(
             if cascades
             else "add --with-issued"
         )
-        yield f"these instances can call until their certificates expire: {names}; to end that, {remedy}"
+        yield f"these instances can call until their certificates expire: {names}; to block them now, {remedy}"
     if revoked and writer.is_federated:
         yield "other zones still accept the revoked instances; run `raftmesh revoke dataplane` for each on Global"
     if cascades:
@@ -390,7 +390,9 @@ async def _remaining_resources(
         names = some_of([f"{key.kind} {key.name}" for key in visible], _NAMES_SHOWN)
         warnings.append(f"the resources that it wrote stay: {names}; see `raftmesh history --actor`")
     if decisions := sorted(set(describe_decisions(written))):
-        warnings.append(f"its decisions stay, so review them: {some_of(decisions, _NAMES_SHOWN)}")
+        warnings.append(
+            f"its administrative actions remain in effect, so review them: {some_of(decisions, _NAMES_SHOWN)}"
+        )
     return warnings
 
 

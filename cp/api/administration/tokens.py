@@ -106,11 +106,14 @@ async def issue_dataplane_token(request: web.Request, context: Context) -> web.R
     body=obj(
         {},
         {
-            "dataplane": {"type": "object", "description": "Binds the tokens to it, except its name."},
+            "dataplane": {
+                "type": "object",
+                "description": ("Binds the issued tokens to this Dataplane, under any name."),
+            },
             "mesh": TEXT,
             "tags": {"type": "object", "additionalProperties": array(TEXT)},
             "workload": TEXT,
-            "uses": {"type": "integer", "minimum": 1, "description": "The number of machines; 1 by default."},
+            "uses": {"type": "integer", "minimum": 1, "description": "The number of hosts; 1 by default."},
             "namePrefix": TEXT,
             "validFor": DURATION,
             "tokenValidFor": DURATION,

@@ -70,7 +70,9 @@ async def get_pod_sidecar(request: web.Request, context: Context, namespace: str
     pods = context.services.get_or_create(PodSource).pods
     if pods is None:
         raise Problem(
-            404, "Could not find the pod", "this control plane is not a zone on Kubernetes; ask the pod's"
+            404,
+            "Could not find the pod",
+            "this control plane is not a zone on Kubernetes; use the control plane of the pod's zone",
         )
     found = await pods.one(namespace, name)
     if found is None or not may_see_proxies(request, context, found.mesh):

@@ -69,7 +69,8 @@ from raftstore.types import Txn
 
 JOIN_TITLE = "Could not join the cluster"
 _RESTARTING = describe_json(
-    schema_of(ReplicaToken), "no token yet: a single replica restarts; repeat the request"
+    schema_of(ReplicaToken),
+    "no token yet: the only replica is restarting to accept peers; repeat the request",
 )
 
 
@@ -219,7 +220,7 @@ async def _read_request(request: web.Request) -> JoinRequest:
         raise bad_request(str(error), JOIN_TITLE) from None
     # The response can contain the key of the CA.
     if not request.secure:
-        raise bad_request("a replica can only join through the API's port with TLS", JOIN_TITLE)
+        raise bad_request("a replica can only join through the API's HTTPS port", JOIN_TITLE)
     return asked
 
 
@@ -245,7 +246,7 @@ async def _verified_claims(request: web.Request, context: Context, asked: JoinRe
 def _issue_certificate(config: Config, asked: JoinRequest) -> MemberCertificate:
     directory = Path(config.raft.tls_dir)
     if not (directory / CA_KEY).exists():
-        remedy = "put it there while replicas join, or see `raftmesh docs operations/membership`"
+        remedy = "copy that file there while replicas join, or see `raftmesh docs operations/membership`"
         raise Problem(503, JOIN_TITLE, f"{config.raft.node_id} has no {CA_KEY} in its raft.tlsDir; {remedy}")
     host, _ = parse_address("address", asked.address)
     try:

@@ -68,7 +68,7 @@ def _no_user(request: web.Request, context: Context) -> Problem:
         detail += f": {not_local(request)}"
     detail += "; send Authorization: Bearer TOKEN (see raftmesh login, or raftmesh generate user-token)"
     if context.local_admin.path and ends_on_this_machine(request):
-        detail += f"; on the replica's machine, the administrator's token is in {context.local_admin.path}"
+        detail += f"; on the replica's host, the administrator's token is in {context.local_admin.path}"
     return Problem(401, "Authentication required", detail, headers={"WWW-Authenticate": "Bearer"})
 
 

@@ -47,7 +47,7 @@ def is_stale(context: Context) -> bool:
 def require_current(context: Context) -> None:
     """Raise Problem (503) if this replica is stale."""
     if is_stale(context):
-        detail = "no quorum confirms this replica's view; use another replica, or retry"
+        detail = "no quorum confirms that this replica is up to date; use another replica, or retry"
         raise Problem(503, "Service unavailable", detail, headers={"Retry-After": "1"})
 
 

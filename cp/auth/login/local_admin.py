@@ -95,7 +95,7 @@ class LocalAdmin:
             try:
                 self.path = write_token(Path(tempfile.mkdtemp(prefix="raftmesh-")), self.token)
             except OSError as second:
-                log.error("commands on this machine need a user token: no temporary directory: %s", second)
+                log.error("commands on this host need a user token: no temporary directory: %s", second)
                 return
         log.info("the local token is in %s", self.path)
 
@@ -108,7 +108,7 @@ class LocalAdmin:
         if token.startswith(SESSION_PREFIX):
             return "" if now_s < self.session_claims(token).get("exp", 0) else SESSION_ENDED
         if not is_same_machine:
-            return "a local token is valid only on the machine of its replica; use a user token"
+            return "a local token is valid only on its replica's host; use a user token"
         if not (token.isascii() and hmac.compare_digest(token, self.token)):
             return "this is not the local token of this replica, which changes at each start; read the file again"
         return ""

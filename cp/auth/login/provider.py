@@ -29,7 +29,7 @@ TIMEOUT_S = 10.0
 RESPONSE_BYTES_MAX = 1 << 20
 DISCOVERY_KEPT_S = 300.0
 _REFUSALS = {
-    "access_denied": "the login was declined at the provider",
+    "access_denied": "the login was declined at the identity provider",
     "expired_token": "the code has expired; run `raftmesh login` again",
     "invalid_grant": "the code is unknown or was used; run `raftmesh login` again",
 }

@@ -164,7 +164,7 @@ class RenewingContext(AlertingContext):
             if (stamp := _stamp(self._files)) != self._loaded:
                 self._loaded = stamp  # a failure is logged once
                 self.follow(*self._files)
-                log.info("%s has changed, and is presented from now on", self._files[0])
+                log.info("%s has changed; serving the new certificate", self._files[0])
         except OSError as error:
             log.warning("%s: the earlier certificate stays in use: %s", self._files[0], error)
 

@@ -396,7 +396,7 @@ class ServedProxies:
         if address or was_displaced(registration.proxy, insight):
             # It must not follow the configuration of the other machine. Its next stream shows which of them stays.
             registration.refuse(
-                StreamRefused("UNAVAILABLE", "another machine has registered under this name; reconnect")
+                StreamRefused("UNAVAILABLE", "another host has registered under this name; reconnect")
             )
         return None
 

@@ -161,7 +161,7 @@ class Balancer:
         chosen = self._shedding.choose(serving, too_many, list(by_node), now)
         if chosen:
             log.info(
-                "stream balancing: %d surplus streams, ending %d so that they move to other replicas",
+                "stream balancing: %d surplus streams, closing %d so that they move to other replicas",
                 too_many,
                 len(chosen),
             )

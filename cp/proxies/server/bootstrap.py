@@ -364,10 +364,10 @@ class Bootstrap:
             return
         raise BootstrapError(
             400,
-            f"host: the control plane's certificate is valid for {', '.join(names) or 'no host'}, not for {host!r}; "
-            "use one of these in --cp-address, or create a certificate for that host with `raftmesh generate "
-            f"tls-certificate --type=server --hostname={host}` and set general.tlsCertFile and general.tlsKeyFile of "
-            "the control plane",
+            f"host: the control plane's certificate is valid for {', '.join(names) or 'no host'}, not for "
+            f"{host!r}; use one of these in --cp-address, or run `raftmesh generate tls-certificate "
+            f"--type=server --hostname={host}` and set the control plane's general.tlsCertFile and "
+            "general.tlsKeyFile",
         )
 
     # --- Envoy's admin interface ----------------------------------------------------------------

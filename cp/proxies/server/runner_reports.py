@@ -160,7 +160,9 @@ class RunnerReports:
     async def _drain(self, key: ResourceKey, request: DrainRequest) -> None:
         """Begin or end the drain of the runner's own instance. Raises BootstrapError and StoreError."""
         if key.kind != "Dataplane":
-            raise BootstrapError(422, f"a {key.kind} cannot be drained; stop it, which fails no request")
+            raise BootstrapError(
+                422, f"a {key.kind} cannot be drained; stop it instead: it shuts down gracefully"
+            )
         if not self._readiness_writes.take(insight_key(key), time.monotonic()):
             raise BootstrapError(503, _TOO_MANY)
         try:

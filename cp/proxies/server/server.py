@@ -176,7 +176,7 @@ class Proxies:
         metrics.gauge("xds_streams_waiting", "Streams that wait for admission.", lambda: len(limiter))
         metrics.gauge(
             "xds_streams_sent_away",
-            "Streams ended because other replicas serve fewer.",
+            "xDS streams closed to move proxies to less loaded replicas.",
             lambda: self._balancer.sent_away,
         )
         metrics.gauge(

@@ -284,8 +284,8 @@ class TokenAdmission:
         for field, address in local_addresses(self._live.view, sent):
             raise StreamRefused(
                 "INVALID_ARGUMENT",
-                f"{field}: {address[:253]!r} is a local address, which would direct other proxies to their own "
-                f"machine; use an address of the proxy's machine, which connects from {source} (see "
+                f"{field}: {address[:253]!r} is a local address, which would direct other proxies to their "
+                f"own host; use an address of the proxy's host, which connects from {source} (see "
                 "dpServer.localAddresses)",
             )
 

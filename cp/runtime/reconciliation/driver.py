@@ -87,7 +87,7 @@ class ReconcilerDriver(Generic[K]):
         finally:
             self._metrics.transactions.labels(self._reconciler.name, result).inc()
         while not await self._live.wait_for(outcome.index, INDEX_WAIT_S):
-            log.info("waiting for index %d of the store's feed", outcome.index)
+            log.info("waiting for this worker to reach log index %d", outcome.index)
         return outcome
 
     def _cancel(self) -> None:

@@ -91,4 +91,4 @@ class Leadership:
             try:
                 listener()
             except Exception:  # one broken listener must not stop all controllers
-                log.exception("a subscriber of the leadership failed")
+                log.exception("a callback for a leadership change failed")

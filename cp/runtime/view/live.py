@@ -271,11 +271,15 @@ class LiveView:
             try:
                 await self._follow()
             except Compacted as error:
-                log.warning("the feed's position is compacted: %s; taking a snapshot", error)
+                log.warning(
+                    "the log was compacted past this worker's position: %s; loading a snapshot", error
+                )
                 self.ready = False
                 continue
             except (StoreError, OSError, EOFError) as error:
-                log.warning("the feed was interrupted at index %d: %s; resuming", self.index, error)
+                log.warning(
+                    "the store's event feed was interrupted at index %d: %s; resuming", self.index, error
+                )
             if self.metrics:
                 self.metrics.feed_reconnects.inc()
             if self.index > before:

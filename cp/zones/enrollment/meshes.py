@@ -233,8 +233,8 @@ def _identity_conflicts(
             remedy = f"first run `raftmesh mesh migrate-identity --mesh {mesh.name}` in the zone"
         elif identity_rank(copy) < rank_in_zone:
             remedy = (
-                "first move them to an identity that selects by more labels, or by as many and has a name before "
-                f"{copy.name!r}, with `raftmesh mesh migrate-identity --from NAME -f FILE`"
+                "first move them to an identity that selects by more labels, or by as many and has a name "
+                f"that sorts before {copy.name!r}, with `raftmesh mesh migrate-identity --from NAME -f FILE`"
             )
         else:
             continue

@@ -68,9 +68,7 @@ def check_loopback_admin(host: Host) -> Iterator[Diagnostic]:
     text = "apiServer.authn.localhostIsAdmin is true"
     if here:
         names = ", ".join(here[:3]) + (f" and {len(here) - 3} more" if len(here) > 3 else "")
-        text = (
-            f"URGENT: {text}, and this machine runs {names}: a client of a proxy can become the administrator"
-        )
+        text = f"URGENT: {text}, and this host runs {names}: a client of a proxy can become the administrator"
     remedy = "set it to false: raftmesh detects the local token; for other clients see `raftmesh docs security/tokens`"
     yield replica_check("localhost", "warning", f"{text}; {remedy}")
 

@@ -54,7 +54,7 @@ def kubernetes_problems(reader: Reader, zone: str) -> Iterator[Diagnostic]:
         )
     if status.held:
         counts = ", ".join(f"{held.deleted} of the kind {held.kind}" for held in status.held)
-        message = f"lacks resources that the control plane keeps ({counts})"
+        message = f"is missing resources whose deletion from the control plane awaits confirmation ({counts})"
         yield diagnostic("kubernetes-deletions-held", server, message, status.held_because)
     for refused in status.refused:
         subject = refused.kind, refused.mesh, refused.name, zone

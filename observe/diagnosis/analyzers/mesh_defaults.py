@@ -45,7 +45,7 @@ def check_outlier_detection(state: ClusterState) -> Iterator[Diagnostic]:
             entry for policy in state.view.list(CIRCUIT_BREAKER, mesh.name) for entry in policy.spec.to
         )
         if all(entry.default.outlier_detection is None for entry in entries):
-            advice = about(mesh, "no-outlier-detection", "lets callers keep using a bad instance")
+            advice = about(mesh, "no-outlier-detection", "lets callers keep using a failing or slow instance")
             yield replace(advice, remedy=f"{advice.remedy} --mesh {mesh.name}")
 
 

@@ -78,7 +78,9 @@ def check_members(replica: Replica) -> Iterator[Diagnostic]:
     lost = [member.id for member in members if is_voter(member) and not member.connected]
     if pending := [member.id for member in members if member.wanted in ("voter", "removed")]:
         remedy = "start the new replica, or abandon the change with `raftmesh cluster remove`"
-        yield replica_check("members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}")
+        yield replica_check(
+            "members", "warning", f"a membership change for {', '.join(pending)} is pending; {remedy}"
+        )
     elif waiting and voters < VOTERS_MIN:
         remedy = "a new replica votes once it has caught up and there are three; start it, or join another"
         yield replica_check("members", "warning", f"not voting yet: {waiting}; {remedy}")
@@ -98,10 +100,13 @@ def check_keys(replica: Replica) -> Iterator[Diagnostic]:
     command = "`raftmesh cluster rotate-keys`"
     if rotation := running_rotation(replica.view):
         yield replica_check(
-            "keys", "warning", f"their rotation is at the step {rotation.step}; {command} continues it"
+            "keys", "warning", f"the key rotation is at the step {rotation.step}; continue it with {command}"
         )
     elif former := former_members(replica.view, member_ids(replica.status)):
-        text = f"the disks of the former members {some_of(former)} have them; unless these are erased, run {command}"
+        text = (
+            f"the disks of the former members {some_of(former)} still hold the cluster's keys; unless they "
+            f"have been erased, run {command}"
+        )
         yield replica_check("keys", "info", text)
 
 

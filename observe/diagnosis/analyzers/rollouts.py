@@ -43,4 +43,4 @@ def _check_switch(state: MeshState, now_s: float) -> Iterator[Diagnostic]:
     step = MTLS_STEP.stored(state.view, state.mesh)
     if step is not None and now_s - step.modified_ms / 1000 > PROGRESS_DEADLINE_S:
         detail = waiting_message(state.view, state.mesh)
-        yield about(state.resource, "rollout-stalled", "has a stalled switch of mTLS", detail)
+        yield about(state.resource, "rollout-stalled", "has a stalled mTLS rollout", detail)

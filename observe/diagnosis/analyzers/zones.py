@@ -76,7 +76,9 @@ def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
                 f"`raftmesh zone status {link.zone}` shows them, and `raftmesh confirm zone` releases them"
             )
             yield replica_check(
-                "held changes", "warning", f"the link of {link.zone} holds {count} differences; {remedy}"
+                "held changes",
+                "warning",
+                f"zone {link.zone} has {count} held changes that await confirmation; {remedy}",
             )
         if config.mode == "global":
             if link.connected and (rival := holder_of(reader, link.zone).rival) is not None:

@@ -83,7 +83,7 @@ _MEANINGS: Mapping[str, _ConditionRule] = {
     Condition.CRASH_LOOP: _ConditionRule(
         "proxy-offline",
         "error",
-        "has an Envoy that keeps ending",
+        "has an Envoy that keeps crashing",
         "see Envoy's log in the runner's work directory, and the kernel's log; check the memory of the host",
     ),
     Condition.RESOLVER: _ConditionRule(

@@ -45,7 +45,7 @@ START_S = 60.0  # for an Envoy to accept its listeners
 STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _CUT_OFF = "is cut off from the control plane"
-_RECONNECT = "check that its host reaches the replicas' port for proxies, by default 5678"
+_RECONNECT = "check that its host reaches the replicas' data-plane port, by default 5678"
 
 
 def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[ProbableCause]:
@@ -181,7 +181,7 @@ def _unknown_names(evidence: Evidence) -> Iterator[ProbableCause]:
         problem = diagnostic(
             "name-not-resolved",
             ("Service", proxy.mesh, proxy.caller, proxy.zone),
-            "looks up a name of the mesh that does not exist",
+            "looks up a mesh DNS name that does not exist",
             proxy.unknown_name + hint,
             proxy.caller,
             (name_in_zone(evidence.resource(proxy)),),
@@ -269,9 +269,11 @@ def _if_cut_off(evidence: Evidence, problem: Diagnostic, proxies: Sequence[Proxy
         return problem
     if problem.type == "Service" and _has_traffic(evidence, problem, proxies):
         problem = replace(problem, severity="warning", message=_CUT_OFF, remedy=_RECONNECT)
-        return with_detail(problem, "its calls continue, with the endpoints and policies of that moment")
+        return with_detail(
+            problem, "its calls continue, with the last endpoints and policies that it received"
+        )
     problem = with_detail(
-        problem, "a proxy that has only lost the control plane runs on with outdated endpoints"
+        problem, "a proxy that has only lost the control plane keeps running with outdated endpoints"
     )
     return replace(problem, remedy=f"{problem.remedy}; if it is running, {_RECONNECT}")
 
@@ -398,10 +400,10 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
         if traffic.is_silent(key):
             why = "" if _is_new(evidence, key) else "that do not report their traffic"
         elif not traffic.reporting[key].detailed:
-            why = "that only send load reports, which lack most failures"
+            why = "that only send load reports, which omit most failures"
         else:
             is_capped = traffic.reporting[key].capped_at > traffic.now - evidence.window_s
-            why = "that count more kinds of calls than are kept" if is_capped else ""
+            why = "that exceed the limit on distinct calls in traffic reports" if is_capped else ""
         if why:
             unseen[key.mesh, proxy.zone, why].append(name_in_zone(resource))
     for (mesh, zone, why), names in sorted(unseen.items()):

@@ -142,7 +142,9 @@ class Compactor:
         if index > self.index:  # else a newer one from the leader was installed meanwhile
             self.index = index
             await self._drop(index)
-        log.info("snapshot at %d: %d bytes in %.1f s", index, size, self._driver.clock() - began)
+        log.info(
+            "wrote a snapshot at index %d: %d bytes in %.1f s", index, size, self._driver.clock() - began
+        )
         return index
 
     async def _paced(self, pace: Pace, steps: Iterable[object]) -> None:

@@ -120,7 +120,7 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         vm.run("umask 077; echo wrong > wrong.token")
         before = vm.run(STATE)
         refused(vm, install.replace("backend-1.token", "wrong.token"), "token was refused")
-        refused(vm, install.replace(":5678", ":5682"), "is not the port for proxies")
+        refused(vm, install.replace(":5678", ":5682"), "is not the data-plane port")
         assert vm.run(STATE) == before
         vm.run(install)
         web.run(install.replace("backend", "web"))

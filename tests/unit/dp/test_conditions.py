@@ -28,7 +28,7 @@ def test_a_crash_loop_holds_until_the_next_exit_is_overdue(pause_s: int, holds_s
     assert not monitor.conditions(1)
     monitor.note_exit(-9, pause_s)
     message = monitor.conditions(pause_s + holds_s - 1)[Condition.CRASH_LOOP]
-    assert message.startswith(f"Envoy was killed by signal 9; it has ended 2 times in {pause_s} s")
+    assert message.startswith(f"Envoy was killed by signal 9; it has exited 2 times in {pause_s} s")
     assert not monitor.conditions(pause_s + holds_s)
 
 

@@ -30,8 +30,8 @@ from xds.model.inputs import policy_sets
 _ABOUT_OUTBOUND = "only has `to`, which applies to outgoing traffic"
 _ABOUT_INBOUND = "only applies to incoming traffic"
 NOT_SET = "applies, but does not set this value"
-_UNCHECKED = "was not examined: too many elements of its kind apply to this traffic"
-_SAME = "sets the same value as without any policy"
+_UNCHECKED = "was not examined: too many policy entries of its kind apply to this traffic"
+_SAME = "sets the value that is already the default"
 
 
 class PassedOver(NamedTuple):

@@ -169,7 +169,7 @@ class DerivedConfigSource:
                 this. With `later`, the mesh is halted instead.
         """
         if self._awaits_named_view:
-            raise StreamRefused("UNAVAILABLE", "the zone has just been named; connect again")
+            raise StreamRefused("UNAVAILABLE", "the zone has just been given its name; reconnect")
         mesh, _, name = node.id.partition(".")
         client = client_of(
             node,
@@ -496,7 +496,7 @@ class DerivedConfigSource:
         try:
             stream.on_change(deltas)
         except Exception:
-            log.exception("proxy %s: sending a change failed", name_of(stream.proxy.query))
+            log.exception("proxy %s: sending an xDS update failed", name_of(stream.proxy.query))
 
     # --- plans ------------------------------------------------------------------------
 

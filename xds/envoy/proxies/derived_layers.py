@@ -81,7 +81,7 @@ class DerivedLayers:
         except DerivationFailed as failed:
             if query not in self.failures:
                 log.error(
-                    "configuration of proxies: derivation failed, the previous result stays: %s",
+                    "generating xDS resources failed, so proxies keep the previous ones: %s",
                     failed.summary,
                 )
             self.failures[query] = failed.summary
@@ -112,7 +112,8 @@ class DerivedLayers:
                 self._put(layer, name, resource, change)
             elif name in removed and _access(removed[name].query) != _access(query):
                 log.error(
-                    "configuration of proxies: %s is removed, as its permissions cannot be updated", name[1]
+                    "xDS resource %s is removed from proxies, because its permissions cannot be updated",
+                    name[1],
                 )
                 self._put(layer, name, None, change)
         for name, item in removed.items():

@@ -167,7 +167,7 @@ def _document(ctx: Context, mesh: str, names: Names) -> dict[str, Any]:
     config = ""
     secret = partial(secret_value, ctx, mesh)
     if sum(len(resource.spec.default.append_policies or ()) for resource in policies) > MODULES_MAX:
-        raise ValueError(f"its MeshOPAs have more than {MODULES_MAX} modules; join some")
+        raise ValueError(f"its MeshOPAs have more than {MODULES_MAX} modules; merge some of them")
     configuring = [resource for resource in policies if resource.spec.default.agent_config is not None][-1:]
     sandboxed = []
     for policy in policies:

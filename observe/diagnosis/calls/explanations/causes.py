@@ -391,7 +391,7 @@ def _connection_closed(symptom: Symptom) -> ProbableCause | None:
 
 def _request_rejected(symptom: Symptom) -> ProbableCause:
     verb = "receives" if symptom.target.kind == UNROUTED else "is sent"
-    problem = symptom.problem("request-rejected", f"{verb} requests that the mesh cannot pass on")
+    problem = symptom.problem("request-rejected", f"{verb} requests that the mesh cannot forward")
     if symptom.failure.status == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
         remedy = "send fewer or smaller headers, or declare the port as tcp; no policy raises this limit"
         problem = replace(problem, remedy=remedy)
@@ -435,7 +435,7 @@ def _passthrough_blocked(symptom: Symptom) -> ProbableCause:
 
 
 def _not_loaded(symptom: Symptom) -> ProbableCause:
-    message = "calls addresses of the mesh for which its proxies get no destination"
+    message = "calls mesh addresses for which its proxies cannot load a destination on demand"
     return ProbableCause(symptom.problem("destination-not-loaded", message))
 
 

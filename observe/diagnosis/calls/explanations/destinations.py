@@ -75,7 +75,7 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
             yield _uncounted(without_instances(evidence, target), source, target)
         elif evidence.zone or _is_missing_for_global(evidence, dataplane, outbound, target):
             subject = "Service", source.mesh, source.name, target.zone
-            message = f"has an outbound at port {outbound.port} that leads nowhere"
+            message = f"has an outbound at port {outbound.port} whose destination does not exist"
             problem = diagnostic(
                 "unknown-destination", subject, message, fault, source.name, (name_in_zone(dataplane),)
             )
@@ -311,7 +311,7 @@ def unknown_port(evidence: Evidence, source: Source, address: str) -> ProbableCa
     name = name_of_resource(service)
     fault = _fault(evidence, source.mesh, {"kind": service.kind, "port": int(port)}, [service])
     subject = "Service", source.mesh, source.name, evidence.zone or service.zone
-    message = f"calls {name} at port {port}, which leads nowhere"
+    message = f"calls {name} at port {port}, for which its proxy has no destination"
     problem = diagnostic("unknown-destination", subject, message, fault, source.name)
     if fault:
         problem = replace(problem, remedy="call one of the service's ports, or add this port to the service")
@@ -386,7 +386,10 @@ def _fault(evidence: Evidence, mesh: str, ref: Json, services: Sequence[Resource
     kind, labels, name = ref["kind"], ref.get("labels") or {}, _name_in(ref)
     if not services:
         if kind == "MeshService" and any(not namesake.type for namesake in evidence.services(mesh, name)):
-            return f"there is no MeshService {name}, only a service with that tag, which is referred to without a port"
+            return (
+                f"there is no MeshService {name}, only a service with that kuma.io/service tag; omit the "
+                "port to refer to it"
+            )
         what = f"with the labels {_pairs(labels)}" if labels else name
         return f"there is no {kind} {what}{evidence.did_you_mean(mesh, name)}"
     ports = sorted({port.port for service in services for port in ports_of(service)})

@@ -90,7 +90,7 @@ def piled_up_connections(evidence: Evidence) -> Iterator[ProbableCause]:
         if values.rate or not 0 < values.backlog_since <= evidence.traffic.now:
             continue
         symptom = Symptom(evidence, *edge, values, Failure(Reason.CANCELLED))
-        detail = f"{edge[0].name} has {values.active:.0f} open connections and opens more, but none ends"
+        detail = f"{edge[0].name} has {values.active:.0f} open connections and opens more, but none closes"
         problem = symptom.problem("no-response", "may be frozen", detail)
         # A caller that leaks connections looks the same.
         cause = ProbableCause(replace(problem, severity="warning"))

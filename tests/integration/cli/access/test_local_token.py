@@ -142,7 +142,7 @@ async def test_doctor_warns_of_localhost_is_admin(make_api: ApiFactory, cli: Cli
     ingress = {"type": "ZoneIngress", "name": "in", "networking": {"address": HOST, "port": 10001}}
     assert (await api.put("/zoneingresses/in", ingress)).status == 201
     ran = await cli("doctor", "replicas", "-q", api=api)
-    assert "URGENT" in ran.out and "this machine runs ZoneIngress in" in " ".join(ran.out.split())
+    assert "URGENT" in ran.out and "this host runs ZoneIngress in" in " ".join(ran.out.split())
 
 
 @in_module
@@ -291,7 +291,7 @@ def test_links_and_sessions_end(tmp_path: Path) -> None:
     assert local.refusal(session, 98 + SESSION_S, is_same_machine=False) == ""
     assert "has ended" in local.refusal(session, 99 + SESSION_S, is_same_machine=True)
     assert "has ended" in restarted.refusal(session, 99, is_same_machine=True)
-    assert "only on the machine" in local.refusal(local.token, 0, is_same_machine=False)
+    assert "only on its replica's host" in local.refusal(local.token, 0, is_same_machine=False)
     assert local.redeem(local.new_code("of a user", 100, is_reusable=False), 0) == "of a user"
 
 

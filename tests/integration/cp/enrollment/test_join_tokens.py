@@ -124,7 +124,7 @@ async def test_a_refusal_costs_no_use(plane: Plane) -> None:
     await store(plane.api, dataplane("web-2"), dataplane("web-admin-1", "web-admin"))
     join = await plane.join_token()
     for reason, document in (
-        ("another machine has joined", dataplane("web-1")),
+        ("another host has joined", dataplane("web-1")),
         ("already exists", dataplane("web-2")),
         ("must begin with 'web-'; use a join token for this service", dataplane("payments-1")),
         ("belongs to another service", dataplane("web-admin-2")),
@@ -167,10 +167,10 @@ async def test_a_name_passes_to_one_successor_after_a_deregistration(plane: Plan
     if is_removed:
         assert (await plane.api.call("DELETE", "/meshes/default/dataplanes/web-a")).status == 200
     foreign = await plane.join_token(dataplane=dataplane("pay-0", "pay"), namePrefix="web-")
-    assert "another machine has joined" in (await plane.enroll(foreign, dataplane("web-a", "pay"), "b"))[1]
+    assert "another host has joined" in (await plane.enroll(foreign, dataplane("web-a", "pay"), "b"))[1]
     status, token = await plane.enroll(join, dataplane("web-a"), "b")
     assert (status, await plane.bootstrap(token, dataplane("web-a"))) == (200, 200)
-    assert "another machine has joined" in (await plane.enroll(join, dataplane("web-a"), "c"))[1]
+    assert "another host has joined" in (await plane.enroll(join, dataplane("web-a"), "c"))[1]
 
 
 async def test_workers_that_race_exceed_no_count_and_give_no_name_twice(

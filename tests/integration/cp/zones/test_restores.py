@@ -124,7 +124,7 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
         assert names(east, PERMISSIONS) == {"deny", "anew"} and not view(new).list("Mesh")
         assert [each.display_name for each in kuma.live.view.list(PERMISSIONS)] == ["deny"]
         checks = (await top.get("/cluster/checks")).json["checks"]
-        assert any("the link of east holds 2 differences" in each["message"] for each in checks)
+        assert any("zone east has 2 held changes" in each["message"] for each in checks)
         assert 'zone_link_changes_held{zone="east"} 2.0' in (await top.get("/metrics")).text
         outdated = {"digests": {f"zone/east/{PERMISSIONS}": "another"}}
         assert (await top.call("POST", "/confirmations", outdated)).status == 409

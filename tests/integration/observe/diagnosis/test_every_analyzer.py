@@ -481,7 +481,7 @@ EXAMPLES = {
     "check_implicit_timeout": Example(
         "cuts-streams", "because no MeshTimeout", stored=[WEB, mesh_service("web")]
     ),
-    "check_outlier_detection": Example("no-outlier-detection", "keep using a bad instance"),
+    "check_outlier_detection": Example("no-outlier-detection", "keep using a failing or slow instance"),
     "check_loading": Example(
         "loads-all",
         "all 110 destinations",

@@ -507,10 +507,10 @@ async def test_a_hello_that_comes_byte_by_byte_is_no_hello(
     for byte in hello(net, "b")[:-1]:
         writer.write(bytes([byte]))
         await asyncio.sleep(0.05)
-        if "no hello within the time limit" in caplog.text:
+        if "the handshake timed out" in caplog.text:
             break
     writer.close()
-    await refused(caplog, "no hello within the time limit")
+    await refused(caplog, "the handshake timed out")
 
 
 async def test_a_peer_that_is_removed_is_cut(net: Net) -> None:

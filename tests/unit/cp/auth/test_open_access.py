@@ -21,7 +21,7 @@ ADMINS_ARE_ALL = {"KUMA_ACCESS_STATIC_ADMIN_RESOURCES_GROUPS": "mesh-system:auth
     ("environ", "level", "said"),
     [
         ({}, logging.INFO, "without a token or client certificate may only use /, /healthy"),
-        (LOCALHOST_IS_ADMIN, logging.INFO, "tunnel on the replica's machine may do everything"),
+        (LOCALHOST_IS_ADMIN, logging.INFO, "tunnel on the replica's host may do everything"),
         (OPEN, logging.WARNING, "every client may read and write everything except"),
         ({"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE": "none"}, logging.WARNING, "dpServer.authn.dpProxy.type"),
         ({"RAFTMESH_DIAGNOSTICS_INTERFACE": "0.0.0.0"}, logging.INFO, "every client may read metrics"),

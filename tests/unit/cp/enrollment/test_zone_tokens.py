@@ -51,6 +51,6 @@ def test_the_name_of_an_ingress_is_taken_only_while_it_is_registered() -> None:
     puts = [write for write in first.writes if isinstance(write, Put)]
     records = [decode_value(ResourceKey(*put.key), put.value, 1, 0, 0) for put in puts]
     ingress = {"type": "ZoneIngress", "name": "ingress-a", "networking": {"address": "10.0.0.1", "port": 1}}
-    with pytest.raises(CannotEnroll, match="another machine"):
+    with pytest.raises(CannotEnroll, match="another host"):
         enroll_ingress(view_of([KEY, *records, ingress]), token, "ingress-a", "second", NOW_S)
     assert enroll_ingress(view_of([KEY, *records]), token, "ingress-a", "second", NOW_S).txn

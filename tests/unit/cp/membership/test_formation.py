@@ -57,14 +57,14 @@ def test_only_the_lowest_of_three_listed_hosts_founds() -> None:
 def test_a_host_with_two_addresses_counts_once() -> None:
     states = {address: HostState(address[0], ("a", "b")) for address in ("a4", "a6", "b4", "b6")}
     assert Formation("a").decide(states, {}) == Wait(
-        "a new cluster needs 3 empty hosts, and the name lists 2"
+        "a new cluster needs 3 empty hosts, and the DNS record lists 2"
     )
 
 
 def test_a_host_that_has_seen_a_cluster_founds_none() -> None:
     host = Formation("a")
     assert host.decide({"m": MEMBER}, {"lost": "timed out"}) == Join("m")
-    assert "no longer leads to its cluster" in str(host.decide(EMPTY, {}))
+    assert "no longer resolves to its cluster" in str(host.decide(EMPTY, {}))
 
 
 def test_a_host_waits_for_one_cluster_with_a_quorum() -> None:

@@ -65,7 +65,7 @@ BY_TAGS = policy("MeshTrafficPermission", **{"from": [{"targetRef": ALL, "defaul
 @pytest.mark.parametrize(
     ("protocol", "version", "document", "warning"),
     [
-        ("kds", "2.14.3", permission(deny=[prefix("/a/")]), "(z) get a form that denies more"),
+        ("kds", "2.14.3", permission(deny=[prefix("/a/")]), "(z) get a modified policy that denies more"),
         ("kds", "2.14.3", permission(allow=[prefix("/a/")]), "(z) do not get it"),
         ("kds", "2.14.3", permission(allow=[prefix("/a")]), ""),
         ("kds", "2.14.3", BY_TAGS, ""),

@@ -121,7 +121,7 @@ def test_a_failed_write_is_reported_once_and_repeated(
     run(scenario())
     assert caplog.text.count("is outdated") == 1
     assert on_disk(directory, "another proxy").bootstrap is None
-    assert "is for another Dataplane" in caplog.text
+    assert "was written for another Dataplane" in caplog.text
 
 
 async def test_a_pod_with_a_new_address_does_not_use_its_cache(tmp_path: Path) -> None:

@@ -131,7 +131,7 @@ def test_one_that_says_what_holds_anyway_hides_others_too() -> None:
     explanation = explained(view, CLUSTER, API, "connectTimeout")
     assert explanation.value == "5s" and "a" not in causes(explanation)
     found = reasons(explanation)
-    assert found["a to[0]"] == "sets the same value as without any policy"
+    assert found["a to[0]"] == "sets the value that is already the default"
     assert found["b to[0]"] == "is overridden by MeshTimeout 'a'"
 
 
