@@ -9,6 +9,7 @@ import shlex
 import shutil
 import sys
 import uuid
+from functools import cached_property
 from pathlib import Path
 
 from chaos.commands import CommandFailed, run
@@ -55,9 +56,10 @@ class SystemdMachine(Machine):
     def root(self) -> Path:
         return self.directory / "root"
 
-    @property
+    @cached_property
     def _cgroup(self) -> str:
-        return f"/sys/fs/cgroup/{self.network.namespace(self.number)}"
+        # The namespace is named after a process ID, which concurrent tests in other PID namespaces also have.
+        return f"/sys/fs/cgroup/{self.network.namespace(self.number)}-{uuid.uuid4().hex[:8]}"
 
     def write(self, path: str, text: str) -> None:
         """Write a file of its disk, given by its absolute path there."""
