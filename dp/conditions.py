@@ -35,8 +35,8 @@ CALM_S: Final = 45.0
 _DUTY_CYCLE: Final = 0.01
 _PROC: Final = Path("/proc")
 _RULES_LOST: Final = (
-    "another program, such as a firewall, has removed the redirection rules, so traffic bypasses the proxy "
-    f"and mTLS; run {INSTALL} again, or use `raftmesh dp install`, which restores them automatically"
+    "another program, such as a firewall, has removed the redirection rules, so traffic bypasses the "
+    f"proxy and mTLS; run {INSTALL} again, or use `raftmesh dp install`, which restores them automatically"
 )
 
 

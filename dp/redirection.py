@@ -30,8 +30,8 @@ CHECK_S: Final = 0.5
 # The interval of checks while a problem persists. Listing the sockets of a busy host is slow.
 DIAGNOSE_S: Final = 3.0
 _REMOVED: Final = (
-    f"the redirection rules were removed, so traffic bypasses the proxy and mTLS; run {INSTALL} again, or "
-    "stop the proxy"
+    "the redirection rules were removed, so traffic bypasses the proxy and mTLS; "
+    f"run {INSTALL} again, or stop the proxy"
 )
 # Assumed of a stored Dataplane for which the control plane sends names, without saying more.
 _REDIRECTED: Final = {"transparentProxying": {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}}

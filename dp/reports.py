@@ -300,8 +300,8 @@ class Reports:
         if waited_s < SLOW_START_S:
             return ""
         return (
-            f"envoy: has not connected to the control plane within {SLOW_START_S:g} s; check the load of "
-            f"this host, and Envoy's log in {self._options.work_dir / log_file.NAME}"
+            f"envoy: has not connected to the control plane within {SLOW_START_S:g} s; "
+            f"check the load of this host, and Envoy's log in {self._options.work_dir / log_file.NAME}"
         )
 
     async def _report(self, *, deregisters: bool, drain: Mapping[str, Any] | None = None) -> Recorded:

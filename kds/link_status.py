@@ -41,8 +41,8 @@ def newly_held(before: LinkStatus, link: LinkStatus) -> str:
         return ""
     kinds = ", ".join(f"{count_of((summary,))} {summary.kind}" for summary in held)
     return (
-        f"zone {link.zone} has held changes that await confirmation ({kinds}); see `raftmesh zone status "
-        f"{link.zone}`"
+        f"zone {link.zone} has held changes that await confirmation ({kinds}); "
+        f"see `raftmesh zone status {link.zone}`"
     )
 
 

@@ -97,10 +97,9 @@ def why_refused(reader: Reader, zone: str) -> str:
     if takeover is None or takeover.state == "confirmed":
         return ""
     return (
-        f"zone {zone} {takeover.found}, and this Global has not taken it over. Syncing would delete or "
-        "replace the zone's meshes, CAs and policies. Copy them here first (`raftmesh docs "
-        "operations/zones#zones-that-already-have-meshes`), or accept that with `raftmesh confirm "
-        f"zone/{zone}`"
+        f"zone {zone} {takeover.found}, and this Global has not taken it over. "
+        "Syncing would delete or replace the zone's meshes, CAs and policies. Copy them here first (`raftmesh "
+        f"docs operations/zones#zones-that-already-have-meshes`), or accept that with `raftmesh confirm zone/{zone}`"
     )
 
 

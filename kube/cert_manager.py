@@ -93,7 +93,7 @@ class CertManagerCa:
         status = await self._issue(mesh, request, PROBE_LIFETIME_S)
         if not status.ca:
             raise ExternalError(
-                "cert-manager: the issuer does not tell its root; give it in conf.cert of the Mesh"
+                "cert-manager: the issuer does not return its root certificate; set it in conf.cert of the Mesh"
             )
         return status.ca
 

@@ -42,7 +42,7 @@ class ProxyState(Model, frozen=True, kw_only=True):
         unready_services: The services in its tags that have no ready inbound.
         conditions: The faults of its host, each with a `type` and a `message`, as in its insight.
         omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
-        duplicate: Another machine that has claimed its name, as in its insight.
+        duplicate: Another host that has claimed its name, as in its insight.
     """
 
     type: str

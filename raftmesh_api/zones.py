@@ -96,7 +96,7 @@ class ZonePermissions(Model, frozen=True):
         separate_calls: Whether its calls may arrive over several connections, as behind a gRPC load balancer.
         own_secrets: The Secrets, GlobalSecrets and Configs that it kept from running alone, as KIND/MESH/NAME. They
             are not sent: Kuma does not replace them, and on PostgreSQL it ends the connection instead.
-        local_addresses: Whether its ingresses may advertise loopback and link-local addresses to other machines.
+        local_addresses: Whether its ingresses may advertise loopback and link-local addresses to other hosts.
         max_resources: The limit of the resources that it stores on Global.
         max_bytes: The limit of their total size.
     """

@@ -153,8 +153,8 @@ def not_found(key: ResourceKey) -> StreamRefused:
     where = f" in mesh {key.mesh!r}" if key.mesh else ""
     return StreamRefused(
         "NOT_FOUND",
-        f"{key.kind} {key.name!r}: does not exist for the token's pod{where}; the pod may be deleted or not "
-        "yet known; see its Events",
+        f"{key.kind} {key.name!r}: does not exist for the token's pod{where}; "
+        "the pod may be deleted or not yet known; see its Events",
     )
 
 

@@ -196,8 +196,8 @@ def _check_name_is_free(reader: Reader, dataplane: Resource, holder: JoinedName 
     # A holder that has not registered yet is still starting.
     if holder is not None and holder.services != sorted(services):
         raise CannotEnroll(
-            f"another host has joined as {name!r}; choose another name, or free this one with `raftmesh "
-            f"revoke dataplane-token --name {name} -m {mesh}`"
+            f"another host has joined as {name!r}; "
+            f"choose another name, or free this one with `raftmesh revoke dataplane-token --name {name} -m {mesh}`"
         )
     stored = reader.get(*dataplane.key)
     if stored is not None and not (

@@ -84,8 +84,8 @@ def _awaited_zones(rotation: KeyRotation, view: View) -> Iterator[str]:
             yield f"zone {link.zone} is not connected"
         elif keys is None or ZONE.is_retiring(view, keys.key_id):
             yield (
-                f"zone {link.zone} has not renewed its token; a zone that runs Kuma or a release before "
-                "0.4.0 needs --force"
+                f"zone {link.zone} has not renewed its token; "
+                "a zone that runs Kuma or a release before 0.4.0 needs --force"
             )
         elif "kds" in rotation.servers and keys.cas and not _trusts(rotation, keys.cas):
             is_enrolled = ENROLLED_ZONE.stored(view, link.zone) is not None

@@ -101,8 +101,8 @@ class Formation:
             )
         if self._has_seen_cluster:
             return Wait(
-                "the DNS name no longer resolves to its cluster; restore the DNS record, or restart all "
-                "hosts to bootstrap a new cluster"
+                "the DNS name no longer resolves to its cluster; "
+                "restore the DNS record, or restart all hosts to bootstrap a new cluster"
             )
         return self._agree(states.values())
 

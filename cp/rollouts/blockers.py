@@ -194,8 +194,8 @@ def _tied_to_mesh_ca(state: MeshState) -> Iterator[str]:
         and not allows_plain_text(state.view, state.mesh)
     ):
         yield (
-            "removing Mesh.mtls also removes its mode PERMISSIVE; apply a MeshTLS with the mode Permissive, "
-            "or change to STRICT"
+            "removing Mesh.mtls also removes its mode PERMISSIVE; "
+            "apply a MeshTLS with the mode Permissive, or change to STRICT"
         )
 
 

@@ -72,8 +72,8 @@ def describe_plan(
     if ignored != "all" and (held := held_proxies(state, rollout)):
         names = [proxy.display_name if sees_mesh(proxy.mesh) else _HIDDEN_PROXY for proxy in held]
         blockers.append(
-            f"{some_of(names)}: held after a restore, and would not receive the rollout's updates; run "
-            "`raftmesh confirm proxies` in their zone first"
+            f"{some_of(names)}: held after a restore, and would not receive the rollout's updates; "
+            "run `raftmesh confirm proxies` in their zone first"
         )
     changed_ids = [
         f"{', '.join(change.old)} -> {', '.join(change.new)}" for change in id_changes(state, rollout)

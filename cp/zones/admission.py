@@ -79,9 +79,9 @@ class ZoneAdmission:
         elif self._is_required and not permissions.without_token:
             raise CallRefused(
                 "UNAUTHENTICATED",
-                "Zone CP did not provide a zone token. Generate one on Global for the scope cp and set it "
-                f"in multizone.zone.kds.auth; for a Kuma 2.14 zone, run `raftmesh zone allow {zone} "
-                "--without-token --from CIDR`",
+                "Zone CP did not provide a zone token. "
+                "Generate one on Global for the scope cp and set it in multizone.zone.kds.auth; "
+                f"for a Kuma 2.14 zone, run `raftmesh zone allow {zone} --without-token --from CIDR`",
             )
         if not permissions.allows_address(client):
             raise CallRefused(

@@ -82,8 +82,8 @@ class Credential:
         if not is_renewed:
             return ""
         return (
-            "token: the renewed token will not survive a reboot or a new container, because it is kept only "
-            f"in {directory}"
+            "token: "
+            f"the renewed token will not survive a reboot or a new container, because it is kept only in {directory}"
         )
 
     @property

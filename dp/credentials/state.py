@@ -122,8 +122,8 @@ class StateFile:
         self._note_directory(place.path.parent)
         if place.path.parent == self._volatile:
             log.warning(
-                "token: is kept only in %s, which is temporary; set --state-dir to a writable directory "
-                "that persists across reboots",
+                "token: is kept only in %s, which is temporary; "
+                "set --state-dir to a writable directory that persists across reboots",
                 self._volatile,
             )
         else:

@@ -76,8 +76,8 @@ class FirewallTable:
             port = settings.redirect.inbound.port
             if _is_denied_by_default(port):
                 raise CannotInstall(
-                    f"the firewall drops redirected connections, because it sees the proxy's port {port}; install the "
-                    f"package nftables, or allow that port ({error})"
+                    "the firewall drops redirected connections, because their destination is now the "
+                    f"proxy's port {port}; install the package nftables, or allow that port ({error})"
                 ) from None
             return
         self._wanted = wanted

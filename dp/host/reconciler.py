@@ -53,7 +53,8 @@ INSTALLED_RULES: Final = record.DIRECTORY / "installed-rules"
 JOINING: Final = record.DIRECTORY / "joining"
 LOCK: Final = record.DIRECTORY / "lock"
 _UNSUPPORTED: Final = (
-    "rules cannot be kept in place with comments.disabled, storeFirewalld or dryRun; remove these"
+    "the redirection rules cannot be reconciled with comments.disabled, storeFirewalld or dryRun; "
+    "remove these"
 )
 # With the default pauses, one failed attempt would leave the host without rules for seconds.
 _RETRY: Final = Retry(sleep_between_retries="100ms")
@@ -154,7 +155,7 @@ class Reconciler:
             raise CannotInstall("; ".join(problems))
         current = _recorded_settings()
         if current is None or current == without_proxy(current):
-            raise CannotInstall("traffic is not redirected, because the proxy does not listen; see its log")
+            raise CannotInstall("traffic is not redirected, because the proxy is not listening; see its log")
         if not any(names.resolves(LOOKUP_S) for _ in range(LOOKUP_ATTEMPTS)):
             raise CannotInstall(names.UNRESOLVED)
 
@@ -198,7 +199,7 @@ class Reconciler:
         # Beside a running Envoy, no user may switch off the redirection by listening at another address.
         if owners and uid not in owners:
             self.obstacles.append(
-                f"the user {min(owners)} listens on the proxy's port {port}; end that process"
+                f"the user {min(owners)} listens on the proxy's port {port}; stop that process"
             )
             return False
         if is_redirected:
@@ -270,7 +271,7 @@ class Reconciler:
                 self._verified = observed
             return
         if not is_intact and INSTALLED_RULES.exists():
-            log.warning("another program has changed or removed the rules")
+            log.warning("another program has changed or removed the redirection rules")
             # From now on, a connection that is older than the proxy looks like one that got in meanwhile.
             JOINING.unlink(missing_ok=True)
         tests = list(ssh_tests(self._ssh_ports)) if tests_ssh else []
@@ -278,7 +279,7 @@ class Reconciler:
         rules = installation.install(settings, uid, tests, protection=protection)
         INSTALLED_RULES.write_text("\n".join(rules))
         if settings == without_proxy(settings):
-            log.info("the proxy does not serve, so these ports are closed: %s", declared_ports(settings))
+            log.info("the proxy is not serving, so these ports are closed: %s", declared_ports(settings))
         else:
             log.info("traffic is redirected to the proxy")
         if not is_intact and protection is Protection.ALL_CONNECTIONS:

@@ -11,8 +11,8 @@ from raftstore.private_files import write_private
 
 STALE_S: Final = 30.0
 STOPPED: Final = (
-    "nothing keeps this host's rules in place, because `raftmesh dp reconcile` has stopped; run `systemctl restart "
-    "raftmesh-dp-rules`"
+    "this host's redirection rules are no longer maintained, because `raftmesh dp reconcile` has stopped; "
+    "run `systemctl restart raftmesh-dp-rules`"
 )
 
 

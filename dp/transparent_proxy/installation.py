@@ -45,8 +45,8 @@ DEFAULT_UID: Final = 5678
 DEFAULT_USER: Final = "kuma-dp"
 FAMILIES: Final[Mapping[str, tuple[Family, ...]]] = {"dualstack": ("ipv4", "ipv6"), "ipv4": ("ipv4",)}
 _PUBLISHED: Final = (
-    "other NAT rules make these ports bypass the proxy and mTLS: %s; specify the ports of mesh services "
-    "with --protect-inbound-ports"
+    "other NAT rules make these ports bypass the proxy and mTLS: %s; "
+    "specify the ports of mesh services with --protect-inbound-ports"
 )
 _PUBLISHED_LATER: Final = (
     "ports that Docker publishes later will bypass the proxy, without mTLS or further warning; specify the ports of "
@@ -61,8 +61,8 @@ _SIOCSIFADDR: Final = 0x8916  # netdevice(7)
 # A call from the same port waits that long (ADR 269).
 _CONNTRACK_TIMEOUTS_S: Final = {"close": (10, 1), "syn_sent": (120, 5)}
 _CAPTURED: Final = (
-    "these ports are now redirected to the proxy, although other NAT rules forward them: %s; specify the "
-    "ports that should stay published with --exclude-inbound-ports"
+    "these ports are now redirected to the proxy, although other NAT rules forward them: "
+    "%s; specify the ports that should stay published with --exclude-inbound-ports"
 )
 
 
@@ -314,8 +314,8 @@ def _check_firewalld(settings: Settings, *, has_reconciler: bool) -> None:
         firewalld.check_ipv6(rules)
     if rules and settings.redirect.inbound.enabled:
         log.warning(
-            "firewalld does not filter ports that are redirected to the proxy; list those that must stay "
-            "closed in --exclude-inbound-ports"
+            "firewalld does not filter ports that are redirected to the proxy; "
+            "list those that must stay closed in --exclude-inbound-ports"
         )
 
 

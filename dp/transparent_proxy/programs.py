@@ -134,8 +134,8 @@ class Iptables(NamedTuple):
             return removal_text(call([self.save]))
         except ValueError as error:
             raise CannotInstall(
-                f"{self.command}: {error}, so they cannot be told apart from other programs' rules; remove "
-                f"them with `{self.command} -t nat`"
+                f"{self.command}: {error}, so they cannot be told apart from other programs' rules; "
+                f"remove them with `{self.command} -t nat`"
             ) from None
 
 

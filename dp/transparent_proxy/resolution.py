@@ -141,8 +141,8 @@ def disagreements(
                 "start the proxy with --transparent-proxy, or run `raftmesh uninstall transparent-proxy`"
                 if settings is None
                 else (
-                    f"restart the proxy with this port, or run {INSTALL} with --redirect-{flow}-port "
-                    f"{getattr(settings.redirect, flow).port}"
+                    "restart the proxy with this port, "
+                    f"or run {INSTALL} with --redirect-{flow}-port {getattr(settings.redirect, flow).port}"
                 )
             )
             yield f"{flow} traffic is redirected to port {ports[flow]}, where nothing listens; {remedy}"
@@ -150,8 +150,8 @@ def disagreements(
         return
     if installed.has_ipv6 and settings.ip_family_mode == "ipv4":
         yield (
-            "IPv6 is redirected, but the proxy listens only for IPv4; restart it without ipFamilyMode, or "
-            f"run {INSTALL} with --ip-family-mode ipv4"
+            "IPv6 is redirected, but the proxy listens only for IPv4; "
+            f"restart it without ipFamilyMode, or run {INSTALL} with --ip-family-mode ipv4"
         )
     if "dns" in ports and not options.dns_port and ports["dns"] not in listening:
         yield (
@@ -164,8 +164,8 @@ def disagreements(
     for port in installed.published_ports:
         if str(port) in own:
             yield (
-                f"port {port} of an inbound is forwarded by DNAT, which bypasses the proxy and mTLS; run "
-                f"{INSTALL} with --protect-inbound-ports {port}"
+                f"port {port} of an inbound is forwarded by DNAT, which bypasses the proxy and mTLS; "
+                f"run {INSTALL} with --protect-inbound-ports {port}"
             )
 
 

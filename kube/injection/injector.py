@@ -265,7 +265,7 @@ def _choose_ports(pod: Json, values: Mapping[str, Any], config: Config) -> Ports
         if port in taken:
             where = f"metadata.annotations[{key}]" if key else "spec.containers"
             raise Refused(
-                f"{where}: the sidecar's port {port} is used otherwise in this pod; choose another one"
+                f"{where}: the sidecar's port {port} is already in use in this pod; choose another one"
             )
         taken.add(port)
         return int(port)

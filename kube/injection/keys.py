@@ -184,7 +184,9 @@ _key(
 _key(INJECTION, "`enabled` or `disabled`; overrides the namespace", place="Pod label")
 MESH: Final = _key("kuma.io/mesh", "the mesh of its pods and Services; `default`", place="Namespace label")
 _key(MESH, "overrides the namespace", place="Pod label")
-WORKLOAD: Final = _key("kuma.io/workload", "refused, because it is computed", place="Pod label")
+WORKLOAD: Final = _key(
+    "kuma.io/workload", "must not be set, because the control plane computes it", place="Pod label"
+)
 ZONE_PROXY: Final = _key(
     "k8s.kuma.io/zone-proxy-type", "the pod is admitted before its mesh exists", place="Pod label"
 )
@@ -218,14 +220,18 @@ _key(
     "`enabled`: the pod gets no Envoy and no redirection, because it uses [proxyless gRPC](../traffic/proxyless.md)",
     switch,
 )
-_key("kuma.io/transparent-proxying-reachable-services", "the same by `kuma.io/service`, with commas")
 _key(
-    "kuma.io/direct-access-services", "the services whose pods it calls by address, with commas; `*` for all"
+    "kuma.io/transparent-proxying-reachable-services",
+    "the services that the pod calls, as a comma-separated list of `kuma.io/service` tags",
+)
+_key(
+    "kuma.io/direct-access-services",
+    "the services whose pods it calls by address, comma-separated; `*` for all",
 )
 _key("prometheus.metrics.kuma.io/*", "`port`, `path` and `aggregate-NAME-…` override `Mesh.metrics`")
 
 EXCLUDE_INBOUND_PORTS: Final = _key(
-    "traffic.kuma.io/exclude-inbound-ports", "ports that are not redirected, with commas", _list(_PORT)
+    "traffic.kuma.io/exclude-inbound-ports", "ports that are not redirected, comma-separated", _list(_PORT)
 )
 EXCLUDE_OUTBOUND_PORTS: Final = _key(
     "traffic.kuma.io/exclude-outbound-ports", "destination ports that are not redirected", _list(_PORT)
@@ -262,8 +268,12 @@ IP_FAMILY: Final = _key(
     "`dualstack` (default) or `ipv4`",
     _one_of("dualstack", "ipv4"),
 )
-INBOUND_PORT: Final = _key("kuma.io/transparent-proxying-inbound-port", "Envoy's port for it; 15006", _PORT)
-OUTBOUND_PORT: Final = _key("kuma.io/transparent-proxying-outbound-port", "Envoy's port for it; 15001", _PORT)
+INBOUND_PORT: Final = _key(
+    "kuma.io/transparent-proxying-inbound-port", "Envoy's port for inbound traffic; 15006", _PORT
+)
+OUTBOUND_PORT: Final = _key(
+    "kuma.io/transparent-proxying-outbound-port", "Envoy's port for outbound traffic; 15001", _PORT
+)
 DNS: Final = _key("kuma.io/builtin-dns", "the sidecar resolves mesh names, and forwards others; on", switch)
 DNS_PORT: Final = _key("kuma.io/builtin-dns-port", "its port; 15053", _PORT)
 
@@ -283,7 +293,7 @@ VIRTUAL_PROBES: Final = _key(
 VIRTUAL_PORT: Final = _key("kuma.io/virtual-probes-port", "their port; 9000", _PORT)
 VARIABLES: Final = _key(
     "kuma.io/sidecar-env-vars",
-    "`A=1;B=2`: variables of the sidecar, which override ours",
+    "`A=1;B=2`: environment variables of the sidecar, which override the injected ones",
     _list(_variable, ";"),
 )
 CONCURRENCY: Final = _key(
@@ -303,7 +313,7 @@ ADMIN_PORT: Final = _key(
 )
 PATCHES: Final = _key(
     "kuma.io/container-patches",
-    "names of ContainerPatches, with commas; applied after those of the settings",
+    "names of ContainerPatches, comma-separated; applied after those of the settings",
     _list(_name, most=NAMES_MAX),
 )
 SPIRE: Final = _key(

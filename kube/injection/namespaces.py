@@ -106,8 +106,8 @@ def _of_service(context: Context, service: Service, pods: list[AnyPod]) -> Itera
         elif len(excluded) < len(bare):
             calls = "do not reach" if service.cluster_ip else "send plain text to"
             message = (
-                f"mTLS is strict at port {ports}: callers in the mesh {calls} its {len(bare)} pods without a "
-                f"sidecar, and pods with one refuse callers without; {_PERMISSIVE}"
+                f"mTLS is strict at port {ports}: callers in the mesh {calls} its {len(bare)} pods without "
+                f"a sidecar, and its pods with a sidecar reject callers that have none; {_PERMISSIVE}"
             )
             yield finding("mtls", "error", message)
     elif ports := _strict(context, service, pods):

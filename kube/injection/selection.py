@@ -80,7 +80,7 @@ def _by_namespace(pod: Candidate, of_namespace: str | None, config: Config) -> S
     is_system, served = namespace == config.system_namespace, config.runtime.kubernetes.namespaces
     is_wanted = any(map(is_on, (asked, of_namespace, pod.annotations.get(INJECTION))))
     if namespace == "kube-system":
-        return Skipped("NamespaceNotServed", "pods of kube-system never get one", is_wanted)
+        return Skipped("NamespaceNotServed", "pods of kube-system never get a sidecar", is_wanted)
     if served and namespace not in served and not is_system:
         message = f"namespace {namespace} is not in the setting runtime.kubernetes.namespaces"
         return Skipped("NamespaceNotServed", message, is_wanted)
@@ -95,7 +95,7 @@ def _by_namespace(pod: Candidate, of_namespace: str | None, config: Config) -> S
         )
         return Skipped("NamespaceNotLabeled", message, is_wanted)
     message = (
-        f"namespace {namespace} gives one only to pods with the label {INJECTION}: enabled (no other value, and not "
-        "as an annotation); set it, and recreate the pod"
+        f"namespace {namespace} injects a sidecar only into pods with the label {INJECTION}: "
+        "enabled (no other value, and not as an annotation); set it, and recreate the pod"
     )
     return Skipped("PodNotLabeled", message, is_on(asked) or (is_wanted and not is_system))

@@ -104,7 +104,8 @@ def _add_details(context: Context, service: Service, unmeshed: Sequence[AnyPod],
     """Add the record of a Service's unmeshed pods, affinity and selector change, and Events for unsupported fields."""
     if len(unmeshed) > PODS_MAX:
         message = (
-            f"only {PODS_MAX} of its pods without a sidecar get requests from the mesh; give the others one"
+            f"only {PODS_MAX} of its pods without a sidecar get requests from the mesh; "
+            "add a sidecar to the others"
         )
         derived.problems.append(Event("PodsWithoutSidecar", message))
     groups = grouped(context, service, unmeshed[:PODS_MAX])

@@ -76,7 +76,7 @@ class KeyReader:
             except ApiFailure as failure:
                 if not self._has_warned:
                     log.warning(
-                        "cannot read the keys that verify pods while the API server is away: %s", failure
+                        "cannot read the keys that verify pod tokens during API server outages: %s", failure
                     )
                 self._due, self._has_warned = now + RETRY_S, True
         view = self._context.live.view

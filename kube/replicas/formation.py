@@ -116,8 +116,8 @@ def why_not_found(name: str, pods: Sequence[str], record: Record, unclaimed: Col
             "which takes a quorum; if a majority of the volumes is lost, see `raftmesh docs kubernetes/operations`"
         )
     if unknown := [pod for pod in pods if record.replicas.get(pod) not in (Holds.EMPTY, Holds.REMOVED)]:
-        return f"a cluster is founded when all volumes are known to be empty, and {', '.join(unknown)} must start"
-    return "" if name in pods[:1] else "the first pod of the StatefulSet founds the cluster"
+        return f"a cluster is bootstrapped when all volumes are known to be empty, and {', '.join(unknown)} must start"
+    return "" if name in pods[:1] else "the first pod of the StatefulSet bootstraps the cluster"
 
 
 # --- the leader -----------------------------------------------------------------------------------

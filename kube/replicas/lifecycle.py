@@ -106,7 +106,10 @@ async def _until_recovery(pod: Pod, store_socket: str) -> None:
 async def _without_needless_recovery(pod: Pod, record: Record) -> Record:
     """Withdraw a request to recover from this replica if any replica has a quorum. Raises ApiFailure."""
     if record.recover_from == pod.name and (ready := await pod.ready(record.with_data())):
-        log.warning("not recovering from this replica: a quorum confirms %s", ", ".join(ready))
+        log.warning(
+            "not recovering from this replica: the cluster still has a quorum, according to %s",
+            ", ".join(ready),
+        )
         record = replace(record, recover_from="")
         await pod.write(record)
     return record
@@ -207,7 +210,7 @@ async def _found(pod: Pod, record: Record) -> None:
             f"Secret {pod.settings.secret}: ca.key is not a usable key; restore or delete it"
         ) from error
     await pod.write(record)
-    log.info("no volume holds data; founding cluster %s", record.cluster_id)
+    log.info("no volume holds data; bootstrapping cluster %s", record.cluster_id)
     certificates.save_cluster_ca(Path(raft.tls_dir), record.ca, record.key)
     volume.found_cluster(Path(raft.data_dir), record.cluster_id, pod.name, len(record.former))
 

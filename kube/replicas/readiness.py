@@ -44,7 +44,7 @@ class Readiness:
             return ""
         if others := await pod.ready(member.id for member in status.members if member.id != pod.name):
             self._is_last_resort = False
-            return f"this replica is cut off from {', '.join(others)}, which a quorum confirms"
+            return f"this replica is cut off from {', '.join(others)}, where the cluster has a quorum"
         return ""
 
     async def _may_enter(self) -> bool:

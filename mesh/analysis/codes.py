@@ -19,8 +19,8 @@ _RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
 _ROTATE = "replace it with raftmesh mesh rotate-ca"
 _APPLICATION_LOG = "see the log of the application; the mesh delivered these calls"
 _REPLACE = (
-    "replace its token file with a new token from raftmesh generate, or it will be unable to reconnect once the "
-    "token expires; restart it if it was started under an earlier release; the new token is shown after it reconnects"
+    "replace its token file with a new token from raftmesh generate, because it cannot reconnect with "
+    "an expired one; the new token is shown after it reconnects (raftmesh docs security/tokens#renewal)"
 )
 
 CODES: dict[str, Code] = {
@@ -45,7 +45,7 @@ CODES: dict[str, Code] = {
     ),
     "enrollment-refused": Code(
         "error",
-        "correct the machine's Dataplane, or give new machines another token from raftmesh generate join-token",
+        "correct the host's Dataplane, or give new hosts another token from raftmesh generate join-token",
     ),
     "no-instances": Code(
         "error",
@@ -60,7 +60,7 @@ CODES: dict[str, Code] = {
     "configuration-rejected": Code("error", "correct or undo the change that caused it"),
     "authority-expired": Code("error", _ROTATE),
     "token-expired": Code(
-        "error", f"run raftmesh readmit expired-tokens if its runner renews; or {_REPLACE}"
+        "error", f"run raftmesh readmit expired-tokens if its runner renews tokens; or {_REPLACE}"
     ),
     "certificate-expired": Code("error", _RENEW),
     "certificate-not-yet-valid": Code("error", "use the former certificate until then, or correct the clock"),
@@ -123,7 +123,7 @@ CODES: dict[str, Code] = {
     ),
     "route-without-backend": Code(
         "error",
-        "correct the route's backendRefs, create what they name, or delete the route",
+        "correct the route's backendRefs, create the missing backends, or delete the route",
     ),
     "empty-subset": Code(
         "error", "start instances with these tags, or send the calls to a subset that has some"
@@ -156,7 +156,8 @@ CODES: dict[str, Code] = {
     ),
     "certificate-rejected": Code(
         "error",
-        "check the CAs with raftmesh mesh status, and the clocks of both hosts; of an external service, its `tls`",
+        "check the CAs with raftmesh mesh status, and the clocks of both hosts; "
+        "for an external service, check its `tls`",
     ),
     "handshakes-failing": Code(
         "error",
@@ -227,9 +228,11 @@ CODES: dict[str, Code] = {
     "timeout-too-short": Code("error", "raise the timeout"),
     "slow-application": Code(
         "error",
-        "check the load of the application and of what it waits for, or add instances",
+        "check the load of the application and of its dependencies, or add instances",
     ),
-    "no-response": Code("error", "check whether the application hangs, and what it waits for; see its log"),
+    "no-response": Code(
+        "error", "check whether the application or one of its dependencies hangs; see its log"
+    ),
     "application-errors": Code("error", _APPLICATION_LOG),
     "grpc-errors": Code("error", _APPLICATION_LOG),
     "application-resets": Code(
@@ -258,10 +261,10 @@ CODES: dict[str, Code] = {
     ),
     "authority-expiring": Code("warning", _ROTATE),
     "admin-ca-expiring": Code("warning", "delete this secret; the control plane creates a new one"),
-    "revoked-proxy-connects": Code("warning", "stop that machine, or set it up with a new name and token"),
+    "revoked-proxy-connects": Code("warning", "stop that host, or set it up with a new name and token"),
     "join-token-ending": Code(
         "warning",
-        "give new machines another token from raftmesh generate join-token; revoke this one if it is not needed",
+        "give new hosts another token from raftmesh generate join-token; revoke this one if it is not needed",
     ),
     "token-expiring": Code("warning", _REPLACE),
     "certificate-expiring": Code("warning", _RENEW),
@@ -280,7 +283,7 @@ CODES: dict[str, Code] = {
     "kubernetes-deleted-in-use": Code("warning", "apply it again, or remove what uses it"),
     "kubernetes-absent": Code(
         "warning",
-        "install the CRDs of the chart; the control plane notices them by itself",
+        "install the CRDs of the chart; the control plane detects them automatically",
     ),
     "kubernetes-unwritable": Code(
         "warning",
@@ -359,8 +362,8 @@ CODES: dict[str, Code] = {
     ),
     "proxy-duplicated": Code(
         "warning",
-        "stop the second machine, or give it its own name and token, because it takes over when the first one has "
-        "been away for two minutes, or is deleted; if you do not know it, the token was stolen: revoke it",
+        "stop the second host, or give it its own name and token, before it replaces the first; "
+        "if you do not know it, revoke the stolen token (raftmesh docs observability/troubleshooting)",
     ),
     "cache-not-written": Code(
         "warning",
@@ -369,7 +372,7 @@ CODES: dict[str, Code] = {
     ),
     "redirection-broken": Code(
         "error",
-        "do this on the proxy's machine; the runner's log lists all such problems",
+        "do this on the proxy's host; the runner's log lists all such problems",
     ),
     "rollout-blocked": Code(
         "warning", "remove the cause and run raftmesh mesh rollout resume, or run raftmesh mesh rollout abort"
@@ -411,7 +414,7 @@ CODES: dict[str, Code] = {
     ),
     "duplicate-external-service": Code("warning", "rename or delete one of them"),
     "unresolved-reference": Code(
-        "warning", "correct the name, create what it names, or remove the reference"
+        "warning", "correct the name, create the missing resource, or remove the reference"
     ),
     "selects-no-proxy": Code(
         "warning", "correct its selector, start the proxies that it is for, or delete it"

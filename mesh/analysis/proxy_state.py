@@ -28,7 +28,9 @@ from raftmesh_api.topology import ServiceSummary, UnreadyPort
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
 LIFETIME_LEFT_MIN = 0.15
 
-LEFT_OUT = "strict mTLS keeps callers from its pods without a sidecar (see `raftmesh doctor namespace`)"
+LEFT_OUT = (
+    "strict mTLS prevents callers from reaching its pods without a sidecar (see `raftmesh doctor namespace`)"
+)
 _DETAILS_MAX = 3
 # These have problems of their own: `application-unreachable`, `proxy-not-starting` and `redirection-broken`.
 _REPORTED_ELSEWHERE = (*NOT_LISTENING, Reason.PROXY_STARTING, Reason.REDIRECTION_LOST)
@@ -209,7 +211,7 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
     duplicate = proxy.duplicate
     if duplicate is not None and duplicate.refused and duplicate.age_s(now_s) <= DUPLICATE_VALID_S:
         message = (
-            f"runs at {proxy.address}, and a second machine at {duplicate.address} was refused under its name"
+            f"runs at {proxy.address}, and a second host at {duplicate.address} was refused under its name"
         )
         yield diagnostic("proxy-duplicated", subject, message)
     if expires := proxy.certificate_expires:

@@ -14,7 +14,7 @@ class DataSource(Model):
 
     Attributes:
         secret: The name of a Secret in the same mesh.
-        file: The path of a file on the control plane's machines.
+        file: The path of a file on the control plane's hosts.
         inline: The data itself, base64-encoded.
         inline_string: The data itself, as plain text.
     """

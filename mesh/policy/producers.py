@@ -103,7 +103,8 @@ def _check_has_namespace(ref: Json, path: str) -> None:
     # Otherwise the name is a `kuma.io/service` tag. Unless it has the Kubernetes form, it may be that of any VM.
     if not parse_service_tag(ref.get("name") or "") or ref.get("labels"):
         raise NotConfined(
-            f"{path}: may name any machine; use a MeshService with a port, or NAME_NAMESPACE_svc_PORT"
+            f"{path}: could refer to any service outside Kubernetes; "
+            "use a MeshService with a port, or NAME_NAMESPACE_svc_PORT"
         )
     # These tags would override the name that was just checked, or the policy's mesh.
     for tag in (SERVICE_TAG, MESH):

@@ -146,7 +146,7 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
 
     key: ResourceKey
     error: str
-    effect: str = "what was derived before stays in effect"
+    effect: str = "the previous configuration stays in effect"
     version: int = 0
     digest: str = ""
     quarantined: bool = msgspec.field(default=False, name="setAside")  # the name in stored records

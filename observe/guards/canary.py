@@ -119,8 +119,8 @@ def _pinned_versions(versions: Versions, routes: Routes, standby: Collection[tup
         raise Problem(
             409,
             TITLE,
-            f"routes send only some requests of {versions.service} to {named}, and a canary would mix the "
-            "versions; route all rules to the same versions, or select a version by a header",
+            f"routes send only some requests of {versions.service} to {named}, and a canary would mix the versions; "
+            "route all rules to the same versions, or select a version by a header",
         )
     return pinned
 
@@ -132,6 +132,6 @@ def _lost_policies(view: View, versions: Versions) -> Iterator[str]:
             roles = {versions.role(to["targetRef"]) for to in to_document(policy)["spec"].get("to") or ()}
             if "whole" in roles and "new" not in roles:
                 yield (
-                    f'{kind} "{policy.display_name}" targets {versions.service}, but does not apply to the '
-                    f"service {versions.value}; add that service to its `to`"
+                    f'{kind} "{policy.display_name}" targets {versions.service}, '
+                    f"but does not apply to the service {versions.value}; add that service to its `to`"
                 )

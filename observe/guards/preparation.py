@@ -70,8 +70,8 @@ async def _plan_guard(
     watched = GuardPlan(scope=scope, drain_s=drain_s, undoes_security=undoes_security)
     if not undoes_security and (opening := opening_access(preview.view, preview.base, keys)):
         return watched, [
-            f"the guard will report a regression, but not undo it: reverting {opening[0]} may open access; "
-            "see --undo-security"
+            "the guard will report a regression, but not undo it: "
+            f"reverting {opening[0]} may open access; see --undo-security"
         ]
     return watched, []
 

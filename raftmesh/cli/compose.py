@@ -229,7 +229,9 @@ class ScenarioFlags:
         help="a shell command that succeeds if the data is right; it is repeated after each fault",
     )
     verify_delay_s: float | None = flag(
-        "--verify-delay", type=LIFETIME, help="wait so long before a verification, for late retries"
+        "--verify-delay",
+        type=LIFETIME,
+        help="the delay before each verification, so that late retries can finish",
     )
     reset: str | None = flag(
         "--reset",
@@ -246,10 +248,10 @@ class ScenarioFlags:
         "--exclude",
         multiple=True,
         metavar="SERVICE",
-        help="do not disturb a service or its calls; can be repeated",
+        help="inject no faults into this service or its calls; can be repeated",
     )
     control_plane: bool = flag(
-        "--control-plane", is_flag=True, help="disturb the overlay's replicas and sidecars instead"
+        "--control-plane", is_flag=True, help="inject faults into the overlay's replicas and sidecars instead"
     )
     dry_run: bool = flag(
         "--dry-run", is_flag=True, help="run the check, and list the scenarios without injecting a fault"
@@ -257,7 +259,7 @@ class ScenarioFlags:
     duration_s: float | None = flag(
         "--duration",
         type=LIFETIME,
-        help="how long a fault lasts at least (default: 3s; 10s with --control-plane)",
+        help="the minimum duration of each fault (default: 3s; 10s with --control-plane)",
     )
     latency_s: float = flag(
         "--latency",
@@ -266,7 +268,10 @@ class ScenarioFlags:
         help="the delay of a slow call's responses (default: 500ms)",
     )
     check_timeout_s: float = flag(
-        "--check-timeout", type=LIFETIME, default="10s", help="a check that takes longer hangs (default: 10s)"
+        "--check-timeout",
+        type=LIFETIME,
+        default="10s",
+        help="the time after which a check counts as hung (default: 10s)",
     )
     recovery_timeout_s: float = flag(
         "--recovery-timeout",
@@ -278,7 +283,7 @@ class ScenarioFlags:
         "--accepted", type=PATH, help="a file of accepted results; only a worse one fails the test"
     )
     update_accepted: bool = flag(
-        "--update-accepted", is_flag=True, help="write the results of this run to that file"
+        "--update-accepted", is_flag=True, help="write the results of this run to the file of --accepted"
     )
     report_dir: Path = flag(
         "--report-dir",
@@ -351,7 +356,7 @@ class ScenarioFlags:
 @pass_flags(ScenarioFlags)
 @output_option()
 def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFlags, output: str) -> int:
-    """Disturb each call and service of a running project, and report its weaknesses.
+    """Inject faults into a running project's calls and services, and report its weaknesses.
 
     It needs no overlay. The exit status is 1 if data was damaged, the application did not recover, or a result is worse
     than the accepted one. It is 2 if something could not be tested.

@@ -304,7 +304,9 @@ def _apply_choices(services: Sequence[Service], choices: Choices, errors: list[s
                 service.ports[published["target"]] = published["app_protocol"]
     for name, port, _ in (*choices.ports, *choices.plaintext):
         if port == CATCH_ALL_PORT:
-            errors.append(f"{name}: port {port} stands for all undeclared ports; choose another one")
+            errors.append(
+                f"{name}: port {port} is reserved as the catch-all for undeclared ports; choose another one"
+            )
     for name, port, protocol in choices.ports:
         if name in by_member:
             by_member[name].ports[port] = protocol
@@ -327,7 +329,7 @@ def _conflicts(config: Definition, services: Sequence[Service]) -> Iterator[str]
     for name in config["services"].keys() - meshed:
         for link in config["services"][name].get("links", []):
             if link.partition(":")[0] in meshed:
-                yield f"{name}: links: {link} cannot lead into the mesh; use depends_on and a network alias"
+                yield f"{name}: links: {link} cannot refer to a service in the mesh; use depends_on and a network alias"
     names = Counter(list(config["services"]))
     for service in services:
         names.update(service.instances[1:])

@@ -54,9 +54,7 @@ def engine_socket() -> Path:
     host = os.environ.get("DOCKER_HOST")
     host = host or docker("context", "inspect", "--format", "{{.Endpoints.docker.Host}}").strip()
     if not host.startswith("unix://"):
-        raise ComposeError(
-            f"the Docker engine at {host} has no local socket; run this command on its machine"
-        )
+        raise ComposeError(f"the Docker engine at {host} has no local socket; run this command on its host")
     return Path(host.removeprefix("unix://"))
 
 

@@ -143,8 +143,8 @@ class DataDir:
         mark = self.path / _DUPLICATE
         if mark.exists():
             raise WrongDataDir(
-                f"an earlier start with {self.path} was refused: {mark.read_text(errors='replace')}. If the "
-                "other host is permanently lost, see `raftmesh docs operations/recovery`"
+                f"an earlier start with {self.path} was refused: {mark.read_text(errors='replace')}. "
+                "If the other host is permanently lost, see `raftmesh docs operations/recovery`"
             )
 
     def require(self, version: int) -> None:

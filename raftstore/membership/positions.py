@@ -137,9 +137,8 @@ class Positions:
         self._capable.add(peer)
         if checkpoint.commit_index <= self._node.commit_index and not self._has_entry(checkpoint):
             return (
-                f"{peer} and {self._node.id} have committed different writes at index "
-                f"{checkpoint.commit_index}, because replicas with reverted or copied disks formed a quorum "
-                "without one of them"
+                f"{peer} and {self._node.id} have committed different writes at index {checkpoint.commit_index}, "
+                "because replicas with reverted or copied disks formed a quorum without one of them"
             )
         return ""
 

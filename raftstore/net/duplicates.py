@@ -22,9 +22,8 @@ class DuplicateReplica(WrongDataDir):
 
     def __init__(self, node_id: str, address: str) -> None:
         super().__init__(
-            f"the replica {node_id} is already running at {address}, and a copy of it could lose "
-            "acknowledged writes. To add this host, erase its data directory and join with a token from "
-            "`raftmesh cluster token`"
+            f"the replica {node_id} is already running at {address}, and a copy of it could lose acknowledged "
+            "writes. To add this host, erase its data directory and join with a token from `raftmesh cluster token`"
         )
 
 

@@ -127,8 +127,8 @@ def new_cluster(path: Path | str) -> Found:
     report = verify(path)
     if report.recovering:
         raise WrongDataDir(
-            f"{path} is incomplete, because a rebuild or a recovery has not finished; its previous data is "
-            "in a subdirectory set-aside-N. Use another replica's directory"
+            f"{path} is incomplete, because a rebuild or a recovery has not finished; "
+            "its previous data is in a subdirectory set-aside-N. Use another replica's directory"
         )
     with DataDir.open(path, cluster_id=report.cluster_id, node_id=report.node_id) as directory:
         state, term = _replayed(path)

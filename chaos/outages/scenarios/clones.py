@@ -45,7 +45,7 @@ async def machine_is_cloned(rig: Rig) -> None:
 
     async def is_reported() -> bool:
         report = " ".join((await cluster.raftmesh("doctor", check=False)).split())
-        return f"runs at {original.address}, and a second machine at {clone.address}" in report
+        return f"runs at {original.address}, and a second host at {clone.address}" in report
 
     async def is_copy_refused() -> bool:
         return "is in use by another machine" in exact_copy.log()

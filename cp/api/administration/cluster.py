@@ -244,7 +244,6 @@ def operable_store(context: Context) -> Operable:
             405,
             "Method not Allowed",
             "this replica runs store and worker in one process and cannot have peers; add replicas with "
-            "`raftmesh cluster token` (if raft.embedded or raft.tlsDir is set, first set raft.embedded to "
-            "never)",
+            "`raftmesh cluster token` (if raft.embedded or raft.tlsDir is set, first set raft.embedded to never)",
         )
     return store

@@ -40,7 +40,7 @@ _TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 # The modules of the first view. Announced in the HTML, they load at once instead of one level of imports after another.
 _PRELOADED = ("core/", "model/", "frame/", "map/", "parts/", "views/overview.js")
 DISABLED = """<!doctype html><html lang="en"><meta charset="utf-8"><title>raftmesh</title>
-<p>The GUI is disabled. Enable it with <code>apiServer.gui.enabled: true</code> or the environment variable
+<p>The web UI is disabled. Enable it with <code>apiServer.gui.enabled: true</code> or the environment variable
 <code>KUMA_API_SERVER_GUI_ENABLED=true</code>.</p></html>
 """
 _PAGE = {"200": describe_media("text/html", "the page")}
@@ -54,7 +54,7 @@ _PAGE = {"200": describe_media("text/html", "the page")}
     responses=_PAGE,
 )
 async def get_gui(request: web.Request, context: Context, path: str | None = None) -> web.Response:
-    """The GUI."""
+    """The web UI."""
     if not context.config.api_server.gui.enabled:
         text = DISABLED
     elif path is None:
@@ -92,7 +92,7 @@ def _asset(path: str) -> web.Response:
     """Serve the static file `HASH/NAME`. Caching is disabled if the hash is another replica's, as during an upgrade."""
     (asked, _, name), (version, assets) = path.partition("/"), _assets()
     if name not in assets:
-        raise not_found("Could not retrieve a GUI file")
+        raise not_found("Could not retrieve a web UI file")
     headers = _KEPT if asked == version else _HEADERS
     return web.Response(body=assets[name], content_type=_TYPES[Path(name).suffix], headers=headers)
 

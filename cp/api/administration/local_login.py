@@ -41,7 +41,7 @@ _NONCE = re.compile(f"[0-9a-f]{{{2 * NONCE_BYTES}}}")
     parameters=[query("nonce", TEXT, "32 random hexadecimal digits")],
 )
 async def locate_local_token(request: web.Request, context: Context) -> Json:
-    """The path of the local token, for clients on the replica's machine, and proof that the server knows it."""
+    """The path of the local token, for clients on the replica's host, and proof that the server knows it."""
     ends, nonce = ends_on_this_machine(request), request.query.get("nonce", "")
     if ends is None or context.local_admin.path is None:
         raise Problem(404, TITLE, "there is no local token for this client; use a user token")

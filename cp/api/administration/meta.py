@@ -73,7 +73,7 @@ async def current_metrics(context: Context) -> bytes:
     ),
 )
 async def get_index(request: web.Request, context: Context) -> Json | web.Response:
-    """Product, version and replica. A browser is redirected to the GUI."""
+    """Product, version and replica. A browser is redirected to the web UI."""
     gui = context.config.api_server.gui
     if gui.enabled and request.headers.get("Accept", "").startswith("text/html"):
         location = gui.root_url or context.config.api_server.base_path.rstrip("/") + gui_path(context)

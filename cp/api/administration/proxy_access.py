@@ -93,9 +93,9 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
             raise Problem(
                 409,
                 TITLE,
-                f"the mesh has its maximum of {REVOKED_INSTANCES_MAX} revoked instances, or of "
-                f"{OF_OWNERS_MAX} revoked by non-administrators; remove those whose certificates have "
-                "expired with `raftmesh readmit dataplane`",
+                f"the mesh has its maximum of {REVOKED_INSTANCES_MAX} revoked instances, "
+                f"or of {OF_OWNERS_MAX} revoked by non-administrators; "
+                "remove those whose certificates have expired with `raftmesh readmit dataplane`",
             )
         known = known.with_id(entry.encode())
         return known.with_id(token.id) if _is_own(token, instance) else known
@@ -245,9 +245,8 @@ def _token_warnings(token: Credential, instance: Instance) -> Iterator[str]:
         return
     if ID.fullmatch(token.id):
         yield (
-            "its token has no name and stays valid, so its holder can register as another instance; replace "
-            f"it on the other hosts, then run `raftmesh revoke dataplane-token --id {token.id} -m "
-            f"{instance.mesh}`"
+            "its token has no name and stays valid, so its holder can register as another instance; replace it "
+            f"on the other hosts, then run `raftmesh revoke dataplane-token --id {token.id} -m {instance.mesh}`"
         )
     else:
         yield "no token of this instance is on record; if it has one, revoke that too"

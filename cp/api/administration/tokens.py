@@ -108,7 +108,7 @@ async def issue_dataplane_token(request: web.Request, context: Context) -> web.R
         {
             "dataplane": {
                 "type": "object",
-                "description": ("Binds the issued tokens to this Dataplane, under any name."),
+                "description": "Binds the issued tokens to this Dataplane, under any name.",
             },
             "mesh": TEXT,
             "tags": {"type": "object", "additionalProperties": array(TEXT)},
@@ -121,7 +121,7 @@ async def issue_dataplane_token(request: web.Request, context: Context) -> web.R
     ),
 )
 async def issue_join_token(request: web.Request, context: Context) -> web.Response:
-    """A join token, with which machines of a service obtain dataplane tokens of their own."""
+    """A join token, with which a service's hosts obtain dataplane tokens of their own."""
     config = context.config
     if not config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
         raise DISABLED

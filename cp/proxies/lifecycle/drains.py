@@ -125,8 +125,8 @@ def _require_other_instances(view: View, dataplane: Resource) -> set[Preconditio
         others = (key for key in keys if key != dataplane.key and service in _ready_services(view, key))
         if (other := next(others, None)) is None:
             detail = (
-                f"name: {dataplane.name!r} is the last ready instance of {service} in this zone; start "
-                "another one, or add --force if another zone takes over, or if failed calls are acceptable"
+                f"name: {dataplane.name!r} is the last ready instance of {service} in this zone; "
+                "start another one, or add --force if another zone takes over, or if failed calls are acceptable"
             )
             raise Problem(409, TITLE, detail)
         # Otherwise, the last two instances could be drained at the same time.

@@ -364,10 +364,9 @@ class Bootstrap:
             return
         raise BootstrapError(
             400,
-            f"host: the control plane's certificate is valid for {', '.join(names) or 'no host'}, not for "
-            f"{host!r}; use one of these in --cp-address, or run `raftmesh generate tls-certificate "
-            f"--type=server --hostname={host}` and set the control plane's general.tlsCertFile and "
-            "general.tlsKeyFile",
+            f"host: the control plane's certificate is valid for {', '.join(names) or 'no host'}, not for {host!r}; "
+            "use one of these in --cp-address, or run `raftmesh generate tls-certificate --type=server "
+            f"--hostname={host}` and set the control plane's general.tlsCertFile and general.tlsKeyFile",
         )
 
     # --- Envoy's admin interface ----------------------------------------------------------------

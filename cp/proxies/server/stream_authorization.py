@@ -284,9 +284,8 @@ class TokenAdmission:
         for field, address in local_addresses(self._live.view, sent):
             raise StreamRefused(
                 "INVALID_ARGUMENT",
-                f"{field}: {address[:253]!r} is a local address, which would direct other proxies to their "
-                f"own host; use an address of the proxy's host, which connects from {source} (see "
-                "dpServer.localAddresses)",
+                f"{field}: {address[:253]!r} is a local address, which would direct other proxies to their own host; "
+                f"use an address of the proxy's host, which connects from {source} (see dpServer.localAddresses)",
             )
 
     def token_id(self, headers: Mapping[str, str]) -> str | None:

@@ -147,7 +147,7 @@ class DpServer(Section, frozen=True):
             proxies that connect to one of its host names, such as those of a control plane that this one has replaced.
         graceful_shutdown_timeout: How long streams may take to end when the replica stops.
         local_addresses: The proxies that may register a loopback or link-local address. `fromLoopback` allows those
-            that connect from a loopback address. Use `never` if a load balancer on this machine forwards the
+            that connect from a loopback address. Use `never` if a load balancer on this host forwards the
             connections. `always` allows all, as in Kuma.
     """
 

@@ -122,9 +122,9 @@ class Clock:
         if self._has_majority:
             return f"{text} the other replicas, whose time is used for certificates and tokens; synchronise it (NTP)"
         return (
-            f"{text} another replica, the log, or its own time before a jump, and there is no majority to "
-            "decide; certificates and tokens are valid at both times; synchronise the clocks (NTP), or "
-            "restart the replica if its clock is correct"
+            f"{text} another replica, the log, or its own time before a jump, and there is no majority to decide; "
+            "certificates and tokens are valid at both times; "
+            "synchronise the clocks (NTP), or restart the replica if its clock is correct"
         )
 
     def observe(self, others: Sequence[Reading], asked_at: float) -> None:

@@ -82,7 +82,7 @@ function topBar(mesh) {
   );
 }
 
-/** Without a token, a user on the control plane's machine, or with a client certificate, has a name all the same. */
+/** Without a token, a user on the control plane's host, or with a client certificate, has a name all the same. */
 function account(user = "") {
   const isNamed = user && !user.endsWith(":anonymous");
   const signIn = () => (session.refusal = "requested");

@@ -84,7 +84,7 @@ groups:
       severity: warning
     annotations:
       summary: Control plane {{ $labels.control_plane }} has frequent leader elections
-      description: Look for a slow disk, a busy machine or packet loss; consider a longer raft.electionTimeout.
+      description: Look for a slow disk, a busy host or packet loss; consider a longer raft.electionTimeout.
 - name: raftmesh-lag
   rules:
   - alert: RaftmeshReplicaLagging

@@ -733,7 +733,7 @@ spec:
                                     description: The collector's address, as `host:port`.
                                     type: string
                               file:
-                                description: A log file on the proxy's machine.
+                                description: A log file on the proxy's host.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -922,7 +922,7 @@ spec:
                                     description: The collector's address, as `host:port`.
                                     type: string
                               file:
-                                description: A log file on the proxy's machine.
+                                description: A log file on the proxy's host.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -1100,7 +1100,7 @@ spec:
                                     description: The collector's address, as `host:port`.
                                     type: string
                               file:
-                                description: A log file on the proxy's machine.
+                                description: A log file on the proxy's host.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -3057,7 +3057,7 @@ spec:
                                     description: The name of a Secret in the same mesh.
                                     x-kubernetes-preserve-unknown-fields: true
                                   file:
-                                    description: The path of a file on the control plane's machines.
+                                    description: The path of a file on the control plane's hosts.
                                     x-kubernetes-preserve-unknown-fields: true
                                   inline:
                                     description: The data itself, base64-encoded.
@@ -3893,7 +3893,7 @@ spec:
                             By default, false.
                           type: boolean
                         eventLogPath:
-                          description: The absolute path of a file on the proxy's machine to which changes of health are logged.
+                          description: The absolute path of a file on the proxy's host to which changes of health are logged.
                           type: string
                         alwaysLogHealthCheckFailures:
                           description: Whether every failed check is logged to `eventLogPath`, and not only the first. By
@@ -4633,7 +4633,7 @@ spec:
                                   `insecureInline`. One of: EnvVar, File, InsecureInline, Secret.'
                                 type: string
                               file:
-                                description: A file on the machines of the control plane replicas that holds the data.
+                                description: A file on the hosts of the control plane replicas that holds the data.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -4677,7 +4677,7 @@ spec:
                                   `insecureInline`. One of: EnvVar, File, InsecureInline, Secret.'
                                 type: string
                               file:
-                                description: A file on the machines of the control plane replicas that holds the data.
+                                description: A file on the hosts of the control plane replicas that holds the data.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -4720,7 +4720,7 @@ spec:
                             description: The lifetime of a proxy certificate. By default, 24h.
                             type: string
                   spire:
-                    description: The provider with which the SPIRE agent on each proxy's machine issues certificates.
+                    description: The provider with which the SPIRE agent on each proxy's host issues certificates.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:

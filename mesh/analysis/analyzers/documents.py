@@ -64,7 +64,12 @@ def check_patterns(policy: Resource, context: AnalysisContext) -> Iterator[Diagn
 def check_rate_limit_service(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Remind the author that the rate limit service has its own copy of the rates."""
     for warning in meshglobalratelimit.service_advice(policy, context.view):
-        yield about(policy, "rate-limits-outdated", "may have new rates", warning)
+        yield about(
+            policy,
+            "rate-limits-outdated",
+            "may have rates that the rate limit service does not have yet",
+            warning,
+        )
 
 
 @analyzer(

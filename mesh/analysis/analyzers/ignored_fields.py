@@ -43,7 +43,7 @@ def check_ignored_fields(resource: Resource, context: AnalysisContext) -> Iterat
 def check_policy_entries(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report a policy without entries, and inbound entries for a gateway."""
     for warning in ineffective_lists(policy.spec):
-        yield about(policy, "ignored-field", "lacks entries that apply", warning)
+        yield about(policy, "ignored-field", "has no entries that take effect", warning)
 
 
 @analyzer(

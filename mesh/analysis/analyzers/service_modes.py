@@ -135,8 +135,8 @@ def _tags_of_dataplane(reader: Reader, dataplane: Resource[Dataplane]) -> Proble
         ):
             yield (
                 "tags-between-zones",
-                f"has no endpoints for networking.outbound[{number}]: {outbound.service} runs in another zone, which "
-                "tags do not reach in a mesh that only has MeshServices",
+                f"has no endpoints for networking.outbound[{number}]: {outbound.service} runs in another zone, "
+                "which a tag-based outbound cannot reach in a mesh that only has MeshServices",
             )
 
 

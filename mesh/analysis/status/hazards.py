@@ -257,8 +257,8 @@ class Hazards:
         if not parse_s(per_try) or is_initial_timeout(meta.kind, meta.mesh, meta.display_name, per_try):
             return
         message = (
-            f'lets each attempt end after {per_try}: {field} of MeshRetry "{meta.display_name}" undercuts the '
-            f'{_REQUEST_TIMEOUT} of {request} of MeshTimeout "{timeout.policy.meta.display_name}"'
+            f'times out each attempt after {per_try}: {field} of MeshRetry "{meta.display_name}" is shorter '
+            f'than the {_REQUEST_TIMEOUT} of {request} of MeshTimeout "{timeout.policy.meta.display_name}"'
         )
         is_lower = parse_s(per_try) < parse_s(request)
         # With 0s, a user's own per-try timeout is the intended limit, but Kuma's is not.

@@ -137,12 +137,12 @@ class Version(Model):
 
 
 class DuplicateProxy(Model):
-    """Another machine that tries to connect under the name of the connected proxy.
+    """Another host that tries to connect under the name of the connected proxy.
 
     Attributes:
-        address: The address of the other machine.
+        address: The address of the other host.
         time: The time of a recent connection attempt, in RFC 3339 format.
-        refused: Whether the other machine was refused, because the connected proxy still answered a ping.
+        refused: Whether the other host was refused, because the connected proxy still answered a ping.
     """
 
     address: str = ""

@@ -57,7 +57,7 @@ class Format(Model):
 
 
 class FileBackend(Model, kw_only=True):
-    """A log file on the proxy's machine.
+    """A log file on the proxy's host.
 
     Attributes:
         path: The file's absolute path, such as `/dev/stdout`.

@@ -66,7 +66,7 @@ class EnvVar(Model):
 
 
 class File(Model):
-    """A file on the machines of the control plane replicas that holds the data.
+    """A file on the hosts of the control plane replicas that holds the data.
 
     Attributes:
         path: The file's absolute path, without `..`.
@@ -171,7 +171,7 @@ class SpireAgent(Model):
 
 
 class Spire(Model):
-    """The provider with which the SPIRE agent on each proxy's machine issues certificates."""
+    """The provider with which the SPIRE agent on each proxy's host issues certificates."""
 
     agent: SpireAgent | None = None
 

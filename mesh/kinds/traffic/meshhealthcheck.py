@@ -91,7 +91,7 @@ class PolicyConfig(Model):
             traffic to all endpoints. Deprecated: set it in a MeshCircuitBreaker.
         fail_traffic_on_panic: Whether all requests fail below the panic threshold, instead of going to all endpoints.
             By default, false.
-        event_log_path: The absolute path of a file on the proxy's machine to which changes of health are logged.
+        event_log_path: The absolute path of a file on the proxy's host to which changes of health are logged.
         always_log_health_check_failures: Whether every failed check is logged to `eventLogPath`, and not only the
             first. By default, false.
         no_traffic_interval: The time between two checks of a destination that has never been called. By default, 1m.

@@ -104,8 +104,8 @@ def check_keys(replica: Replica) -> Iterator[Diagnostic]:
         )
     elif former := former_members(replica.view, member_ids(replica.status)):
         text = (
-            f"the disks of the former members {some_of(former)} still hold the cluster's keys; unless they "
-            f"have been erased, run {command}"
+            f"the disks of the former members {some_of(former)} still hold the cluster's keys; "
+            f"unless they have been erased, run {command}"
         )
         yield replica_check("keys", "info", text)
 

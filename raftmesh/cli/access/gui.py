@@ -26,7 +26,7 @@ from raftstore.private_files import write_private
 @output_option()
 @connection_options
 def gui(no_browser: bool, output: str, connection: Connection) -> None:
-    """Open the web page in a browser, signed in.
+    """Open the web UI in a browser, signed in.
 
     The link that is printed works once.
     """

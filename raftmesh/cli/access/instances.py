@@ -35,7 +35,7 @@ class RevocationFlags:
     keep_connections: bool = flag(
         "--keep-connections",
         is_flag=True,
-        help="drain nothing; its open TCP connections and streams continue, too",
+        help="do not drain connections; the instance's open TCP connections and streams stay open",
     )
 
 
@@ -62,7 +62,7 @@ def revoke_dataplane(
 
 @group()
 def readmit() -> None:
-    """Let refused proxies in again."""
+    """Accept revoked instances or expired proxy tokens again."""
 
 
 @readmit.command("dataplane")
@@ -73,7 +73,7 @@ def readmit() -> None:
 def readmit_dataplane(name: str, mesh: str, output: str, connection: Connection) -> None:
     """End the revocation of an instance, by its name or ID.
 
-    Its certificates count again, unless they have expired. Its token stays revoked.
+    Its certificates are accepted again, unless they have expired. Its token stays revoked.
     """
     client = connection.client()
     revoked = client.request(LIST_REVOKED_INSTANCES, mesh=mesh).items
@@ -84,7 +84,11 @@ def readmit_dataplane(name: str, mesh: str, output: str, connection: Connection)
             f'"{name}": must be the name or ID of one revoked instance: {known or "there is none"}'
         )
     client.request(READMIT_INSTANCE, mesh=mesh, name=matches[0].id)
-    show(output, matches[0], f'readmitted "{name}"; restart its proxy, with a new token if that was revoked')
+    show(
+        output,
+        matches[0],
+        f'readmitted "{name}"; restart its proxy, with a new token if its token was revoked',
+    )
 
 
 @dataclass(frozen=True)
@@ -93,10 +97,12 @@ class ReadmissionFlags:
 
     name: str = flag("--name", default="", help="only the token of this proxy")
     zone_proxies: bool = flag(
-        "--zone-proxies", is_flag=True, help="of ingresses and egresses, instead of a mesh"
+        "--zone-proxies",
+        is_flag=True,
+        help="the tokens of zone ingresses and egresses, instead of those of a mesh",
     )
     valid_for: str = flag(
-        "--valid-for", default="1h", help="for how long they are accepted, and can be renewed"
+        "--valid-for", default="1h", help="how long the expired tokens are accepted and can be renewed"
     )
     yes: bool = flag("-y", "--yes", is_flag=True, help="do not ask")
 

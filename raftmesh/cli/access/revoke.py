@@ -87,7 +87,7 @@ def zone_token(flags: TokenFlags, output: str, connection: Connection) -> None:
     "--issued-by",
     default="",
     metavar="USER",
-    help="all that this user issued, directly or through other tokens",
+    help="all tokens that this user issued, directly or through other tokens",
 )
 @click.option("--with-issued", is_flag=True, help=_WITH_ISSUED)
 @_keep_issued_option

@@ -85,7 +85,8 @@ def write_bundle(
         f"; missing.txt lists what could not be read ({len(collector.missing)})" if collector.missing else ""
     )
     return (
-        f"Wrote {path}{missing}. It has no secrets, but names and addresses: look at it before you share it."
+        f"Wrote {path}{missing}. It has no secrets, but contains names and addresses: "
+        "review it before you share it."
     )
 
 
@@ -126,7 +127,10 @@ class _Collector:
         for name, path in (_OF_MESHES | _OF_CLUSTER).items():
             self._get(client, name, path, of_mesh if name in _OF_MESHES else {})
         if not knows_secrets:
-            self.missing.append("proxies: without all policies, their secrets could not be found in a dump")
+            self.missing.append(
+                "proxies: "
+                "omitted, because secrets cannot be redacted from config dumps unless all policies are readable"
+            )
             return
         for kind, in_mesh, name in self._proxies(proxy):
             folder = "proxies/" + re.sub(r"[^\w.-]", "_", f"{kind}-{in_mesh}-{name}")

@@ -246,7 +246,7 @@ def _probe_s(connection: Connection) -> float:
 def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:
     message = with_remedy(error)
     if error.status in (401, 403) and "local token" not in message:
-        message += "; run this on the machine of a replica, or with the token of an administrator"
+        message += "; run this on a replica's host, or with the token of an administrator"
     return CheckResult(where, name, status, message)
 
 

@@ -107,10 +107,10 @@ def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> Che
     where, then_s = response.id, datetime.fromisoformat(response.time).timestamp()
     difference_s = max(before_s - then_s, then_s - after_s, 0.0)
     if difference_s <= CLOCK_DIFFERENCE_MAX_S:
-        return CheckResult(where, "clock", "ok", "in sync with this machine's")
+        return CheckResult(where, "clock", "ok", "in sync with this host's clock")
     remedy = "synchronise both, or certificates and tokens may be refused"
     return CheckResult(
-        where, "clock", "warning", f"differs from this machine's by {difference_s:.0f} s; {remedy}"
+        where, "clock", "warning", f"differs from this host's clock by {difference_s:.0f} s; {remedy}"
     )
 
 

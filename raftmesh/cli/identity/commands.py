@@ -101,15 +101,19 @@ def migrate(
     help="the type of the new CA",
 )
 @click.option(
-    "--cert-file", type=PATH, help="its certificate with all issuers, PEM; of an external one, its roots"
+    "--cert-file",
+    type=PATH,
+    help="the new CA's certificate chain (PEM); for an external CA, its root certificates",
 )
-@click.option("--key-file", type=PATH, help="its private key, PEM")
+@click.option("--key-file", type=PATH, help="the new CA's private key (PEM)")
 @click.option("--authority", default="", metavar="NAME", help="an entry of the setting externalAuthorities")
 @click.option(
     "--current-cert-file", type=PATH, help="the old certificate, if the control plane reads it from a file"
 )
 @click.option(
-    "--drain", is_flag=True, help="close open connections also with Mesh.mtls, as after a leak of the key"
+    "--drain",
+    is_flag=True,
+    help="drain open connections even with Mesh.mtls, e.g. after the CA's key has leaked",
 )
 @pass_flags(StartFlags)
 @mesh_option()
@@ -152,7 +156,7 @@ def status(mesh: str, output: str, connection: Connection) -> None:
 @output_option()
 @connection_options
 def skip_proxies(mesh: str, yes: bool, output: str, connection: Connection) -> int:
-    """Continue a switch of mTLS, or a rollout, without the proxies that it waits for."""
+    """Continue an mTLS or CA rollout without the proxies that it waits for."""
     client = connection.client()
     identities = client.request(api.GET_IDENTITY_STATUS, mesh=mesh)
     # No proxy acknowledges the step of a rollout during a switch, so the switch comes first.
@@ -206,7 +210,7 @@ def _status_lines(status: IdentityStatus) -> Iterator[str]:
 def _rollout_lines(rollout: RolloutStatus) -> Iterator[str]:
     yield f"a rollout {rollout.summary} is under way: {step_titles(rollout)[-1]}"
     if rollout.run_by_global:
-        yield "    Global runs it, and knows what it waits for"
+        yield "    Global runs it; run this command there to see what it waits for"
     elif not rollout.is_running:
         yield f"    {rollout.state.lower()}: {rollout.message}"
         yield f"    {resume_hint(rollout)}"

@@ -7,16 +7,16 @@ up  # see it work: three replicas, two services, and traffic
 up --zones 2  # a demo with two zones and a global control plane
 compose init  # write an overlay for the application in this directory
 compose init --port api:8000/http --exclude mailer  # with an HTTP port, and one service outside the mesh
-compose test --verify ./count-votes -- curl -fsS http://localhost:8080/  # disturb each call and service
-compose test --control-plane -- curl -fsS http://localhost:8080/  # disturb the mesh's replicas and sidecars
+compose test --verify ./count-votes -- curl -fsS http://localhost:8080/  # inject faults into each call and service
+compose test --control-plane -- curl -fsS http://localhost:8080/  # inject faults into the mesh's replicas and sidecars
 apply -f timeout.yaml --reason "slow peers"  # write all documents of a file, or none
 apply -R -f policies/ --prune -l team=web  # also delete this team's resources that are not in the folder
 apply -f timeout.yaml --guard 2m  # undo it automatically if errors or latency get worse
-canary backend --to version=v2  # shift traffic in steps, and go back on failure
-canary backend --abort  # take all traffic from the new version now
+canary backend --to version=v2  # shift traffic in steps, and roll back on failure
+canary backend --abort  # stop sending traffic to the new version now
 silence add 5d41402abc4b --duration 4h --reason "moving the database"  # the id is from doctor
 silence list  # who has silenced what, and until when
-silence expire 7c9e6679f4254b0e  # the problem counts again
+silence expire 7c9e6679f4254b0e  # the problem raises alerts again
 guard list  # guarded changes and canaries, with their outcomes
 guard status 3fa9c1d2e4  # the calls before and after the change
 guard wait 3fa9c1d2e4  # in CI: fail unless the change is kept
@@ -64,8 +64,8 @@ suggest permissions --since 14d > permissions.yaml  # allow only the callers tha
 cp run  # one replica, with its data in /var/lib/raftmesh
 cp run --join "$TOKEN"  # a further replica, with the output of `cluster token`
 cp run --config /etc/raftmesh/config.yaml  # with a settings file
-dp run backend --port 8080  # a proxy for a process on the machine of a replica
-dp run web --outbound 10001=backend:8080 --join-token-file web.join  # a client on another machine
+dp run backend --port 8080  # a proxy for a process on a replica's host
+dp run web --outbound 10001=backend:8080 --join-token-file web.join  # a client on another host
 dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # as kuma-dp
 dp install web --port 8080 --join-token-file web.join  # under systemd
 dp reconcile --config redirect.yaml --dataplane-file web-1.yaml  # under another supervisor, as root
@@ -90,7 +90,7 @@ cluster finish-upgrade  # after all replicas run the new release
 cluster token  # a token for `cp run --join`, to grow or to replace a lost host
 confirm --list  # the changes that wait for an operator
 confirm proxies  # after a restore: send proxies the restored configuration
-confirm zone/east  # release the changes that the link of one zone holds
+confirm zone/east  # release the held changes of one zone
 cluster rotate-keys  # after a disk or a backup was lost
 cluster transfer-leader cp-2  # before maintenance of the leader
 backup -o mesh.backup  # while the cluster runs
@@ -102,9 +102,9 @@ zone join-token east  # on Global: invite a cluster as the zone east
 zone join --join-token-file east.join  # in that cluster
 migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes applies it
 generate dataplane-token -f web-1.yaml --valid-for 30d  # for one proxy
-generate join-token -f web-1.yaml --uses 10  # for the machines of an auto-scaling group
+generate join-token -f web-1.yaml --uses 10  # for the hosts of an auto-scaling group
 generate user-token --name jane --group ops --valid-for 24h  # for the API
-gui  # the web page, signed in
+gui  # the web UI, signed in
 login  # at the OpenID Connect provider of the current context
 logout --context prod  # end the login of one context
 revoke token -f leaked.token  # one token, of any type
@@ -112,7 +112,7 @@ revoke token --issued-by eve  # all that `raftmesh get tokens --issued-by eve` l
 revoke dataplane-token --name web-1  # all that were issued for a proxy so far
 revoke dataplane web-1  # one instance, with its certificates
 readmit dataplane web-1  # end that revocation
-readmit expired-tokens  # after machines were off for too long
+readmit expired-tokens  # after hosts were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have

@@ -115,7 +115,7 @@ def _inventory(source: Client, progress: Progress) -> Inventory:
 
 def _limits(inventory: Inventory) -> Iterator[Difference]:
     if at(inventory.config, "runtime", "kubernetes", "injector").get("cniEnabled"):
-        text = "raftmesh has none; set nodeAgent.enabled, or new pods get an init container with NET_ADMIN"
+        text = "raftmesh has no CNI plugin; set nodeAgent.enabled, or new pods get an init container with NET_ADMIN"
         yield Difference("breaks", "the CNI plugin", text)
     if inventory.translated["ExternalService"]:
         text = "policies and routes that name its tag stay as they are; replace it by a MeshExternalService first"

@@ -35,7 +35,11 @@ class MigrateFlags:
     """The flags of `raftmesh migrate kuma`."""
 
     addresses: Sequence[str] = flag(
-        "--address", multiple=True, required=True, metavar="URL", help="its API, e.g. http://kuma:5681"
+        "--address",
+        multiple=True,
+        required=True,
+        metavar="URL",
+        help="the URL of the source's API, e.g. http://kuma:5681",
     )
     token: str = flag(
         "--token", default="", help="a user token for the source; secrets need an administrator's"
@@ -65,12 +69,13 @@ class MigrateFlags:
         type=FILE,
         multiple=True,
         metavar="FILE|DIR",
-        help="with --global: the output of kubectl get -o yaml, for what the API of a Kuma on Kubernetes denies",
+        help="with --global: "
+        "the output of kubectl get -o yaml, for resources that Kuma's API denies on Kubernetes",
     )
     translate: bool = flag(
         "--translate",
         is_flag=True,
-        help="with --global: also write what replaces the policies that Kuma 3.0 lacks; it takes effect in all zones",
+        help="with --global: also write the translations of legacy policies; they take effect in all zones",
     )
     follow: bool = flag(
         "--follow",
@@ -80,7 +85,7 @@ class MigrateFlags:
     back: bool = flag(
         "--back",
         is_flag=True,
-        help="with --global: copy what was changed here since to the source, so that zones can return to it",
+        help="with --global: copy the changes made here back to the source, so that zones can return to it",
     )
     output_dir: Path | None = flag(
         "--output-dir",

@@ -23,7 +23,7 @@ Next:
   prometheus --config.file {0}/prometheus/prometheus.yaml
   sudo cp -r {0}/grafana/provisioning /etc/grafana/ && sudo systemctl restart grafana-server
   otelcol --config {0}/otel-collector.yaml
-A Prometheus on another machine needs diagnostics.interface in the settings of each replica.
+A Prometheus on another host needs diagnostics.interface in the settings of each replica.
 For OTLP, set tracing.openTelemetry.endpoint and metrics.openTelemetry.endpoint there."""
 
 
@@ -60,7 +60,10 @@ class SetupFlags:
         "--collector-address", default="127.0.0.1", metavar="HOST[:PORT]", help="where the collector listens"
     )
     otlp_backend: str = flag(
-        "--otlp-backend", default="", metavar="URL", help="where it forwards to, over gRPC (default: its log)"
+        "--otlp-backend",
+        default="",
+        metavar="URL",
+        help="the endpoint to which the collector exports, over gRPC (default: its log)",
     )
 
 
@@ -70,7 +73,7 @@ class SetupFlags:
     "directory",
     type=FILE,
     default="observability",
-    help="where to write them (default: observability)",
+    help="the output directory (default: observability)",
 )
 @pass_flags(SetupFlags)
 @click.option("--overwrite", is_flag=True, help="overwrite existing files whose contents differ")

@@ -182,7 +182,8 @@ def _with_settings(flags: ReplicaFlags) -> ReplicaFlags:
 @click.option(
     "--user-token-key",
     type=click.Choice(("replace", "keep")),
-    help="replace ends all user tokens; must be the same for all voters (default: replace in the strict profile)",
+    help="replace invalidates all user tokens; "
+    "must be the same for all voters (default: replace in the strict profile)",
 )
 @click.option(
     "--revocations-from",

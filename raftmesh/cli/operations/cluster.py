@@ -206,7 +206,7 @@ def _print_outcome(output: str, response: ClusterStatus, done: str) -> None:
 @click.option(
     "--uses",
     type=click.IntRange(1, 64),
-    help="the number of replicas (default: as many as are missing to three, at least 1)",
+    help="the number of replicas that may join (default: enough to reach three, at least 1)",
 )
 @click.option("--observer", is_flag=True, help="the replicas serve the API and proxies, but do not vote")
 @click.option(
@@ -294,10 +294,9 @@ def recover_cluster(
         report = offline_recovery.verify(data_dir)
         term, index = report.last
         warning = (
-            f"{report.node_id} has everything up to entry {index} of term {term}. Writes that the cluster "
-            "acknowledged after that, if any, are lost. The other replicas must never start again with the "
-            "data that they have: they would form a second cluster. Among several survivors, use the one whose "
-            "last entry has the highest term and, among equals, the highest index"
+            f"{report.node_id} has everything up to entry {index} of term {term}. Any later writes are lost. "
+            "The other replicas must never start again with their old data: they would form a second cluster. "
+            "If several replicas survived, first read `raftmesh docs operations/recovery#a-lost-quorum`"
         )
         if not unsafe_new_cluster:
             raise CommandError(f"{warning}; to continue, add --unsafe-new-cluster")

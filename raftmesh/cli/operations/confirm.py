@@ -24,8 +24,8 @@ from raftmesh_api.zones import LIST_ZONE_LINKS
 _POLL_S = 0.5
 _CA_KINDS = {"Mesh", "Secret"}
 _NOT_YET_REPLACEABLE = (
-    "a restored zone can be confirmed once it has connected and Global has lost its former cluster, which takes up to "
-    "a minute after a power loss; in that case, run this command again"
+    "a restored zone can be confirmed once it has connected and Global has noticed that the old cluster is gone, "
+    "which takes up to a minute after a power loss; in that case, run this command again"
 )
 
 
@@ -36,7 +36,10 @@ class ConfirmFlags:
     only_lists: bool = flag("--list", is_flag=True, help="only show the changes")
     yes: bool = flag("--yes", is_flag=True, help="do not ask for confirmation")
     wait_s: float = flag(
-        "--timeout", type=DURATION, default="5m", help="for each step of a change of the CA (default: 5m)"
+        "--timeout",
+        type=DURATION,
+        default="5m",
+        help="how long to wait for each step of a CA rotation (default: 5m)",
     )
     force: bool = flag(
         "--force", is_flag=True, help="change the CA without waiting for proxies; connections may fail"
@@ -114,7 +117,10 @@ def _confirm(
     if any(change.proxies for change in chosen):
         print("the changes are sent once proxies have had time to reconnect, at most 90 s after the start")
     if outcome.not_held:
-        print(f"no longer held as shown: {some_of(outcome.not_held)}; see `raftmesh confirm --list`")
+        print(
+            "not confirmed, because they changed or are no longer held: "
+            f"{some_of(outcome.not_held)}; see `raftmesh confirm --list`"
+        )
     return outcome
 
 

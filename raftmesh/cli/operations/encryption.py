@@ -73,7 +73,12 @@ def status(output: str, connection: Connection) -> None:
 
 
 @encryption.command()
-@click.option("--master-key", default="", metavar="ID", help="default: the first in the replica's settings")
+@click.option(
+    "--master-key",
+    default="",
+    metavar="ID",
+    help="the master key to use (default: the first in the replica's settings)",
+)
 @click.option("--force", is_flag=True, help="rotate even if some replicas lack that key; they will be locked")
 @click.option(
     "--wait",

@@ -195,7 +195,7 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
 @click.option("--ingress", is_flag=True, help="for zone ingresses of this zone")
 @var_option
 @mesh_option("", _MESH_HELP)
-@click.option("--uses", default=1, metavar="N", help="how many machines may join (default: 1)")
+@click.option("--uses", default=1, metavar="N", help="how many hosts may join (default: 1)")
 @click.option("--name-prefix", help="the prefix of their Dataplane names (default: SERVICE-)")
 @click.option(
     "--valid-for",
@@ -209,7 +209,7 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
     "token_valid_s",
     type=LIFETIME,
     default="30d",
-    help="the lifetime of each machine's token, which its proxy renews (default: 30d)",
+    help="the lifetime of each host's token, which its proxy renews (default: 30d)",
 )
 @output_option()
 @connection_options
@@ -227,7 +227,7 @@ def join_token(
     output: str,
     connection: Connection,
 ) -> None:
-    """Create a token that gives new machines dataplane tokens of their own."""
+    """Create a token with which new hosts obtain their own dataplane tokens."""
     exclusive({"--dataplane-file": dataplane_file, "--service": service, "--ingress": ingress}, required=True)
     if labels and not service:
         raise CommandError("--label: requires --service")

@@ -42,7 +42,9 @@ _OUTCOMES = {
 }
 
 no_wait_option = click.option("--no-wait", is_flag=True, help="return once the guard has started")
-_id_argument = click.argument("name", metavar="ID", help="of a guard; or a service, for its latest canary")
+_id_argument = click.argument(
+    "name", metavar="ID", help="the ID of a guard, or the name of a service for its latest canary"
+)
 
 
 def wait_for_guard(client: Client, started: Guard, output: str, *, no_wait: bool = False) -> Guard:
@@ -196,7 +198,7 @@ def wait(name: str, mesh: str, output: str, connection: Connection) -> int:
 @output_option()
 @connection_options
 def abort(name: str, mesh: str, reason: str, output: str, connection: Connection) -> int:
-    """Undo a guarded change now, or take all traffic from a canary."""
+    """Undo a guarded change now, or stop sending traffic to a canary."""
     return _abort(connection.client(), name, mesh, reason, output)
 
 
@@ -213,7 +215,7 @@ def _parse_steps(text: str) -> tuple[int, ...]:
     "--to",
     default="",
     metavar="KEY=VALUE|SERVICE",
-    help="its instances with this tag or label, or another service",
+    help="the new version: the instances with this tag or label, or another service",
 )
 @click.option(
     "--steps",
@@ -224,7 +226,12 @@ def _parse_steps(text: str) -> tuple[int, ...]:
 @click.option("--interval", "interval_s", type=LIFETIME, default="1m", help="how long each step is watched")
 @no_wait_option
 @click.option("--status", "is_status", is_flag=True, help="show the latest canary of the service")
-@click.option("--abort", "is_abort", is_flag=True, help="take all traffic from the running canary")
+@click.option(
+    "--abort",
+    "is_abort",
+    is_flag=True,
+    help="abort the running canary, and stop sending traffic to the new version",
+)
 @click.option("--reset", "is_reset", is_flag=True, help="give traffic to the versions on standby again")
 @mesh_option()
 @reason_option
@@ -244,10 +251,10 @@ def canary(
     output: str,
     connection: Connection,
 ) -> int:
-    """Shift traffic to a new version in steps, and go back if it does worse.
+    """Shift traffic to a new version in steps, and roll back if it performs worse.
 
-    The control plane does this, also if the command is interrupted. The exit status is 0 after the last step, 3 if the
-    canary went back, 4 if it stopped because its routes were changed, and 5 if it could not go back.
+    The control plane continues even if the command is interrupted. The exit status is 0 after the last step, 3 if the
+    canary rolled back, 4 if it stopped because its routes were changed, and 5 if it could not roll back.
     """
     exclusive({"--to": to, "--status": is_status, "--abort": is_abort, "--reset": is_reset}, required=True)
     client = connection.client()

@@ -33,8 +33,8 @@ SETTINGS = Path("/etc/raftmesh/settings/settings.yaml")
 TIMEOUT_S = 300.0
 POLL_S = 1.0
 _WARNING = (
-    "the cluster continues from this replica, and all others discard their data. What Kubernetes has is read again, "
-    "but other writes that this replica had not received are lost, also in running proxies"
+    "the cluster continues from this replica, and all others discard their data. Kubernetes resources "
+    "are read again, but other writes that this replica had not received are lost, also in running proxies"
 )
 
 
@@ -62,7 +62,9 @@ async def _request(config: Config, *, is_confirmed: bool) -> None:
     try:
         record = await pod.read()
         if ready := await pod.ready(record.with_data()):
-            raise CommandError(f"there is nothing to recover: a quorum confirms {', '.join(ready)}")
+            raise CommandError(
+                f"there is nothing to recover: the cluster still has a quorum, according to {', '.join(ready)}"
+            )
         if record.replicas.get(pod.name) is not Holds.MEMBER:
             raise CommandError(f"{pod.name} has no data of the cluster; run this in the pod of the survivor")
         if not is_confirmed:

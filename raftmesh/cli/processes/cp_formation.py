@@ -56,7 +56,7 @@ async def become_member(config: Config, reload: Reload) -> None:
         async with answering(config, formation):
             token = await _next_step(config, formation, waiting)
         if token is None:
-            log.info("all hosts of %s are empty; founding the cluster", config.cluster.dns_name)
+            log.info("all hosts of %s are empty; bootstrapping the cluster", config.cluster.dns_name)
             files.found_cluster(config)
             return
         try:
@@ -76,8 +76,8 @@ async def _found_with_data(config: Config, waiting: ThrottledLog) -> None:
     members = [address for address, state in responses.states.items() if state.ca_id] + responses.refusing
     if members:
         raise CannotJoin(
-            f"{name} leads to a cluster at {', '.join(sorted(members))}, and {config.raft.data_dir} has the data of "
-            "another; empty that directory to join, or stop those replicas to keep this data"
+            f"{name} resolves to a cluster at {', '.join(sorted(members))}, and {config.raft.data_dir} has "
+            "the data of another; empty that directory to join, or stop those replicas to keep this data"
         )
     files.found_cluster(config)
 
@@ -101,8 +101,9 @@ async def _next_step(config: Config, formation: Formation, waiting: ThrottledLog
         # An unrelated replica at one stale address must not make this host exit.
         if 2 * len(responses.refusing) > len(responses.failures) and not has_allies:
             raise CannotJoin(
-                f"cluster.secretFile: the replicas of {name} at {', '.join(sorted(responses.refusing))} do not have "
-                "this secret and name; copy the file from one of them, and check that the name leads to your cluster"
+                f"cluster.secretFile: the replicas of {name} at "
+                f"{', '.join(sorted(responses.refusing))} do not have this secret and name; "
+                "copy the file from one of them, and check that the name resolves to your cluster"
             )
         match formation.decide(responses.states, responses.failures):
             case Join(address):

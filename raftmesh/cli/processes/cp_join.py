@@ -206,7 +206,8 @@ async def _missing_on_host(config: Config, cluster: JoinResponse) -> list[str]:
     problems = []
     if not build.OLDEST_VERSION <= cluster.version <= build.VERSION:
         problems.append(
-            f"this release does not support cluster version {cluster.version}; install the cluster's"
+            f"this release does not support cluster version {cluster.version}; "
+            "install the release that the cluster runs"
         )
     if missing := sorted(set(cluster.host_settings) - set(host_settings(config))):
         problems.append(
@@ -231,7 +232,9 @@ def _unusable_settings(reload: Reload, settings: Mapping[str, Any]) -> list[str]
         return list(error.problems)
     problems = []
     if config.raft.node_id != settings["raft"]["nodeId"]:
-        problems.append(f"raft.nodeId: {config.raft.node_id} is kept for the first replica; leave it unset")
+        problems.append(
+            f"raft.nodeId: {config.raft.node_id} is reserved for the first replica; leave it unset"
+        )
     for listener in listeners(config):
         try:
             # This process has the Raft port already.
@@ -263,9 +266,9 @@ async def _ask(token: JoinToken, request: JoinRequest) -> JoinResponse:
             busy.append(f"{url}: {detail}")
         if not busy:
             raise CannotJoin(
-                f"this host cannot reach {', '.join(unreachable)}; check that a replica runs there, and open that "
-                "port, and the Raft port (5683 by default) in both directions; if that host has a better address, "
-                "restart its replica with --advertise, and create another token"
+                f"this host cannot reach {', '.join(unreachable)}; check that a replica runs there, "
+                "and open that port, and the Raft port (5683 by default) in both directions; "
+                "if that address is wrong, restart its replica with --advertise, and create another token"
             )
         if time.monotonic() >= deadline:
             raise CannotJoin(*busy, *(f"this host cannot reach {failure}" for failure in unreachable))

@@ -113,8 +113,8 @@ def _with_redirection(options: Options, flags: RunFlags) -> Options:
     )
     if flags.require_redirection and record.read() is None:
         raise BadInput(
-            "--require-redirection: the traffic is not redirected, so it would bypass the proxy and mTLS; recreate "
-            "the pod, or on a machine run `raftmesh install transparent-proxy`"
+            "--require-redirection: the traffic is not redirected, so it would bypass the proxy and mTLS; "
+            "recreate the pod, or outside Kubernetes run `raftmesh install transparent-proxy`"
         )
     if not (flags.transparent_proxy or paths or (flags.pod and record.read())):
         return options
@@ -331,7 +331,7 @@ def _with_kept_name(options: Options, service: str, flags: RunFlags) -> Options:
     name = kept_name(options, service)
     if name == options.name:
         return options
-    log.info("%s: keeps its name, although the host has another one now", name)
+    log.info("%s: keeps its name, although the host name has changed", name)
     return replace(
         options,
         name=name,

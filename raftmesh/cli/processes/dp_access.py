@@ -235,7 +235,7 @@ def _trusted_client() -> Client:
     if not addresses:
         raise Unreachable(
             f"cannot reach the control plane: nothing listens at {', '.join(selected.addresses)}",
-            remedy=f"start one with `raftmesh cp run`, or, if it is on another machine, {_USE_JOIN_TOKEN}",
+            remedy=f"start one with `raftmesh cp run`, or, if it is on another host, {_USE_JOIN_TOKEN}",
         )
     return Client(replace(selected, addresses=addresses), timeout_s=API_TIMEOUT_S)
 

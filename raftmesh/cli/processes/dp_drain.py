@@ -168,7 +168,7 @@ def _wait_until_idle(read_stats: Callable[[], str], wait_s: float) -> bool:
                 return True
             if now >= began + wait_s:
                 break
-            progress.show(f"waiting for the callers to leave: {active} requests or connections are open")
+            progress.show(f"waiting for open calls to finish: {active} requests or connections are open")
             time.sleep(POLL_S)
     still_open = f"{active} requests or connections are still open, and " if active else ""
     warn(f"{still_open}calls may still arrive; repeat the command to wait longer")

@@ -196,7 +196,7 @@ class RunFlags:
         variables="DATAPLANE_DRAIN_TIME",
         type=SECONDS,
         default=None,
-        help="how long open connections may finish (default: 30s; none after Ctrl-C)",
+        help="how long open connections may take to finish at shutdown (default: 30s; none after Ctrl-C)",
     )
     envoy_log_level: str = _flag(
         "--envoy-log-level",
@@ -252,7 +252,8 @@ class RunFlags:
     cache_key_file: str = _flag(
         "--cache-key-file",
         type=FILE,
-        help="32 or more random bytes that encrypt it, with this machine's ID (default: created in DIR)",
+        help="32 or more random bytes that encrypt the cache, together with /etc/machine-id (default: "
+        "created in DIR)",
     )
 
     # Services of the runner
@@ -276,7 +277,7 @@ class RunFlags:
         "--dns-port",
         "--dns-proxy-port",
         variables="DNS_PROXY_PORT DNS_CORE_DNS_PORT",
-        help="the port of the DNS server (default: where the rules lead, else 15053)",
+        help="the port of the DNS server (default: the port to which queries are redirected, else 15053)",
     )
     readiness_port: int | None = _port_flag(
         "--readiness-port",

@@ -76,7 +76,8 @@ class InstallFlags:
         "--cp-address",
         multiple=True,
         metavar="URL",
-        help="port 5678 of a replica; can be repeated (default: from the join token)",
+        help="the URL of a replica's data-plane port, usually 5678; "
+        "can be repeated (default: from the join token)",
     )
     token_file: str = flag(
         "--token-file",
@@ -381,9 +382,11 @@ def uninstall(output: str) -> None:
     help="the Dataplane whose ports only the proxy may serve",
 )
 @click.option("--once", is_flag=True, help="make one pass, and exit")
-@click.option("--reload", is_flag=True, help="with --once: apply changed settings although the proxy serves")
+@click.option(
+    "--reload", is_flag=True, help="with --once: apply changed settings even while the proxy is serving"
+)
 def reconcile(settings_path: str, dataplane_file: str, once: bool, reload: bool) -> None:
-    """Keep this host's redirection in place; close its ports without a proxy."""
+    """Keep this host's redirection in place; close its ports while the proxy is down."""
     from dp.host.reconciler import Reconciler
 
     if reload and not once:
@@ -437,7 +440,9 @@ def _local(url: str) -> tuple[Address, str]:
 @click.option("--unix-socket", type=FILE, default="", help="ask this socket for /ready instead of --url")
 @click.option("--pid", default=0, help="stop waiting if this process has exited")
 @click.option(
-    "--upgraded", is_flag=True, help="fail if the old Envoy serves on because a restart could not replace it"
+    "--upgraded",
+    is_flag=True,
+    help="fail if the old Envoy is still serving because a restart could not replace it",
 )
 def wait(
     url: str, timeout_s: float, pause_s: float, request_s: float, unix_socket: str, pid: int, upgraded: bool

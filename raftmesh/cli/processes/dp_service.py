@@ -48,13 +48,13 @@ class ServiceFlags:
         "can be repeated",
     )
     protocol: str = flag(
-        "--protocol", default="", help="of these ports: http (default), http2, grpc, tcp, kafka"
+        "--protocol", default="", help="the protocol of these ports: http (default), http2, grpc, tcp, kafka"
     )
     outbounds: Sequence[str] = flag(
         "--outbound",
         multiple=True,
         metavar=OUTBOUND_SYNTAX,
-        help="a port on 127.0.0.1 that leads to another service, such as 10001=backend:8080; can be repeated",
+        help="a port on 127.0.0.1 that forwards to another service, such as 10001=backend:8080; can be repeated",
     )
     labels: Sequence[str] = flag(
         "--label",

@@ -143,7 +143,7 @@ def cp() -> None:
 @click.option(
     "--recover-from-peers",
     is_flag=True,
-    help="if the data is corrupt or missing, set it aside and rebuild it from the other replicas",
+    help="if the data is corrupt or missing, move it to a subdirectory and rebuild it from the other replicas",
 )
 @pass_flags(JoinFlags)
 def run(flags: JoinFlags, config: Path | None, log_level: str | None, recover_from_peers: bool) -> int:

@@ -71,11 +71,15 @@ FLAGS: Final = (
         "redirect requests from outside (default: true)",
         is_switch=True,
     ),
-    _Flag("--redirect-inbound-port", "redirect.inbound.port", "Envoy's port for them (default: 15006)"),
+    _Flag(
+        "--redirect-inbound-port",
+        "redirect.inbound.port",
+        "Envoy's port for inbound traffic (default: 15006)",
+    ),
     _Flag(
         "--redirect-outbound-port",
         "redirect.outbound.port",
-        "Envoy's port for requests to others (default: 15001)",
+        "Envoy's port for outbound traffic (default: 15001)",
     ),
     _Flag("--exclude-inbound-ports", "redirect.inbound.excludePorts", "ports, such as 22,80", is_list=True),
     _Flag(
@@ -115,7 +119,7 @@ FLAGS: Final = (
     _Flag(
         "--redirect-dns-tcp",
         "redirect.dns.tcp",
-        "also redirect DNS queries over TCP (default: unless the proxy may lack TCP)",
+        "also redirect DNS queries over TCP (default: on, unless the proxy's DNS server may not support TCP)",
         is_switch=True,
     ),
     _Flag("--redirect-dns-port", "redirect.dns.port", "the runner's port for DNS (default: 15053)"),

@@ -48,7 +48,7 @@ Body = Callable[[], Coroutine[Any, Any, int]]
     help="run a global control plane with this many zones, and traffic between them",
 )
 def up(script: bool, given_directory: str, ports: str | None, zones_count: int | None) -> int:
-    """Run a demo on this machine: control planes, services and their Envoys."""
+    """Run a demo on this host: control planes, services and their Envoys."""
     # These belong to the user's own replica, and would override the settings of all replicas of the demo.
     for variable in ("RAFTMESH_RAFT_DATA_DIR", "RAFTMESH_JOIN_TOKEN"):
         os.environ.pop(variable, None)

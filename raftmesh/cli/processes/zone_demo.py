@@ -84,7 +84,7 @@ def hints(mesh: LocalZones, link: str) -> str:
     return (
         f"\nSee all zones at {link}\n"
         "\nTry, in another terminal:\n"
-        f"  {raftmesh()} gui --cp-address {own}      # the page of {zone.name}\n"
+        f"  {raftmesh()} gui --cp-address {own}      # the web UI of {zone.name}\n"
         f"  {raftmesh()} zone status --cp-address {first.api}      # the links, as Global sees them\n"
         f"  {raftmesh()} zone status --cp-address {own}      # and as {zone.name} does\n"
         f"  kill -9 {pids}      # Global is down: traffic continues; it is restarted\n"

@@ -96,7 +96,7 @@ def delete(
     output: str,
     connection: Connection,
 ) -> int:
-    """Delete resources, by their names or those of files."""
+    """Delete resources, by name or from files."""
     safeguards.refuse_guard_with({"--dry-run": is_dry_run})
     exclusive({"TYPE": kind_name, "-f": files}, required=True)
     if files:

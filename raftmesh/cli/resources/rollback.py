@@ -102,8 +102,8 @@ def undo(
     """Revert the latest change by a user, or any other transaction.
 
     Repeat it to go further back. To redo a change, undo the index of its undo. Without INDEX, it skips changes of
-    secrets and roles, such as revocations, and a guard's rescue with the change that it reverted. Nor does --yes
-    then confirm an undo that may open access, or that has the same effect as such a change.
+    secrets and roles, such as revocations, and changes that a guard has already reverted. INDEX is also required
+    for --yes to confirm an undo that may open access, or that brings such a reverted change back.
     """
     exclusive({"INDEX": index, "--mesh or --actor": mesh or actor})
     client = connection.client()
@@ -140,7 +140,7 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
                 redone_guards.add(commit.guard.id)
             continue
         if commit.guard and commit.guard.has_reverted and commit.guard.id not in redone_guards:
-            print(f"skipping, since its guard has gone back: {commit_heading(commit)}")
+            print(f"skipping, since its guard has reverted it: {commit_heading(commit)}")
         elif index := undone_index(commit.reason):
             undone.add(index)
         elif commit.actor == GUARD_ACTOR and commit.guard is None:
@@ -171,7 +171,9 @@ def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -
             continue
         if guard.state in REVERTED_STATES:
             print(
-                printable(f"skipping, since it has gone back: the canary of {canary.service} to {canary.to}")
+                printable(
+                    f"skipping, since it was rolled back: the canary of {canary.service} to {canary.to}"
+                )
             )
         else:
             remedy = "abort it" if guard.state == "watching" else "start a canary to the former version"

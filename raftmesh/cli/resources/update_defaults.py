@@ -40,7 +40,7 @@ def update_defaults(
 ) -> int:
     """Update the default retries, timeouts, limits and load balancing of a mesh.
 
-    The new ones neither repeat an executed request nor cut a response, and they avoid a bad instance. Your edits are
+    The new ones neither repeat an executed request nor cut a response, and they avoid failing instances. Your edits are
     kept, and missing default policies are created. It shows the plan first, and `raftmesh undo` reverts it.
     """
     safeguards.refuse_guard_with({"--dry-run": is_dry_run})

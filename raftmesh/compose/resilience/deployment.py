@@ -318,7 +318,9 @@ class Deployment(Cluster):
             # The lock of a process that was just killed needs a moment to exit.
             await asyncio.sleep(POLL_S)
         else:
-            raise ComposeError(f"another test of the project {self.project!r} is running; wait for its end")
+            raise ComposeError(
+                f"another test of the project {self.project!r} is running; wait until it has finished"
+            )
         for lock in locks:
             print("The last test was killed, so its faults are undone first.", flush=True)
             running = lock["Labels"][_RUNNING_LABEL].split(",")

@@ -102,7 +102,7 @@ async def attached(*arguments: str) -> AsyncIterator[AttachedContainer]:
         except TimeoutError:
             process.kill()
             raise ComposeError(
-                f"a fault injector does not end; remove the containers with the label {LABEL}"
+                f"a fault injector did not exit; remove the containers with the label {LABEL}"
             ) from None
 
 

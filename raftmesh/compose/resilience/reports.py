@@ -46,12 +46,12 @@ def summary(report: Report) -> list[str]:
             hanging.append(target.replace(":", " -> ", 1))
     lines = []
     if required:
-        lines.append(f"The check fails without each of: {', '.join(sorted(required))}.")
+        lines.append(f"The check fails if any of these is down: {', '.join(sorted(required))}.")
     if hanging:
-        lines.append(f"No timeout ends these calls in time: {', '.join(sorted(hanging))}.")
+        lines.append(f"These calls have no timeout, or one that is too long: {', '.join(sorted(hanging))}.")
     counts = Counter(result.status for result in report.results)
     if counts[Status.INCONCLUSIVE]:
-        lines.append("Earlier damage hides whether some scenarios keep the data; add --reset to verify them.")
+        lines.append("Some scenarios ran on data that was already damaged; add --reset to verify them.")
     totals = [f"{counts[Status.PASSED]} passed", f"{counts[Status.FAILED]} failed"]
     others = {
         "accepted": counts[Status.ACCEPTED],

@@ -76,7 +76,7 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
     for service in settings.excluded:
         if service not in (*known, EXTERNAL):
             raise ComposeError(
-                f"--exclude {service}: is no service of this project; use one of {', '.join(known)}"
+                f"--exclude {service}: is not a service of this project; use one of {', '.join(known)}"
             )
     scenarios = control_plane_scenarios(deployment) if plan.tests_control_plane else []
     with tempfile.TemporaryDirectory(prefix="raftmesh-test-") as directory:
@@ -130,7 +130,9 @@ async def _limitations(deployment: Deployment) -> list[str]:
         elif not container.namespace:
             warnings.append(f"{container.service} has no network of its own, so it is only paused and killed")
         elif (owner := owners.get(container.namespace)) not in (container.service, None):
-            warnings.append(f"{container.service} shares the network of {owner}, so its calls have that name")
+            warnings.append(
+                f"{container.service} shares the network of {owner}, so its calls are reported under that name"
+            )
     return sorted(set(warnings))
 
 
@@ -143,7 +145,7 @@ def _announce(report: Report, scenarios: Sequence[Scenario], plan: Plan) -> None
     if plan.tests_control_plane:
         disturbed.insert(0, "the control plane")
     kinds = dict.fromkeys(scenario.name.partition(":")[0] for scenario in scenarios)
-    print(f"The test will disturb {', '.join(disturbed)}, with these faults: {', '.join(kinds)}.")
+    print(f"The test will target {', '.join(disturbed)}, with these faults: {', '.join(kinds)}.")
     print("It restarts services if the application does not recover. Data in memory can be lost.")
     print("It deletes no volume, and Ctrl-C undoes all faults.", flush=True)
     if plan.is_dry_run:

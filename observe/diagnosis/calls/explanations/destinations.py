@@ -387,8 +387,8 @@ def _fault(evidence: Evidence, mesh: str, ref: Json, services: Sequence[Resource
     if not services:
         if kind == "MeshService" and any(not namesake.type for namesake in evidence.services(mesh, name)):
             return (
-                f"there is no MeshService {name}, only a service with that kuma.io/service tag; omit the "
-                "port to refer to it"
+                f"there is no MeshService {name}, only a service with that kuma.io/service tag; "
+                "omit the port to refer to it"
             )
         what = f"with the labels {_pairs(labels)}" if labels else name
         return f"there is no {kind} {what}{evidence.did_you_mean(mesh, name)}"

@@ -226,8 +226,8 @@ def _keep_host(mesh: OldMesh, old: Given, name: str, port: int, hosts: dict[str,
         mesh.add(old, "HostnameGenerator", f"{mesh.name}.{name}.{host.lower()}", spec)
     elif mesh.redirected:
         text = (
-            f"requests of {format_names(mesh.redirected)} to {old['networking']['address']} no longer reach it as "
-            "such"
+            f"requests of {format_names(mesh.redirected)} to {old['networking']['address']} "
+            "are no longer recognized as calls to this external service"
         )
         remedy = f"call {old['tags'][SERVICE_TAG]}.mesh instead, or allow the address with a MeshPassthrough"
         is_closed = ((mesh.document.get("networking") or {}).get("outbound") or {}).get(

@@ -116,7 +116,10 @@ def _closing_rule(
         text = f"its rules now precede those of {format_names(wider)}, which get the requests that they do not match"
         mesh.report("differs", old, f"{text}; repeat the rules of those that should come first")
     elif wider and not is_complete:
-        text = f"a last rule keeps other requests for its hosts from {format_names(wider)}, with 500 instead of 404"
+        text = (
+            f"a final catch-all rule stops unmatched requests for its hosts from reaching {format_names(wider)}, "
+            "and responds with 500 instead of 404"
+        )
         mesh.report("differs", old, f"{text}; delete that rule if they may go there")
         nowhere = {"kind": "MeshService", "name": "no-route", "weight": 0}
         yield {"matches": [{}], "default": {"backendRefs": [nowhere]}}

@@ -146,8 +146,8 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
             or "none"
         )
         text = (
-            f"is translated only for the present services that {format_names(map(title, newer))} leave to it "
-            f"({services})"
+            "is translated only for the existing services at which it is "
+            f"not overridden by {format_names(map(title, newer))} ({services})"
         )
         mesh.report(
             "differs", choice.old, f"{text}; other services deny its clients until they get a {PERMISSION}"

@@ -98,7 +98,11 @@ class OldMesh:
         if not self.of("TrafficRoute"):
             return "Kuma applies it to sidecars only in a mesh that has a TrafficRoute"
         route = next(filter(selects_all_sidecars, self.newer_routes), None)
-        return f"Kuma ignores it at the proxies that {title(route)} selects, which are all" if route else ""
+        return (
+            f"Kuma ignores it at the proxies that {title(route)} selects, and that is every sidecar"
+            if route
+            else ""
+        )
 
     @cached_property
     def offered(self) -> list[Tags]:

@@ -100,7 +100,8 @@ def proxies(mesh: OldMesh, old: Given, selector: Tags) -> list[Tags]:
     }
     values = format_names("/".join(combination) for combination in sorted(combinations)) or "none"
     text = (
-        f"selects any value of {', '.join(open_tags)}, but its translation only the present ones ({values})"
+        f"selects any value of {', '.join(open_tags)}, "
+        f"but its translation selects only the current values ({values})"
     )
     mesh.report("differs", old, f"{text}; copy the translation for each new value")
     return [

@@ -70,7 +70,10 @@ def _report_reach(mesh: OldMesh, choices: Sequence[Choice]) -> None:
         mesh.report("differs", mesh.document, f"{text} unless a MeshTrafficPermission denies them")
     for choice in choices:
         if not choice.service and not _is_direct(choice.old):
-            text = "is for all destinations, but its translation for the present ones; copy it for each new service"
+            text = (
+                "applies to all destinations, but its translation only to existing ones; "
+                "copy it for each new service"
+            )
             mesh.report("differs", choice.old, text)
 
 

@@ -180,8 +180,8 @@ def warnings(link: ZoneLink) -> Iterator[str]:
         yield f"{link.refused} resources were refused; `raftmesh zone status {link.zone}` has the reasons"
     if kinds := sorted({hold.kind for _, held in _held_sides(link) for hold in held}):
         yield (
-            f"differences of {', '.join(kinds)} are held; if they are intended, run "
-            f"`raftmesh confirm zone/{link.zone}`"
+            f"changes of {', '.join(kinds)} are held; "
+            f"if they are intended, run `raftmesh confirm zone/{link.zone}`"
         )
 
 
@@ -224,7 +224,7 @@ def join_token(
 @output_option(TABLE)
 @connection_options
 def token(zone: str, valid_s: float, output: str, connection: Connection) -> None:
-    """Create a lasting token for a zone that has Global in its settings."""
+    """Create a long-lived token for a zone that sets multizone.zone.globalAddress."""
     body = {"zone": zone, "scope": ["cp"], "validFor": format_s(valid_s)}
     signed = str(_global(connection).call("POST", "/tokens/zone", body=body).body)
     show(output, {"zone": zone, "token": signed}, signed)

@@ -139,7 +139,7 @@ class JoinFlags:
 def leave(output: str, connection: Connection) -> None:
     """Disconnect this zone from Global; it keeps all its resources."""
     connection.client().request(LEAVE_GLOBAL)
-    show(output, {"connected": False}, "the zone is on its own, and has kept its resources")
+    show(output, {"connected": False}, "the zone is now standalone, and has kept its resources")
 
 
 @command()

@@ -47,13 +47,13 @@ class PermissionFlags:
         "producer-policies", "pass its policies with the role producer on to other zones"
     )
     signing_keys: bool | None = _switch(
-        "signing-keys", "send it the private keys for dataplane tokens, which a zone of Kuma needs"
+        "signing-keys", "send it the private keys for dataplane tokens, which a Kuma zone needs"
     )
     separate_calls: bool | None = _switch(
         "separate-calls", "accept its calls over several connections, from an HTTP/2 load balancer"
     )
     local_addresses: bool | None = _switch(
-        "local-addresses", "pass loopback addresses of its ingresses on to other machines"
+        "local-addresses", "pass loopback addresses of its ingresses on to other hosts"
     )
     max_resources: int | None = flag(
         "--max-resources",

@@ -63,9 +63,7 @@ def confirm_ended_calls(planned: Plan, yes: bool) -> None:
     _require_terminal()
     print("This change would make calls fail. Write it anyway? [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise CommandError(
-            "cancelled; this change was not written. To write it without a question, use --yes"
-        )
+        raise CommandError("cancelled; this change was not written. To write it without a prompt, use --yes")
 
 
 def confirm_plan(planned: Plan, yes: bool) -> bool:

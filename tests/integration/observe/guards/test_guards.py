@@ -308,5 +308,5 @@ async def test_undo_does_not_mistake_an_earlier_change_for_a_canary(api: Api, cl
     assert "the latest change is the canary" in (await cli("undo", "--yes", api=api)).err
     assert await seconds_of(api, "earlier") == 1
     await aborted(api, guard_id)
-    assert "has gone back: the canary" in (await cli("undo", "--yes", api=api)).out
+    assert "was rolled back: the canary" in (await cli("undo", "--yes", api=api)).out
     assert await seconds_of(api, "earlier") is None

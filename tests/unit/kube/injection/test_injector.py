@@ -230,7 +230,7 @@ def test_a_pod_with_the_sidecar_of_kuma_stays_as_it_is() -> None:
                 {"name": "a", "ports": [{"containerPort": 80}]},
                 annotations={"kuma.io/envoy-admin-port": "80"},
             ),
-            "port 80 is used otherwise",
+            "port 80 is already in use",
         ),
         (
             pod({"name": "a", "startupProbe": {"httpGet": {"port": "web"}}}),

@@ -25,11 +25,11 @@ LABEL = "kuma.io/sidecar-injection"
         ("shop", None, pod(labels={LABEL: "enabled"}), "namespace shop has no label"),
         ("shop", "disabled", pod(labels={LABEL: "true"}), "no other value"),
         ("shop", "disabled", pod(annotations={LABEL: "enabled"}), "not as an annotation"),
-        ("shop", "yes", pod(), "only to pods with the label"),
+        ("shop", "yes", pod(), "only into pods with the label"),
         ("shop", "enabled", pod(hostNetwork=True), "the node's traffic would be redirected"),
         ("shop", "enabled", pod(os={"name": "windows"}), "only on Linux"),
         ("shop", "enabled", pod(annotations={"kubernetes.io/config.mirror": "x"}), "static pods"),
-        ("kube-system", "enabled", pod(), "never get one"),
+        ("kube-system", "enabled", pod(), "never get a sidecar"),
         ("unserved", "enabled", pod(), "runtime.kubernetes.namespaces"),
     ],
 )

@@ -157,7 +157,7 @@ def test_a_service_whose_pods_are_not_ready_still_has_a_problem() -> None:
 @pytest.mark.parametrize("starting", [(), (pod("web-1", unready=["app"]),)])
 def test_under_strict_mtls_the_problem_names_the_pods_without_a_sidecar(starting: tuple[Json]) -> None:
     ((_, message),) = problems_of_web(zone(*WEB, *starting))
-    assert "strict mTLS keeps callers from its pods without a sidecar" in message
+    assert "strict mTLS prevents callers from reaching its pods without a sidecar" in message
 
 
 @pytest.mark.parametrize(

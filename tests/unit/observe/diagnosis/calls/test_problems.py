@@ -645,7 +645,7 @@ def test_a_refused_duplicate_is_a_problem_until_it_stops_trying() -> None:
 
     (problem,) = problems_after(10)
     assert problem.code == "proxy-duplicated"
-    assert "a second machine at 10.9.9.9" in problem.message
+    assert "a second host at 10.9.9.9" in problem.message
     assert not problems_after(600)
 
 
