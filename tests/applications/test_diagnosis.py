@@ -17,7 +17,9 @@ from tests.applications.servers import NATS, install
 pytestmark = [pytest.mark.long, pytest.mark.isolated(root=True, prepare=install)]
 
 
-async def test_one_client_waits_for_a_greeting_at_an_http_port(harness: MeshHarness) -> None:
+async def test_doctor_detects_a_server_first_protocol_on_a_port_declared_as_http(
+    harness: MeshHarness,
+) -> None:
     await use_absent_resolver(harness.directory, harness.network)
     server = NATS.dedicated("as-http", protocol="http")
     deployment = Deployment(harness, Path.TRANSPARENT, [server])

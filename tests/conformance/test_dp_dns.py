@@ -74,7 +74,7 @@ def read(path: Path) -> Json:
     return yaml.safe_load(path.read_text()) or {}
 
 
-def test_every_proxy_is_told_the_names_of_its_outbounds() -> None:
+def test_dns_configuration_of_every_proxy_equals_its_golden() -> None:
     score = Score(SUITE)
     for given in sorted(suite_folder(SUITE).glob("*-dataplane.input.yaml")):
         case = given.name.removesuffix("-dataplane.input.yaml")

@@ -30,7 +30,7 @@ def test_a_failure_fails_unless_it_is_known(capsys: pytest.CaptureFixture[str]) 
         judged.finish()
 
 
-def test_a_known_failure_that_passes_has_to_be_taken_off() -> None:
+def test_a_known_failure_that_passes_fails_the_suite() -> None:
     judged = score({"a": "why"})
     judged.judge("a", [])
     with pytest.raises(AssertionError, match="remove it"):
@@ -76,7 +76,7 @@ def test_a_body_that_is_broken_on_purpose_is_sent(tmp_path: Path) -> None:
     assert (case.actions[0].body, case.legacy) == ("{[", "")
 
 
-def test_every_difference_is_told_and_sets_have_no_order() -> None:
+def test_diff_reports_every_difference_and_ignores_endpoint_order() -> None:
     got = {"lbEndpoints": [{"a": 1}, {"a": 2}], "filters": [1, 2], **dict.fromkeys("abcdefgh", 0)}
     wanted = {"lbEndpoints": [{"a": 2}, {"a": 1}], "filters": [2, 1], **dict.fromkeys("abcdefgh", 1)}
     assert len(list(differences(got, wanted))) == 10

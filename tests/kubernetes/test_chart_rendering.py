@@ -152,7 +152,7 @@ def _as_ours(text: str) -> str:
 
 
 @pytest.mark.parametrize("case", VALUES)
-def test_both_render_the_same_objects_with_valid_settings(case: str) -> None:
+def test_helm_and_the_cli_render_the_same_objects_with_valid_settings(case: str) -> None:
     of_helm = helm(values=VALUES[case])
     assert not of_helm.stderr
     ours = objects("\n---\n".join(render([yaml.safe_load(VALUES[case])], "mesh-system")))
@@ -166,7 +166,7 @@ def test_scaling_changes_no_pod() -> None:
     assert texts[0].replace("replicas: 1\n", "replicas: 3\n") == texts[1]
 
 
-def test_both_read_assignments_alike() -> None:
+def test_helm_and_the_cli_parse_set_flags_alike() -> None:
     text = r"installCrds=false,namespaceAllowList={a,b},global.image.tag=1,controlPlane.podLabels.a\.b/c=d\,e"
     assert objects("\n---\n".join(render(parse_assignments(text), "mesh-system"))) == objects(
         _as_ours(helm("--set", text).stdout)
@@ -193,7 +193,7 @@ def test_both_read_assignments_alike() -> None:
         ("controlPlane.config=text", "controlPlane.config: must be a map"),
     ],
 )
-def test_both_refuse(assignment: str, named: str) -> None:
+def test_helm_and_the_cli_reject_the_same_invalid_values(assignment: str, named: str) -> None:
     assert named in helm("--set", assignment).stderr
     with pytest.raises(CommandError, match=named):
         render(parse_assignments(assignment), "mesh-system")

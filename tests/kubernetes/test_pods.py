@@ -191,7 +191,7 @@ async def test_the_life_of_a_pod(objects: Cluster, store: MemoryStore, tmp_path:
         await zone.sees("no insight is left", lambda view: not view.get("DataplaneInsight", "default", name))
 
 
-async def test_own_identity_only(
+async def test_only_the_own_token_of_a_pod_gives_its_identity(
     objects: Cluster, store: MemoryStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every token that a hostile peer can get, under the name of the victim, with every request of a proxy."""

@@ -145,7 +145,7 @@ async def every_view_fits_a_phone(user: Visitor, shop: Shop, browser: Browser) -
         await user.screenshot(name, {"service": 1200, "proxy": 1100, "map": 960}.get(name, 660))
 
 
-async def test_the_questions_about_a_healthy_mesh(user: Visitor) -> None:
+async def test_ui_shows_callers_permissions_and_change_impact_in_a_healthy_mesh(user: Visitor) -> None:
     async with user.asks("Who calls backend? Who may? Is it safe to remove?", clicks=1):
         await user.click(user.on_map("backend"))
         await expect(user.card("Inbound calls").get_by_role("link")).to_have_text(
@@ -261,7 +261,7 @@ async def test_the_keyboard_alone_writes_a_policy_with_completion_and_undoes_it(
     await user.sees(page.get_by_role("contentinfo"), "As of")
 
 
-async def test_envoys_own_pages_and_the_examples(user: Visitor) -> None:
+async def test_ui_shows_envoy_admin_pages_and_plans_every_example_policy(user: Visitor) -> None:
     tabs = {
         "Statistics&lines=^server.live": "server.live: 1",
         "Clusters": "backend__east_msvc_80::",

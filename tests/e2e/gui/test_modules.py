@@ -57,7 +57,9 @@ async def evaluate() -> AsyncIterator[Evaluate]:
         )
 
 
-async def test_the_control_plane_reads_the_yaml_of_the_page_as_what_it_was(evaluate: Evaluate) -> None:
+async def test_yaml_written_by_the_ui_round_trips_through_the_control_plane_parser(
+    evaluate: Evaluate,
+) -> None:
     texts = [
         "",
         "no",
@@ -105,7 +107,9 @@ async def test_the_control_plane_reads_the_yaml_of_the_page_as_what_it_was(evalu
         (1, "spec.to[1].default.idleTimeout", 15),
     ],
 )
-async def test_a_fault_finds_its_line(evaluate: Evaluate, document: int, field: str, line: int) -> None:
+async def test_editor_maps_a_field_error_to_its_line(
+    evaluate: Evaluate, document: int, field: str, line: int
+) -> None:
     assert (
         await evaluate(
             "edit/outline", "m.lineOf(m.outline(x[0]), x[1], x[2])", [TWO_DOCUMENTS, document, field]

@@ -155,7 +155,7 @@ def test_a_denied_caller_does_not_reach_a_tcp_application(shell: Terminal) -> No
     assert (shell.directory / "accepted").read_text() == before
 
 
-def test_it_takes_six_commands() -> None:
+def test_quickstart_has_at_most_six_simple_commands() -> None:
     commands = [line for step in STEPS for line in step.script.splitlines()]
     assert len(commands) <= 6
     assert not any(re.search(r"&&|& |[;|]|<<|\$\(", command) for command in commands)

@@ -341,7 +341,7 @@ def assert_a_stranger_gets_nothing(world: World) -> None:
 
 @needs_kuma("2")
 @pytest.mark.parametrize("is_alone", [False, True], ids=["under a Global", "alone"])
-def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
+def test_migration_loses_no_resource_or_request_and_rejects_unauthenticated_peers(
     hosts: dict[str, Host], tmp_path: Path, is_alone: bool
 ) -> None:
     if "KUMA_DP" not in os.environ:

@@ -100,7 +100,7 @@ async def spire() -> AsyncIterator[Path]:
 
 
 @pytest.mark.parametrize("runner", [Migrating, MigratingKumaDp])
-async def test_the_agent_issues_until_the_mesh_takes_over(
+async def test_spire_agent_issues_certificates_until_migration_back_to_the_mesh_ca(
     spire: Path, runner: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if runner is MigratingKumaDp and "KUMA_DP" not in os.environ:

@@ -27,7 +27,7 @@ WANTED = {
 
 
 @pytest.mark.process
-async def test_every_command_prints_the_same(tmp_path: Path) -> None:
+async def test_kumactl_prints_the_same_output_against_kuma_and_raftmesh(tmp_path: Path) -> None:
     if "KUMACTL" not in os.environ:
         pytest.skip("KUMACTL, the path of a real kumactl, is not set")
     kumactl = Real(os.environ["KUMACTL"], tmp_path)

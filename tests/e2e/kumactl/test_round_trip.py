@@ -49,7 +49,7 @@ async def filled(api: Api) -> Api:
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-async def test_a_fresh_cluster_gets_the_same(
+async def test_kumactl_export_round_trips_through_a_fresh_cluster(
     api: Api, make_api: ApiFactory, kumactl: Kumactl, profile: str
 ) -> None:
     exported = await kumactl.export((await filled(api)).base, profile)

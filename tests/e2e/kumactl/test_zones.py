@@ -73,7 +73,7 @@ async def test_kumactl_shows_zones(on_global: Api, tmp_path: Path) -> None:
     assert west == ["west", "Offline", "never", "never", "0", "0"]
 
 
-async def test_a_zone_shows_itself(make_api: ApiFactory) -> None:
+async def test_a_zone_control_plane_lists_its_own_zone(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false", KUMA_MULTIZONE_ZONE_NAME="east")
     while not (found := (await api.get("/zones+insights")).json["items"]):
         assert await api.worker.live.wait_for(api.worker.live.index + 1, 60.0)

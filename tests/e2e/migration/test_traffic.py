@@ -98,7 +98,9 @@ async def migrate(source: str, target: str) -> str:
 
 
 @pytest.mark.parametrize("source", [recorded_kuma, real_kuma])
-async def test_requests_fare_as_under_kuma(tmp_path: Path, source: Any) -> None:
+async def test_requests_have_the_expected_outcomes_before_and_after_migration_from_kuma(
+    tmp_path: Path, source: Any
+) -> None:
     cluster = Cluster(tmp_path, ["cp-1"], iter(free_ports(5)))
     replica = cluster.replicas[0]
     async with Api() as api, contextlib.AsyncExitStack() as stack:

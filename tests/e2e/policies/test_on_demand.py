@@ -97,7 +97,7 @@ async def test_a_server_may_speak_first(lazy: Lazy) -> None:
         assert await reader.read() == b"welcome\n"
 
 
-async def test_a_first_connection_outlasts_new_addresses_and_only_those_are_asked_for(lazy: Lazy) -> None:
+async def test_a_first_connection_survives_new_virtual_ips_and_only_those_are_requested(lazy: Lazy) -> None:
     async with lazy.connection((await lazy.service())[1], LINES) as (reader, writer):
         writer.write(b"one\n")
         assert await reader.readline() == b"lines: one\n"

@@ -91,7 +91,7 @@ def matched(*matches: Any) -> Any:
     return {"default": {"passthroughMode": "Matched", "appendMatch": list(matches)}}
 
 
-async def test_meshpassthrough_lets_nothing_out(outside: Outside) -> None:
+async def test_meshpassthrough_mode_none_blocks_all_external_traffic(outside: Outside) -> None:
     await outside.reaches({ALLOWED: True, OTHER: True})
     assert await outside.proxies["web"].stat("upstream_cx_total$") > 0
     async with outside.policy("MeshPassthrough", {"default": {"passthroughMode": "None"}}):

@@ -139,7 +139,7 @@ async def test_a_zone_leaves_and_joins_again(cluster: LocalMesh, api: Api, tmp_p
 
 @pytest.mark.isolated
 @needs_kuma("2")
-async def test_a_zone_of_kuma_beside_it(harness: MeshHarness) -> None:
+async def test_raftmesh_and_kuma_zones_share_services_under_a_kuma_global(harness: MeshHarness) -> None:
     """Under one Kuma global control plane, each zone knows the services of the other."""
     async with linked(harness, "2", east=RAFTMESH, west="2") as world:
         await world.top.put(MESH_DOCUMENT)

@@ -65,7 +65,7 @@ def _dataplane(name: str) -> dict[str, Any]:
     return builders.dataplane(name, 8080, address="127.0.0.1", service="backend", protocol="http")
 
 
-async def test_nothing_is_lost_whoever_fails(world: Linked) -> None:
+async def test_control_plane_failures_lose_no_synced_resources(world: Linked) -> None:
     first, second, third = world.top.replicas
     east = world.zones["east"]
     dataplanes = {f"{zone.name}-{number}" for zone in world.zones.values() for number in range(5)}

@@ -309,7 +309,7 @@ async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> No
         await load.stop()
 
 
-async def test_what_is_excluded_goes_past_the_proxy(site: Site) -> None:
+async def test_excluded_ports_bypass_the_proxy(site: Site) -> None:
     client = site.client
     await client.stop()
     addresses = (CLIENT_ADDRESS, f"[{CLIENT_ADDRESS_V6}]")

@@ -109,7 +109,7 @@ async def send_everything_to_a_backend(plane: Cluster) -> None:
         with_kuma("3", RAFTMESH),
     ],
 )
-async def test_telemetry_goes_where_the_host_says(
+async def test_telemetry_goes_to_the_collector_set_in_the_host_environment(
     cp: str, dp: str, harness: MeshHarness, tmp_path: Path
 ) -> None:
     plane = await start_mesh(harness, cp)

@@ -57,7 +57,7 @@ async def trust(top: GlobalControlPlane, zone: KumaZone) -> None:
     await top.put("meshtrusts", "MeshTrust", f"of-{zone.name}", spec=await authority())
 
 
-async def test_zones_of_both_lines_reach_each_other() -> None:
+async def test_kuma_2_and_kuma_3_zones_reach_each_other() -> None:
     with tempfile.TemporaryDirectory(prefix="zones-") as name:
         directory = Path(name)
         top = GlobalControlPlane(directory / "global")

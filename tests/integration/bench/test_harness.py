@@ -38,7 +38,7 @@ def test_percentiles() -> None:
     assert (percentile(values, 0.5), percentile(values, 0.99), percentile([7.0], 0.99)) == (51.0, 100.0, 7.0)
 
 
-def test_the_yardsticks_measure_something(tmp_path: Path) -> None:
+def test_fsync_and_round_trip_baselines_return_plausible_durations(tmp_path: Path) -> None:
     assert 0 < fdatasync_s(tmp_path, 200, 3) < 10
     assert 0 < round_trip_s(200, 3) < 10
     assert list(tmp_path.iterdir()) == []

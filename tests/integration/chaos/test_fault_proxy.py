@@ -52,7 +52,7 @@ async def connected(
             await proxy.close()
 
 
-async def test_it_carries_every_byte_in_order_and_the_end() -> None:
+async def test_proxy_forwards_all_bytes_in_order_and_the_eof() -> None:
     sent = bytes(range(256)) * 4000
     async with connected() as (proxy, reader, writer):
         writer.write(sent)
@@ -95,7 +95,7 @@ async def test_a_reset_breaks_open_connections_and_new_ones_work() -> None:
         other.close()
 
 
-async def test_silence_swallows_and_keeps_the_connection() -> None:
+async def test_silent_mode_drops_data_and_keeps_the_connection_open() -> None:
     async with connected(Misbehaviour(silent=True)) as (proxy, reader, writer):
         writer.write(b"lost")
         with pytest.raises(TimeoutError):
@@ -119,7 +119,7 @@ async def test_a_target_that_is_away_ends_the_connection() -> None:
 
 @pytest.mark.slow
 @pytest.mark.process
-async def test_as_a_process_it_says_that_it_carries_and_resets_now_and_then() -> None:
+async def test_standalone_proxy_reports_traffic_and_resets_connections_periodically() -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     async with echo() as (host, target), asyncio.timeout(DEADLINE_S):

@@ -23,7 +23,7 @@ NAMED = {
 
 
 @pytest.mark.slow
-async def test_a_right_control_plane_is_found_right() -> None:
+async def test_a_correct_control_plane_has_no_violations() -> None:
     history, violations = await of_server(RIGHT)
     assert violations == []
     assert len(history.acked) >= WRITES_ENOUGH and history.unknown == 0
@@ -40,5 +40,5 @@ async def test_a_broken_build_is_caught_by_the_promise_that_it_breaks(wrong: Wro
     assert wrong.breaks in {type(violation).__name__ for violation in violations}
 
 
-def test_all_that_were_asked_for_are_there() -> None:
+def test_all_required_mutations_exist() -> None:
     assert {build.name for build in BROKEN} >= NAMED

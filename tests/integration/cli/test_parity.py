@@ -36,7 +36,7 @@ async def test_versions_of_both_ends(api: Api, cli: Cli) -> None:
     assert ran.err.startswith("Unable to connect to control plane: ")
 
 
-async def test_deleting_as_kumactl_says_it(api: Api, cli: Cli) -> None:
+async def test_delete_prints_the_same_messages_as_kumactl(api: Api, cli: Cli) -> None:
     await api.mesh("demo")
     assert (await cli("delete", "mesh", "demo", api=api)).out == 'deleted Mesh "demo"\n'
     gone = await cli("delete", "mesh", "demo", api=api)
@@ -48,7 +48,7 @@ async def test_deleting_as_kumactl_says_it(api: Api, cli: Cli) -> None:
     assert all(word == word.lower() and " " not in word for word in allowed)
 
 
-async def test_getting_what_is_not_there(api: Api, cli: Cli) -> None:
+async def test_get_of_a_missing_resource_prints_the_kumactl_error(api: Api, cli: Cli) -> None:
     await api.mesh()
     ran = await cli("get", "dataplane", "x", api=api)
     assert ran.err.startswith("Error: No resources found in default mesh")
@@ -83,7 +83,7 @@ async def test_a_context_with_a_dead_first_address(api: Api, cli: Cli, tmp_path:
     assert "value: x=y" in view.out
 
 
-async def test_what_the_command_does_is_told_when_asked(
+async def test_log_level_info_logs_each_api_request(
     api: Api, cli: Cli, caplog: pytest.LogCaptureFixture
 ) -> None:
     with caplog.at_level("INFO", "raftmesh.client"):
@@ -99,7 +99,9 @@ async def test_what_the_command_does_is_told_when_asked(
         ("nonsense", "address 'nonsense': must be a URL such as http://localhost:5681\n"),
     ],
 )
-async def test_nobody_there_is_told_in_the_words_of_the_system(cli: Cli, address: str, said: str) -> None:
+async def test_an_unreachable_control_plane_is_reported_with_the_os_error(
+    cli: Cli, address: str, said: str
+) -> None:
     for command in (("get", "meshes"), ("watch",), ("cluster", "members")):
         ran = await cli(*command, "--cp-address", address)
         assert (ran.status, said in ran.err) == (1, True), ran.err

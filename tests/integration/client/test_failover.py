@@ -69,7 +69,7 @@ async def test_a_write_that_is_not_recognised_by_its_id_is_not_repeated(
     assert lossy in caplog.text and open_api.base not in caplog.text
 
 
-async def test_what_cannot_have_been_applied_moves_on_without_a_warning(
+async def test_dry_runs_and_refused_connections_fail_over_without_a_warning(
     open_api: Api, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with losing_responses(open_api) as lossy:

@@ -84,7 +84,7 @@ async def test_a_write_is_not_turned_into_a_read_by_a_redirect() -> None:
         (b"HTTP/1.1 302 Found\r\nLocation: file:///etc/passwd\r\n\r\n", "not an HTTP URL"),
     ],
 )
-async def test_what_is_no_complete_response_is_a_failure(response: bytes, reason: str) -> None:
+async def test_an_incomplete_response_raises_unreachable(response: bytes, reason: str) -> None:
     async with answering(response) as address:
         with pytest.raises(Unreachable, match=reason):
             await get(ControlPlane(addresses=(address,)), "/")

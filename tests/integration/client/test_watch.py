@@ -46,7 +46,7 @@ async def followed(count: int, *addresses: str, **params: str) -> list[Message]:
     return await asyncio.to_thread(list, islice(messages, count))
 
 
-async def test_a_message_that_was_cut_off_is_asked_for_again(serve: Serve) -> None:
+async def test_watch_resumes_before_a_truncated_event(serve: Serve) -> None:
     asked: list[str | None] = []
     cut = event("commit", 8, n=8)
     address = await serve(
@@ -57,7 +57,7 @@ async def test_a_message_that_was_cut_off_is_asked_for_again(serve: Serve) -> No
     assert asked == ["5", "7"]
 
 
-async def test_another_address_goes_on_where_the_first_ended(serve: Serve) -> None:
+async def test_watch_resumes_at_the_next_address_from_the_last_index(serve: Serve) -> None:
     first: list[str | None] = []
     second: list[str | None] = []
     one = await serve(event("commit", 7) + event("bookmark", 9), asked=first)
@@ -67,7 +67,7 @@ async def test_another_address_goes_on_where_the_first_ended(serve: Serve) -> No
     assert (first, second) == ([None, "9"], ["9", "9"])
 
 
-async def test_half_a_snapshot_is_taken_anew(serve: Serve) -> None:
+async def test_an_interrupted_snapshot_is_requested_again(serve: Serve) -> None:
     asked: list[str | None] = []
     half = event("snapshot", 5, items=[1], last=False)
     whole = half + event("snapshot", 5, items=[2], last=True)
@@ -82,18 +82,18 @@ async def test_half_a_snapshot_is_taken_anew(serve: Serve) -> None:
 
 
 @pytest.mark.parametrize("answer", [410, event("compacted", 3, firstIndex=9)])
-async def test_what_is_no_longer_kept_is_told(serve: Serve, answer: str | int) -> None:
+async def test_watch_from_a_compacted_index_raises_compacted(serve: Serve, answer: str | int) -> None:
     with pytest.raises(Compacted, match=r"--since 3: .* compacted; start again"):
         await followed(1, await serve(answer, asked=[]), since="3")
 
 
-async def test_a_refusal_is_no_reason_to_try_again(serve: Serve) -> None:
+async def test_a_403_is_not_retried(serve: Serve) -> None:
     asked: list[str | None] = []
     with pytest.raises(Error, match="No"):
         await followed(1, await serve(403, asked=asked))
     assert len(asked) == 1
 
 
-async def test_nobody_there_is_told_at_once() -> None:
+async def test_watch_of_an_unreachable_control_plane_raises_unreachable() -> None:
     with pytest.raises(Unreachable, match=r"127\.0\.0\.1:1"):
         await followed(1, "http://127.0.0.1:1")

@@ -19,7 +19,7 @@ def shell(tmp_path: Path) -> Shell:
     return Shell(tmp_path / "checks", lambda: None)
 
 
-async def test_outcomes(shell: Shell) -> None:
+async def test_command_result_reports_success_exit_status_or_timeout(shell: Shell) -> None:
     assert (await shell.run(script("echo fine"))).failure == ""
     assert (await shell.run(script("echo broken >&2; exit 3"))).failure == "exit status 3: broken"
     hung = await shell.run(script("sleep 600", 0.01))

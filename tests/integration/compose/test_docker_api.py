@@ -12,7 +12,9 @@ from raftmesh.compose.docker_api import Engine
 
 
 @pytest.mark.parametrize(("oldest", "spoken"), [("1.24", "/v1.41"), ("1.44", "/v1.44")])
-async def test_it_is_asked_first(tmp_path: Path, oldest: str, spoken: str) -> None:
+async def test_api_version_is_negotiated_before_the_first_request(
+    tmp_path: Path, oldest: str, spoken: str
+) -> None:
     asked = []
 
     async def answer(request: web.Request) -> web.Response:

@@ -135,7 +135,9 @@ async def test_administrators_are_bound_once_in_the_life_of_a_store(make_api: Ap
         ),
     ],
 )
-async def test_switches(make_api: ApiFactory, switch: dict[str, str], missing: set[tuple[str, str]]) -> None:
+async def test_skip_settings_omit_their_default_resources(
+    make_api: ApiFactory, switch: dict[str, str], missing: set[tuple[str, str]]
+) -> None:
     api = await make_api(**EVERYTHING | switch)
     gone = missing | (
         {each for each in WANTED if each[0] == "Secret"} if ("Mesh", "default") in missing else set()

@@ -50,7 +50,7 @@ def waiter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Waiter]:
             started.tell(SUCCESS)
 
 
-def test_it_outlasts_an_agent_that_ends_midway_and_ignores_other_users(waiter: Waiter) -> None:
+def test_waiter_ignores_truncated_agent_messages_and_other_users(waiter: Waiter) -> None:
     assert waiter.tell(b"") and waiter.tell(SUCCESS[:-1])
     assert not waiter.tell(SUCCESS, uid=1000)
     assert record.read() is None
@@ -59,7 +59,7 @@ def test_it_outlasts_an_agent_that_ends_midway_and_ignores_other_users(waiter: W
     assert record.read() == INSTALLED
 
 
-def test_it_fails_with_the_reason_of_the_agent(waiter: Waiter) -> None:
+def test_waiter_raises_the_error_reported_by_the_node_agent(waiter: Waiter) -> None:
     waiter.tell(msgspec.json.encode(Outcome(error="no such table")))
     with pytest.raises(RunnerError, match="no such table"):
         waiter.ended.result(30)

@@ -84,7 +84,7 @@ async def test_the_first_control_plane_that_answers_wins(certificate: Certificat
     assert found.config == b"node: {}"
 
 
-async def test_it_asks_again_until_the_proxy_is_known(certificate: Certificate) -> None:
+async def test_bootstrap_is_retried_after_404(certificate: Certificate) -> None:
     async with control_plane(certificate, answering(b"ok", 404, 404, 200)) as address:
         found = await fetch_bootstrap(options(certificate, address), "1.40.0", time.monotonic)
         assert found.config == b"ok"
@@ -128,7 +128,7 @@ async def test_a_control_plane_that_may_come_back_is_waited_for(
             await fetch_bootstrap(asked, "1.40.0", time.monotonic)
 
 
-async def test_a_token_of_a_key_that_is_new_is_shown_again(certificate: Certificate) -> None:
+async def test_bootstrap_is_retried_after_a_transient_401(certificate: Certificate) -> None:
     """The control plane that answers may not know yet what another one signed a moment ago."""
     async with control_plane(certificate, answering(b"authentication failed", 401, 401, 200)) as address:
         await fetch_bootstrap(options(certificate, address), "1.40.0", lambda: 0.0)
@@ -156,7 +156,7 @@ async def test_a_port_without_tls_is_named_at_once(certificate: Certificate) -> 
             await fetch_bootstrap(options(certificate, address, timeout_s=60.0), "1.40.0", time.monotonic)
 
 
-async def test_a_refused_token_ends_it(certificate: Certificate) -> None:
+async def test_a_persistently_rejected_token_fails_the_bootstrap(certificate: Certificate) -> None:
     now = iter(range(1000))
     async with control_plane(certificate, answering(b"authentication failed: revoked", 401)) as address:
         with pytest.raises(BootstrapRefused, match=r"dataplane 'web-1': .*token.*revoked"):

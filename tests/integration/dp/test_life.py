@@ -226,14 +226,14 @@ def bootstrap(directory: str, inbound: int, application: int) -> str:
     )
 
 
-async def test_it_sets_the_runtime_flags_that_an_older_bootstrap_lacks(proxy: Proxy) -> None:
+async def test_runner_adds_runtime_flags_missing_from_an_older_bootstrap(proxy: Proxy) -> None:
     await proxy.run()
     admin = Address(path=f"{proxy.directory}/admin.sock")
     runtime = await request_async(admin, "GET", "/runtime", timeout_s=PATIENCE_S)
     assert json.loads(runtime.text)["entries"].keys() == FLAGS.keys()
 
 
-async def test_it_ends_when_the_connections_have(proxy: Proxy) -> None:
+async def test_runner_exits_after_sigterm_once_connections_have_drained(proxy: Proxy) -> None:
     runner = await proxy.run()
     asking = await proxy.slow_request()
     runner.send_signal(signal.SIGTERM)
@@ -278,7 +278,7 @@ async def test_a_second_signal_ends_a_drain(proxy: Proxy) -> None:
         await asking
 
 
-async def test_it_drains_and_goes_on_after_sigusr2(proxy: Proxy) -> None:
+async def test_sigusr2_drains_envoy_without_stopping_the_runner(proxy: Proxy) -> None:
     runner = await proxy.run()
     assert not await is_closing(proxy)
     runner.send_signal(signal.SIGUSR2)
@@ -394,7 +394,7 @@ async def test_access_logs_reach_the_output_of_whichever_runner_supervises_envoy
     os.kill(proxy.envoy(), signal.SIGKILL)
 
 
-async def test_it_ends_while_no_control_plane_answers(tmp_path: Path) -> None:
+async def test_runner_exits_on_sigterm_while_waiting_for_its_bootstrap(tmp_path: Path) -> None:
     async def wait(request: web.Request) -> web.Response:
         asked.set()
         await asyncio.sleep(PATIENCE_S)

@@ -8,7 +8,7 @@ import pytest
 from dp.ports import EPHEMERAL, LOWEST, PART, free_among, free_port, free_ports, reserved_port
 
 
-def test_none_is_the_same_as_another_and_none_is_listened_on() -> None:
+def test_free_ports_are_distinct_and_bindable() -> None:
     ports = free_ports(200)
     assert len(set(ports)) == 200
     for port in ports[:20]:
@@ -20,7 +20,7 @@ def test_a_port_is_not_given_again_while_its_listener_is_still_to_come() -> None
     assert len({port for _ in range(100) for port in free_ports(10)}) == 1000
 
 
-def test_no_outgoing_connection_can_take_one_in_between() -> None:
+def test_free_ports_are_below_the_ephemeral_range() -> None:
     first = int(EPHEMERAL.read_text().split()[0])
     assert all(LOWEST <= port < first for port in free_ports(200))
 
@@ -31,7 +31,7 @@ def test_a_port_in_use_is_passed_over() -> None:
         assert free_among([free, server.getsockname()[1], other], 2) == [free, other]
 
 
-def test_too_few_is_an_error_not_a_short_list() -> None:
+def test_too_few_free_ports_raises_an_error() -> None:
     with pytest.raises(OSError, match="1 of 2"):
         free_among([free_port()], 2)
 

@@ -38,14 +38,14 @@ def probe(path: str, **settings: str) -> tuple[int, str | bytes]:
     return found.status, found.body
 
 
-def test_http(application: int) -> None:
+def test_http_probe_maps_the_application_status_to_health(application: int) -> None:
     assert probe(f"/{application}/200?a=b", host="shop.test") == (200, "HEALTHY\n")
     assert probe(f"/{application}/302", host="shop.test") == (200, "HEALTHY\n")
     assert probe(f"/{application}/404", host="shop.test") == (404, "UNHEALTHY\n")
     assert probe(f"/{application}/200", host="shop.test", scheme="HTTPS") == (503, "UNHEALTHY\n")
 
 
-def test_connections(application: int) -> None:
+def test_tcp_probe_passes_on_an_open_port_and_all_probes_fail_on_a_closed_one(application: int) -> None:
     assert probe(f"/tcp/{application}") == (200, "HEALTHY\n")
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
@@ -53,7 +53,7 @@ def test_connections(application: int) -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/99999/x", "/tcp/http", "/grpc/", "/x/80"])
-def test_paths_without_a_port(path: str) -> None:
+def test_a_probe_path_without_a_port_returns_503(path: str) -> None:
     assert probe(path) == (503, "UNKNOWN\n")
 
 
@@ -108,7 +108,7 @@ def test_idle_connections_of_one_client_do_not_keep_out_another(application: int
         )
 
 
-def test_a_hook_that_gets_no_response_gives_none() -> None:
+def test_an_unanswered_lifecycle_hook_gets_no_response() -> None:
     assert PROXY.respond(Request("/1/stop", {"x-kuma-probes-hook": "preStop"})) is NO_RESPONSE
 
 

@@ -37,7 +37,7 @@ def cache_with(ports: list[int]) -> Cache:
     return cache
 
 
-async def test_a_silent_destination(tmp_path: Path) -> None:
+async def test_failed_probes_of_an_idle_destination_are_reported_per_endpoint(tmp_path: Path) -> None:
     ports = list(free_ports(2))
     server = grpc.aio.server()
     server.add_insecure_port(f"127.0.0.1:{ports[0]}")
@@ -62,7 +62,7 @@ async def test_a_silent_destination(tmp_path: Path) -> None:
     assert categories == {f"raftmesh.probe;connection-refused;127.0.0.1:{port};" for port in ports}
 
 
-async def test_a_destination_without_endpoints(tmp_path: Path) -> None:
+async def test_a_destination_without_endpoints_is_reported(tmp_path: Path) -> None:
     reports: list[bytes] = []
     prober = Prober(cache_with([]), tmp_path, reports.append)
     for step in range(3):

@@ -57,7 +57,7 @@ async def test_a_paused_rollout_is_shown_and_checked_again(world: World, capsys:
     assert "; add spiffe://" in capsys.readouterr().err
 
 
-async def test_a_step_that_somebody_undid_is_repeated(world: World) -> None:
+async def test_a_manually_reverted_ca_rotation_step_is_repeated(world: World) -> None:
     await carry_out(world.api, "rotate-ca", "--until=issue", *as_flags(root(), world.directory))
     await apply(world, mesh(**MTLS, **SERVICES))
     await carry_out(world.api, "rotate-ca", "--until=issue")
@@ -75,7 +75,7 @@ async def test_a_ca_that_is_given_too_late_is_not_ignored_silently(world: World,
     assert "not used" in capsys.readouterr().err
 
 
-async def test_to_another_trust_domain(world: World, capsys: Output) -> None:
+async def test_migrate_identity_moves_a_mesh_to_another_trust_domain(world: World, capsys: Output) -> None:
     await carry_out(world.api, "migrate-identity", as_file(world, identity()))
     await carry_out(world.api, "migrate-identity")
     assert "nothing to do" in capsys.readouterr().out
@@ -84,7 +84,7 @@ async def test_to_another_trust_domain(world: World, capsys: Output) -> None:
     assert [each.spec.trust_domain for each in world.worker.live.view.list("MeshTrust")] == ["corp"]
 
 
-async def test_status_and_the_way_back_name_the_mode(world: World, capsys: Output) -> None:
+async def test_status_and_reverse_migration_show_the_mtls_mode(world: World, capsys: Output) -> None:
     await carry_out(world.api, "migrate-identity")
     assert await command(world.api, "status") == 0
     assert "plaintext" not in capsys.readouterr().out

@@ -38,7 +38,7 @@ async def mesh(request: Any, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[M
             await services.close()
 
 
-async def test_to_an_identity_and_back(mesh: Migrating) -> None:
+async def test_traffic_survives_migration_to_a_mesh_identity_and_back(mesh: Migrating) -> None:
     of_mesh, web = mesh.authority(), mesh.proxies["web"]
     await mesh.run("migrate-identity", "--until=issue")
     first = mesh.authority("default/identity-1")

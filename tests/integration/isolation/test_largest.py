@@ -181,7 +181,7 @@ def passthrough(count: int) -> Json:
     return policy("MeshPassthrough", "p", default={"appendMatch": matches})
 
 
-def test_what_exceeds_a_limit_is_refused_with_field_and_remedy() -> None:
+def test_an_oversized_resource_is_rejected_with_field_and_remedy() -> None:
     assert refusal(passthrough(1_001)) == (
         "spec.default.appendMatch: has 1001 items; at most 1000 are allowed; split it into several resources"
     )
@@ -190,7 +190,7 @@ def test_what_exceeds_a_limit_is_refused_with_field_and_remedy() -> None:
     assert refusal(route).startswith("spec.to: has 5100 combinations of a host name, a match and a backend")
 
 
-def test_what_is_stored_may_be_written_again_but_not_grow_and_doctor_names_it() -> None:
+def test_a_stored_oversized_resource_cannot_grow_and_doctor_reports_it() -> None:
     stored = unvalidated(passthrough(1_002), ZONE)
     view = world().with_changes(2, [(stored.key, stored)])[0]
     assert (refusal(passthrough(1_002), view), refusal(passthrough(1_001), view)) == ("", "")

@@ -132,7 +132,7 @@ async def test_proxies_keep_the_earlier_version_until_a_change_gets_another_try(
     assert connect_timeout(stream) == "9s"
 
 
-async def test_it_is_reported_in_its_status_the_troubles_and_a_metric(world: World) -> None:
+async def test_a_quarantined_resource_appears_in_its_status_the_problems_and_a_metric(world: World) -> None:
     await world.connect()
     await world.put(timeout("t", 8, "overrun"))
     failure = (await world.failed())["t"]
@@ -195,7 +195,7 @@ async def test_a_mesh_without_a_substitute_stays_halted_until_it_is_changed(worl
     assert stream.snapshot() is not None
 
 
-async def test_what_crashed_the_previous_worker_is_found_before_it_is_derived(world: World) -> None:
+async def test_a_resource_that_crashed_the_previous_worker_is_quarantined_before_use(world: World) -> None:
     world.bugs["crash"] = lambda: os.kill(os.getpid(), signal.SIGSEGV)
     await world.put(timeout("t", 1, "crash"), WEB, unvalidated({"type": "DataplaneInsight", "name": "web"}))
     world.breakers.halt("default", "the previous worker has crashed")
@@ -204,7 +204,7 @@ async def test_what_crashed_the_previous_worker_is_found_before_it_is_derived(wo
     assert stream.snapshot() is not None
 
 
-async def test_nobody_is_blamed_for_what_does_not_happen_again(world: World) -> None:
+async def test_an_unreproducible_failure_quarantines_nothing(world: World) -> None:
     await world.connect()
     await world.put(timeout("t", 1))
     world.breakers.halt("default", "a pause of the garbage collector")

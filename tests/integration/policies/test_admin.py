@@ -61,7 +61,9 @@ async def test_envoys_configuration_statistics_and_clusters(mesh: Services) -> N
     assert "localhost:" in text
 
 
-async def test_without_the_control_planes_certificate_only_readiness_is_told(mesh: Services) -> None:
+async def test_admin_listener_serves_only_readiness_without_the_control_plane_certificate(
+    mesh: Services,
+) -> None:
     await eventually(lambda: reachable(mesh), "the admin listener serves")
     target = target_of(mesh.worker.live.view, stored(mesh, "Dataplane"))
     assert target.tls

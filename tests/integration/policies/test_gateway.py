@@ -189,7 +189,7 @@ async def test_connections_beyond_the_limit_of_a_listener_are_closed(edge: Edge)
     await eventually(carried, "the next one is served", DEADLINE_S)
 
 
-async def test_members_of_another_mesh_come_through_the_door(edge: Edge) -> None:
+async def test_cross_mesh_gateway_admits_proxies_of_another_mesh(edge: Edge) -> None:
     await answered(edge, 200, edge.visit, host=DOOR_HOST)
     assert (await edge.request(edge.visit, "/served", host=DOOR_HOST)).text == "backend"
     assert (await edge.request(edge.door, "/served", host=DOOR_HOST)).status == 0, "nobody else does"
@@ -208,7 +208,7 @@ async def test_another_mesh_follows_the_rotation_of_an_authority(edge: Edge) -> 
     assert statuses == {200} and await visitor.stat("ssl.handshake$") > handshakes + 1
 
 
-async def test_a_revoked_member_of_another_mesh_is_refused_at_the_door(edge: Edge) -> None:
+async def test_cross_mesh_gateway_denies_a_revoked_proxy_of_another_mesh(edge: Edge) -> None:
     own, visit = free_ports(2)
     inbound = {"port": own, "servicePort": edge.apps["visitor"].port, "tags": {"kuma.io/service": "visitor"}}
     outbound = {"port": visit, "tags": {**EDGE, "kuma.io/mesh": "default"}}

@@ -246,7 +246,7 @@ async def test_a_client_cannot_set_the_options_of_the_check(mesh: Services) -> N
         assert "x-envoy-option" not in inputs[-1]["attributes"]["request"]["http"]["headers"]
 
 
-async def test_a_raw_body(mesh: Services) -> None:
+async def test_send_raw_body_passes_the_request_body_to_opa_as_base64(mesh: Services) -> None:
     async with inputs_of(mesh, maxSize=32, sendRawBody=True) as inputs:
         assert await post(mesh, "application/octet-stream", b"\xff\0") == 200
         assert inputs[-1]["attributes"]["request"]["http"]["rawBody"] == "/wA="

@@ -25,7 +25,7 @@ async def status(mesh: Services) -> dict[str, Any]:
     return dict(insight["subscriptions"][-1].get("status") or {})
 
 
-async def test_a_refused_resource_is_told_everywhere_and_seldom_sent_again(mesh: Services) -> None:
+async def test_a_resource_rejected_by_envoy_is_reported_and_rarely_resent(mesh: Services) -> None:
     patch = {"modifications": [{"cluster": {"operation": "Add", "value": BROKEN}}]}
     spec = {
         "targetRef": {"kind": "Dataplane", "name": "web"},

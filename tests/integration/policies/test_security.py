@@ -92,7 +92,7 @@ async def test_meshtrafficpermission_closes_tcp_connections(mesh: Services) -> N
         await eventually(closed, "the connection is closed")
 
 
-async def test_without_a_meshtrafficpermission_nobody_may(mesh: Services) -> None:
+async def test_all_traffic_is_denied_without_a_meshtrafficpermission(mesh: Services) -> None:
     path = "/meshes/default/meshtrafficpermissions/everybody"
     await mesh.call("DELETE", path)
     try:
@@ -133,7 +133,7 @@ async def test_meshtrafficpermission_by_identity(
     await mesh.settled()
 
 
-async def test_meshtrafficpermission_by_identity_of_bytes(mesh: Services) -> None:
+async def test_meshtrafficpermission_by_identity_applies_to_tcp(mesh: Services) -> None:
     lists = {"allow": ("Prefix", "spiffe://default/"), "deny": ("Exact", WEB_ID)}
     async with mesh.policy("MeshTrafficPermission", {**AT_V1, **by_identity(**lists)}):
 

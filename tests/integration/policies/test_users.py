@@ -366,7 +366,7 @@ async def test_limits_by_header_at_a_gateway_and_shadow_mode(mesh: Shop) -> None
         assert await mesh.proxies["backend-v1"].stat(over) == before + 6
 
 
-async def test_what_opa_denies_at_a_gateway_does_not_count(mesh: Shop) -> None:
+async def test_requests_denied_by_opa_do_not_consume_the_gateway_rate_limit(mesh: Shop) -> None:
     limit = at_gateway(AT_SHOP, http={"requestRate": {"num": 1, "interval": "1h"}})
     opa = {"targetRef": {"kind": "MeshGateway", "name": "edge"}, "default": {}}
     async with mesh.policy(LIMIT, limit), mesh.policy("MeshOPA", opa):
@@ -374,7 +374,7 @@ async def test_what_opa_denies_at_a_gateway_does_not_count(mesh: Shop) -> None:
         assert [await mesh.status(mesh.edge, host=SHOP) for _ in range(3)] == [403] * 3
 
 
-async def test_a_rate_limit_service_that_is_away(mesh: Shop) -> None:
+async def test_an_unreachable_rate_limit_service_follows_the_failure_mode(mesh: Shop) -> None:
     def spec(**service: Any) -> dict[str, Any]:
         backend = {"rateLimitService": {"url": f"http://{HOST}:{free_port()}", **service}}
         return inbound(AT_V1, http={"requestRate": daily(1)}, backend=backend)

@@ -65,7 +65,9 @@ def with_tls(replica: Replica, directory: Path) -> None:
     replica.config_path.write_text(yaml.safe_dump(config))
 
 
-async def test_garbage_on_each_port_hurts_nobody(mesh: LocalMesh, api: Api, tmp_path: Path) -> None:
+async def test_garbage_on_any_port_causes_no_crash_or_traceback(
+    mesh: LocalMesh, api: Api, tmp_path: Path
+) -> None:
     cluster = mesh
     with_tls(cluster.replicas[0], tmp_path)
     for replica in cluster.replicas:

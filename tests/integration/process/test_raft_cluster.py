@@ -336,7 +336,9 @@ def knock(port: int, first: bytes, cluster: Cluster, certificate_of: str | None,
             return
 
 
-async def test_strangers_are_refused_with_one_line_and_the_cluster_goes_on(cluster: Cluster) -> None:
+async def test_unauthenticated_peers_are_rejected_and_logged_without_harm_to_the_cluster(
+    cluster: Cluster,
+) -> None:
     target = cluster["n1"]
     hello = b"\x00\x00\x00\x05hello"
     for first, certificate_of, tls, why in (

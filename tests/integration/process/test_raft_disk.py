@@ -72,7 +72,7 @@ async def test_a_leader_whose_disk_is_full_hands_over_and_comes_back(cluster: Cl
     await cluster.caught_up()
 
 
-async def test_a_cluster_of_one_refuses_writes_and_serves_reads(tmp_path: Path) -> None:
+async def test_a_single_node_with_a_full_disk_rejects_writes_until_space_returns(tmp_path: Path) -> None:
     async with Cluster(tmp_path, 1) as cluster:
         cluster.start()
         node = await cluster.leader()

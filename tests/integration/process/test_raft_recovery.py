@@ -54,7 +54,7 @@ async def test_a_corrupt_replica_is_rebuilt_and_votes_again(tmp_path: Path) -> N
         assert (await cluster.written(broken, put("after"))).applied
 
 
-async def test_with_one_peer_only_it_stays_silent(tmp_path: Path) -> None:
+async def test_a_rebuilt_replica_does_not_vote_while_only_one_peer_is_up(tmp_path: Path) -> None:
     """The peer that is left may lack what the lost disk had acknowledged."""
     async with Cluster(tmp_path) as cluster:
         cluster.start()

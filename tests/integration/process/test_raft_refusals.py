@@ -96,7 +96,7 @@ async def test_a_corrupt_snapshot_is_named_with_the_remedy(one: Cluster) -> None
     ends(node, Exit.CORRUPT, file.name, "--recover-from-peers")
 
 
-async def test_the_directory_of_another_node_or_cluster(one: Cluster, tmp_path: Path) -> None:
+async def test_store_exits_on_the_data_directory_of_another_cluster(one: Cluster, tmp_path: Path) -> None:
     node = one["n1"]
     assert node.stop() == Exit.STOPPED
     ends(node, Exit.WRONG_DATA_DIR, "belongs to cluster", "someone", cluster_id="someone")
@@ -116,7 +116,9 @@ async def test_the_directory_of_another_node_or_cluster(one: Cluster, tmp_path: 
         ({"data_dir": "/proc/nowhere"}, Exit.DISK, "/proc/nowhere"),
     ],
 )
-def test_a_setting_that_cannot_be(tmp_path: Path, changed: dict, code: Exit, word: str) -> None:
+def test_store_exits_with_a_one_line_error_on_an_invalid_setting(
+    tmp_path: Path, changed: dict, code: Exit, word: str
+) -> None:
     settings = {"node_id": "n1", "data_dir": str(tmp_path / "data"), "listen": "127.0.0.1:0"}
     done = subprocess.run(
         [

@@ -143,7 +143,7 @@ def test_links_lead_somewhere(document: Path) -> None:
     assert dead == []
 
 
-def test_every_promise_has_its_validator_its_error_and_who_tries_to_break_it() -> None:
+def test_every_guarantee_documents_its_validator_error_and_fault_tests() -> None:
     table = rows(GUARANTEES, "| validator |")
     assert set(table) == PROMISES
     validators = {name for name in vars(guarantees) if name.startswith("check_")}

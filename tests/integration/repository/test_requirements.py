@@ -34,7 +34,7 @@ def locked(name: str) -> dict[str, tuple[str, int]]:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_what_is_declared_is_locked_within_its_range(name: str) -> None:
+def test_declared_dependencies_are_locked_within_their_range(name: str) -> None:
     versions = locked(name)
     for declared in map(Requirement, FILES[name]):
         version, _ = versions[canonicalize_name(declared.name)]
@@ -42,7 +42,7 @@ def test_what_is_declared_is_locked_within_its_range(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["run", "develop"])
-def test_what_packages_need_is_locked(name: str) -> None:
+def test_transitive_dependencies_are_locked(name: str) -> None:
     """Installers take these files without looking for dependencies."""
     versions = locked(name)
     waiting = [Requirement(declared) for declared in FILES[name]]
@@ -61,11 +61,11 @@ def test_what_packages_need_is_locked(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_each_file_is_checked_by_hash_and_comes_from_no_named_place(name: str) -> None:
+def test_lock_files_have_hashes_and_no_urls(name: str) -> None:
     assert all(hashes for _, hashes in locked(name).values())
     text = (ROOT / "requirements" / f"{name}.txt").read_text()
     assert not re.search(r"://|--(index|extra-index|find-links)| @ |file:|/tmp", text)
 
 
-def test_what_runs_is_what_is_tested() -> None:
+def test_runtime_and_development_locks_have_the_same_versions() -> None:
     assert locked("run").items() <= locked("develop").items()

@@ -257,7 +257,7 @@ class EndsAfterRejection:
         return
 
 
-async def test_what_envoy_conceals_after_a_refusal_is_corrected(tmp_path: Path) -> None:
+async def test_resources_that_envoy_applied_despite_a_nack_are_corrected_on_reconnect(tmp_path: Path) -> None:
     """It applied the new listener and the change of the other one, but presents neither on the next stream."""
     async with rig(tmp_path, observers=[EndsAfterRejection()]) as mesh:
         changed, new, bad = free_ports(3)

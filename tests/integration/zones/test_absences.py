@@ -17,7 +17,9 @@ pytestmark = [pytest.mark.isolated, pytest.mark.process]
 
 
 @both_ends
-async def test_absences(harness: MeshHarness, top: str, east: str, west: str) -> None:
+async def test_zones_catch_up_on_a_mesh_deletion_and_a_ca_replacement(
+    harness: MeshHarness, top: str, east: str, west: str
+) -> None:
     async with linked(harness, top, east=east, west=west) as world:
         await world.top.put(mesh_document(top))
         await a_mesh_is_deleted(world)

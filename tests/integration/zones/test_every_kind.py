@@ -25,7 +25,9 @@ OF_ZONES = [kind for kind in WRITTEN if Kds.ZONE_TO_GLOBAL in kind.kds]
 
 
 @both_ends
-async def test_every_kind_travels(harness: MeshHarness, top: str, east: str, west: str) -> None:
+async def test_every_kind_syncs_between_global_and_zones(
+    harness: MeshHarness, top: str, east: str, west: str
+) -> None:
     async with linked(harness, top, east=east, west=west) as world:
         await world.top.put(mesh_document(top))
         await write(world.top, OF_GLOBAL, "global")

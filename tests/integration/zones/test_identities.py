@@ -152,7 +152,7 @@ async def test_raftmesh_and_kuma_call_each_other(
             await each.close()
 
 
-async def test_the_same_under_a_global_of_kuma(directory: Path, line: str) -> None:
+async def test_raftmesh_and_kuma_call_each_other_under_a_kuma_global(directory: Path, line: str) -> None:
     """There, users copy the MeshTrusts of the zones."""
 
     async def trusts() -> list[Any]:

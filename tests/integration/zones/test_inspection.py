@@ -96,7 +96,7 @@ async def inspect(api: str) -> None:
         assert "EndpointsConfigDump" in (await ask("running", "xds?include_eds=true"))[1]
 
 
-async def test_proxy_inspected(api: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_global_inspects_a_proxy_through_its_zone(api: str, caplog: pytest.LogCaptureFixture) -> None:
     try:
         await inspect(api)
     except TimeoutError:

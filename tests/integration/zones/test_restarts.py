@@ -30,7 +30,9 @@ PROXIES = tuple(f"dp-{number}" for number in range(4))
 
 
 @both_ends
-async def test_restarts(harness: MeshHarness, top: str, east: str, west: str) -> None:
+async def test_sync_recovers_after_restarts_of_global_and_zones(
+    harness: MeshHarness, top: str, east: str, west: str
+) -> None:
     async with linked(harness, top, east=east, west=west) as world:
         await world.top.put(mesh_document(top))
         await fill(world)

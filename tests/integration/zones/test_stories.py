@@ -47,7 +47,9 @@ async def secret_data(side: Cluster, name: str) -> str:
 
 
 @both_ends
-async def test_changes_travel(harness: MeshHarness, top: str, east: str, west: str) -> None:
+async def test_changes_sync_between_global_and_zones(
+    harness: MeshHarness, top: str, east: str, west: str
+) -> None:
     async with linked(harness, top, east=east, west=west) as world:
         await changes_on_global(world)
         await changes_in_a_zone(world)

@@ -77,7 +77,7 @@ async def fail_over(west: Zone) -> None:
     assert found.keys() == {"east", "west"}, found
 
 
-async def test_the_own_zone_first_the_other_one_while_it_is_down(zones: TwoZones) -> None:
+async def test_traffic_prefers_the_local_zone_and_fails_over_to_another(zones: TwoZones) -> None:
     west = zones.zones["west"]
     await answers(west, west.ports.everywhere, {"west"})
     await answers(west, west.ports.elsewhere, {"east"})

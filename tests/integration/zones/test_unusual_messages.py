@@ -92,7 +92,9 @@ async def test_invalid_policy_nack(world: Linked, relay: Relay) -> None:
 # --- first-answer-deletes -----------------------------------------------------------------
 
 
-async def test_first_answer_deletes(world: Linked, relay: Relay) -> None:
+async def test_first_kds_response_deletes_only_the_resources_that_it_omits(
+    world: Linked, relay: Relay
+) -> None:
     for name in ("a", "b"):
         await world.zones["east"].put(dataplane(name))
     await world.top.until_has("Dataplane", "a", "b")
@@ -172,7 +174,7 @@ async def the_wrong_encoding_loses_nothing(world: Linked, relay: Relay) -> None:
 # --- initial-versions ---------------------------------------------------------------------
 
 
-async def test_initial_versions(world: Linked, relay: Relay) -> None:
+async def test_a_request_with_initial_versions_gets_only_the_differences(world: Linked, relay: Relay) -> None:
     """No zone resumes, and each takes a first response for a complete list. So the relay resumes in its place, and
     completes the response: the zone ends up equal to Global only if the differences were right."""
     east = world.zones["east"]
@@ -214,7 +216,9 @@ async def test_initial_versions(world: Linked, relay: Relay) -> None:
 # --- features-missing ---------------------------------------------------------------------
 
 
-async def test_features_missing(harness: MeshHarness, top: str, zone: str, relay: Relay) -> None:
+async def test_a_zone_without_features_gets_unhashed_names_and_no_gated_resources(
+    harness: MeshHarness, top: str, zone: str, relay: Relay
+) -> None:
     """Names have no hashes, and what needs a feature is not sent."""
 
     def without_features(request: Any) -> None:

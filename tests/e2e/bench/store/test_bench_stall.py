@@ -10,7 +10,7 @@ from bench.store.stall_store import Gap, Gauge, Gauged, waited_s
 from raftstore.settings import StoreConfig
 
 
-def test_a_gauge_keeps_the_longest_until_it_is_taken(tmp_path: Path) -> None:
+def test_stall_gauge_keeps_the_maximum_and_resets_when_read(tmp_path: Path) -> None:
     writer, reader = Gauge(tmp_path / "n1"), Gauge(tmp_path / "n1")
     writer.note(0.3, 0.1, 0.05)
     writer.note(0.2, 0.15, 0.01)

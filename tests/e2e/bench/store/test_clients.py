@@ -46,7 +46,7 @@ async def ours(replica: EmbeddedStore, tmp_path: Path) -> AsyncIterator[Raftmesh
     client.close()
 
 
-async def test_ours_writes_and_reads(replica: EmbeddedStore, ours: Raftmesh) -> None:
+async def test_raftmesh_client_writes_and_reads(replica: EmbeddedStore, ours: Raftmesh) -> None:
     assert await answered(ours.put, 7, b"value")
     record = replica.replica.core.machine.state.get(Key("Bench", "default", "k7"))
     assert record is not None and record.value == b"value"
@@ -54,7 +54,9 @@ async def test_ours_writes_and_reads(replica: EmbeddedStore, ours: Raftmesh) -> 
     assert not await answered(ours.read, 8), "a read of nothing is a failure of the benchmark"
 
 
-async def test_ours_watches_what_comes(replica: EmbeddedStore, ours: Raftmesh, tmp_path: Path) -> None:
+async def test_raftmesh_client_watches_only_new_writes(
+    replica: EmbeddedStore, ours: Raftmesh, tmp_path: Path
+) -> None:
     await acknowledged(ours, 1, b"before")
     port = int(tcp_port_file(str(tmp_path / "n1.sock")).read_text())
     watcher, events = await Raftmesh.open(("127.0.0.1", port)), asyncio.Semaphore(0)
@@ -66,7 +68,7 @@ async def test_ours_watches_what_comes(replica: EmbeddedStore, ours: Raftmesh, t
     watcher.close()
 
 
-async def test_a_load_keeps_so_many_outstanding_and_counts_each_answer(ours: Raftmesh) -> None:
+async def test_load_generator_counts_responses_and_raises_on_a_failure(ours: Raftmesh) -> None:
     load = Load(ours, "put", 100)
     found = await load.run(8, 0.2)
     assert found.answers == len(load.latencies) >= 8
@@ -129,7 +131,7 @@ async def etcd() -> AsyncIterator[tuple[FakeEtcd, clients.Address]]:
     await server.stop(None)
 
 
-async def test_etcds_speaks_as_a_grpc_server_wants_it(etcd: tuple[FakeEtcd, clients.Address]) -> None:
+async def test_etcd_client_writes_and_reads_over_grpc(etcd: tuple[FakeEtcd, clients.Address]) -> None:
     fake, address = etcd
     client = await Etcd.open(address)
     for number in range(20):  # the first says its headers in full, the others by number
@@ -141,7 +143,9 @@ async def test_etcds_speaks_as_a_grpc_server_wants_it(etcd: tuple[FakeEtcd, clie
     client.close()
 
 
-async def test_etcds_respects_the_servers_window(etcd: tuple[FakeEtcd, clients.Address]) -> None:
+async def test_etcd_client_respects_the_http2_flow_control_window(
+    etcd: tuple[FakeEtcd, clients.Address],
+) -> None:
     fake, address = etcd
     client = await Etcd.open(address)
     value = b"x" * 10_240  # a hundred outstanding are sixteen windows
@@ -150,7 +154,7 @@ async def test_etcds_respects_the_servers_window(etcd: tuple[FakeEtcd, clients.A
     client.close()
 
 
-async def test_etcds_watches(etcd: tuple[FakeEtcd, clients.Address]) -> None:
+async def test_etcd_client_receives_watch_events(etcd: tuple[FakeEtcd, clients.Address]) -> None:
     _, address = etcd
     writer, watcher = await Etcd.open(address), await Etcd.open(address, WATCH)
     events = asyncio.Semaphore(0)
@@ -162,5 +166,5 @@ async def test_etcds_watches(etcd: tuple[FakeEtcd, clients.Address]) -> None:
     watcher.close()
 
 
-def test_numbers_are_the_varints_at_the_top() -> None:
+def test_numbers_returns_only_top_level_varint_fields() -> None:
     assert numbers(field(1, b"\x08\x07") + b"\x20\xac\x02" + field(3, b"ab")) == {4: 300}

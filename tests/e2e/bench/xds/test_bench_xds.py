@@ -40,21 +40,21 @@ def work(services: int, proxies: int, kind: str) -> tuple[int, int]:
     return sum(source.engine.runs.values()), len(told)
 
 
-def test_an_endpoint_costs_the_same_in_a_larger_mesh() -> None:
+def test_cost_of_an_endpoint_change_is_independent_of_mesh_size() -> None:
     runs, told = work(10, 30, "endpoint")
     assert told == CLIENTS and runs < 10
     assert work(60, 30, "endpoint") == (runs, told)
     assert work(10, 60, "endpoint") == (runs, told)
 
 
-def test_a_route_costs_the_same_in_a_larger_mesh() -> None:
+def test_cost_of_a_route_change_is_independent_of_mesh_size() -> None:
     runs, told = work(60, 30, "route")
     assert told == CLIENTS and runs < 20 + CLIENTS  # one list for each set of services that a client uses
     assert work(200, 30, "route") == (runs, told)
     assert work(60, 90, "route") == (runs, told)
 
 
-def test_a_policy_for_all_is_told_to_all() -> None:
+def test_a_mesh_wide_policy_updates_all_proxies_and_a_route_only_its_clients() -> None:
     assert work(10, 30, "mesh-wide policy")[1] == 30
     assert work(10, 30, "route")[1] == CLIENTS
 
@@ -72,7 +72,7 @@ async def test_a_whole_cell() -> None:
     assert found["endpoint"]["floor_s"] > 0
 
 
-def test_sizes_are_chosen_by_default_by_haste_or_by_name() -> None:
+def test_benchmark_sizes_are_default_quick_or_parsed_from_the_variable() -> None:
     assert (sizes(False, ""), sizes(True, "")) == (list(SIZES), list(QUICK))
     assert sizes(True, "7x100,1000x5000") == [(7, 100), (1000, 5000)]
     for wrong in ("10", "10x", "x100", "1x100", "10x20", "a x b"):

@@ -30,7 +30,7 @@ def test_a_response_and_its_answer_are_one_exchange() -> None:
     assert noted == [Exchange(ROUTE, 3.0, 4.0, True), Exchange(CLUSTER, 2.0, 5.0, False)]
 
 
-def test_an_answer_to_nothing_is_not_noted() -> None:
+def test_an_ack_with_an_unknown_nonce_is_not_recorded() -> None:
     noted: list[Exchange] = []
     observed = Observed(noted.append)
     stray = message("DeltaDiscoveryRequest", type_url=CLUSTER, response_nonce="9")

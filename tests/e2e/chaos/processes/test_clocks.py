@@ -14,7 +14,7 @@ def moved_s(path: Path) -> float:
     return float(nanoseconds) / 1e9
 
 
-def test_jumps_add_up_and_are_in_the_file_at_once(tmp_path: Path) -> None:
+def test_clock_jumps_accumulate_and_are_written_to_the_file_immediately(tmp_path: Path) -> None:
     path = tmp_path / "clock"
     clock = WallClock(path)
     assert moved_s(path) == AHEAD_S
@@ -26,7 +26,7 @@ def test_jumps_add_up_and_are_in_the_file_at_once(tmp_path: Path) -> None:
     assert moved_s(path) == AHEAD_S
 
 
-def test_the_file_stays_the_same_one_since_processes_have_it_mapped(tmp_path: Path) -> None:
+def test_a_clock_jump_keeps_the_inode_of_the_memory_mapped_file(tmp_path: Path) -> None:
     path = tmp_path / "clock"
     clock = WallClock(path)
     inode = path.stat().st_ino
@@ -34,5 +34,5 @@ def test_the_file_stays_the_same_one_since_processes_have_it_mapped(tmp_path: Pa
     assert path.stat().st_ino == inode and path.stat().st_size == 8
 
 
-def test_processes_are_told_which_clock(tmp_path: Path) -> None:
+def test_environment_variable_points_to_the_clock_file(tmp_path: Path) -> None:
     assert WallClock(tmp_path / "clock").environ == {"RAFTMESH_WALL_CLOCK": str(tmp_path / "clock")}

@@ -80,7 +80,9 @@ def without_iptables(program: str) -> str | None:
 
 
 @pytest.mark.parametrize("has_iptables", [True, False])
-def test_rules_of_others_stay(host: None, monkeypatch: pytest.MonkeyPatch, has_iptables: bool) -> None:
+def test_install_and_uninstall_preserve_foreign_firewall_rules(
+    host: None, monkeypatch: pytest.MonkeyPatch, has_iptables: bool
+) -> None:
     if not has_iptables:
         if not shutil.which("nft"):
             pytest.skip("needs nft")
@@ -123,7 +125,7 @@ def test_the_operator_is_not_locked_out(host: None) -> None:
     assert uninstall(merge_settings([]))
 
 
-def test_a_kernel_without_connection_tracking_zones(host: None, tmp_path: Path) -> None:
+def test_dns_is_redirected_on_a_kernel_without_conntrack_zones(host: None, tmp_path: Path) -> None:
     restore = tmp_path / "iptables-restore"
     script = """#!/bin/sh
 text=$(cat)

@@ -79,14 +79,14 @@ async def tried(fault: Fault, seconds: float = 0.5, progress_s: float = PROGRESS
 
 
 @pytest.mark.slow
-async def test_a_fault_that_breaks_nothing() -> None:
+async def test_a_harmless_fault_reports_no_violation() -> None:
     report = await tried(Fault("nothing", "", nothing), 3.0)
     assert report.violations == []
     assert report.during >= 20 and report.line().endswith("ok")
 
 
 @pytest.mark.slow
-async def test_writes_that_stop_are_a_violation_only_where_they_should_go_on() -> None:
+async def test_stalled_writes_are_a_violation_only_if_the_fault_requires_progress() -> None:
     allowed = await tried(Fault("no-writes", "", no_writes, goes_on=False))
     assert allowed.violations == []
     assert allowed.longest_gap_s >= 0.25  # of 0.5 s, as a write on its way may still be answered
@@ -96,7 +96,7 @@ async def test_writes_that_stop_are_a_violation_only_where_they_should_go_on() -
 
 
 @pytest.mark.slow
-async def test_who_serves_without_a_quorum_is_not_fenced() -> None:
+async def test_a_replica_serving_without_a_quorum_violates_fencing() -> None:
     report = await tried(Fault("cut-off", "", no_quorum_at_the_first), 3.0)
     assert [type(each) for each in report.violations] == [Fenced]
     assert report.history.cut_off[0].replica in str(report.violations[0])
@@ -108,12 +108,12 @@ async def test_a_view_that_lacks_an_event_is_a_violation() -> None:
     assert [str(each) for each in found] == ["the view of r2 differed from its store in 1 resources"]
 
 
-async def test_what_does_not_come_back_is_a_violation() -> None:
+async def test_a_cluster_that_never_recovers_is_a_violation() -> None:
     report = await tried(Fault("for-ever", "", no_writes_for_ever, goes_on=False))
     assert "still refuses" in str(report.violations[0])
 
 
-async def test_a_rig_that_cannot_inject_proves_nothing() -> None:
+async def test_a_failed_fault_injection_is_reported_as_a_violation() -> None:
     report = await tried(Fault("impossible", "", impossible))
     assert "false: status 1" in str(report.violations[0])
     assert summary("rig", [report]).endswith(" 1 violations")

@@ -235,7 +235,7 @@ async def test_a_hostile_server_gets_no_file(kind: str, cli: Cli, tmp_path: Path
 @pytest.mark.slow
 @in_module
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to become another user")
-async def test_another_user_is_told_the_remedy(replica: Replica) -> None:
+async def test_an_unreadable_token_file_error_suggests_sudo(replica: Replica) -> None:
     """The command runs once as root, since the other user may not be able to read its modules."""
     program = "import os, sys; from raftmesh.cli import main; "
     program += f"main(sys.argv[1:]); os.setuid({NOBODY}); sys.exit(main())"

@@ -16,7 +16,9 @@ from xds.config_source import NodeInfo
 PATH = "/tokens/revocations"
 
 
-async def test_by_file_and_by_name(cli: Cli, make_api: ApiFactory, tmp_path: Path) -> None:
+async def test_tokens_can_be_revoked_by_file_and_by_name(
+    cli: Cli, make_api: ApiFactory, tmp_path: Path
+) -> None:
     api = await make_api(**ISSUER)
     await api.mesh()
     for kind, name in (("user", "jane"), ("dataplane", "dp-1"), ("zone", "default")):

@@ -172,7 +172,9 @@ async def test_replicas_that_are_away_or_hang_are_listed_and_the_rest_is_written
     assert {"replicas/3/cluster.json", "resources/meshes.json", "doctor.json"} <= files.keys()
 
 
-async def test_without_any_replica_and_without_a_place_to_write(cli: Cli, tmp_path: Path) -> None:
+async def test_bundle_is_partial_without_replicas_and_fails_on_an_unwritable_path(
+    cli: Cli, tmp_path: Path
+) -> None:
     await cli("doctor", "--cp-address", "http://127.0.0.1:9", "--bundle", str(tmp_path / "b"))
     assert files_of(tmp_path / "b").keys() == {"doctor.json", "client.json", "missing.txt"}
     ran = await cli("doctor", "--cp-address", "http://127.0.0.1:9", "--bundle", str(tmp_path / "no" / "b"))

@@ -38,7 +38,7 @@ async def api(make_api: ApiFactory) -> Api:
     return await make_api(RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict")
 
 
-async def test_a_new_control_plane_is_well(api: Api, cli: Cli) -> None:
+async def test_a_new_control_plane_has_no_errors(api: Api, cli: Cli) -> None:
     ran = await cli("doctor", api=api)
     assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 1 warning"), ran.out + ran.err
     assert "localhostIsAdmin is true" in ran.out.splitlines()[1]  # of the fixture
@@ -46,7 +46,7 @@ async def test_a_new_control_plane_is_well(api: Api, cli: Cli) -> None:
         assert f"  {name} " in ran.out, name
 
 
-async def test_what_is_open_and_what_is_denied(make_api: ApiFactory, cli: Cli) -> None:
+async def test_doctor_warns_of_an_open_api_and_of_denied_traffic(make_api: ApiFactory, cli: Cli) -> None:
     api = await make_api(**OPEN)
     await api.put("/meshes/shop", SHOP)
     found = await checks(cli, api)
@@ -110,7 +110,7 @@ def test_certificates_expire(tmp_path: Path, days: int, status: str, said: str) 
     assert (found.severity, said in found.message) == (status, True), found
 
 
-def test_a_file_that_is_no_certificate(tmp_path: Path) -> None:
+def test_an_invalid_or_missing_certificate_file_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "x.pem").write_text("nothing")
     for name in ("x.pem", "missing.pem"):
         assert certificate_check(tmp_path / name, "general.tlsCertFile", NOW).severity == "error"
@@ -123,7 +123,7 @@ def status_of(*members: Member, has_quorum: bool = True, read_only_reason: str =
     )  # fmt: skip
 
 
-async def test_replicas_that_are_not_reached_and_a_full_disk(api: Api) -> None:
+async def test_unreachable_replicas_and_a_full_disk_are_reported(api: Api) -> None:
     one, two = Member("cp-1", "a:1", "leader", True), Member("cp-2", "b:1", "follower", False)
     assert [each.severity for each in check_quorum(snapshot_replica(api.worker.context, status_of(one)))] == [
         "info"
@@ -141,7 +141,7 @@ async def test_replicas_that_are_not_reached_and_a_full_disk(api: Api) -> None:
     assert "disk full" in found[-1].message
 
 
-async def test_the_number_of_voters(api: Api) -> None:
+async def test_an_even_voter_count_and_a_pending_membership_change_are_reported(api: Api) -> None:
     def faults(fourth: Member) -> list[str]:
         voters = [Member(name, "", "follower", True) for name in "abc"]
         replica = snapshot_replica(api.worker.context, status_of(*voters, fourth))
@@ -192,7 +192,7 @@ async def test_a_proxy_that_does_not_run(api: Api, cli: Cli) -> None:
     assert await checks(cli, api, "replicas") == {}
 
 
-async def test_an_outbound_that_leads_nowhere(api: Api, cli: Cli) -> None:
+async def test_an_outbound_to_a_missing_service_or_port_is_reported(api: Api, cli: Cli) -> None:
     async def fault(port: int | None) -> str:
         if port:
             spec = {"selector": {"dataplaneTags": {"a": "b"}}, "ports": [{"port": port, "targetPort": 1}]}
@@ -248,7 +248,7 @@ async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
         "dataplane a -c b",
     ],
 )
-async def test_arguments_that_do_not_fit(cli: Cli, arguments: str) -> None:
+async def test_invalid_arguments_are_rejected(cli: Cli, arguments: str) -> None:
     ran = await cli("doctor", "--no-config", *arguments.split())
     assert (ran.status, ran.out, ran.err[:7]) == (1, "", "Error: ")
 

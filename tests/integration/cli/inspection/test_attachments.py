@@ -9,7 +9,7 @@ from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 
 
-async def test_who_is_affected_by_a_policy(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_inspect_lists_the_proxies_affected_by_a_policy(api: Api, cli: Cli, tmp_path: Path) -> None:
     await api.mesh()
     applied = await cli("apply", "-f", write(tmp_path / "a.yaml", WEB, timeout("slow")), api=api)
     assert applied.status == 0, applied.err

@@ -9,7 +9,9 @@ from tests.support.cp.api.inspection.explain import CLUSTER, put_timeout, with_w
 from tests.support.cp.worker import Api
 
 
-async def test_a_value_its_policy_and_what_was_passed_over(api: Api, cli: Cli) -> None:
+async def test_explain_shows_the_source_policy_of_a_value_and_the_skipped_policies(
+    api: Api, cli: Cli
+) -> None:
     await with_web(api)
     index = await put_timeout(api, "slow", "7s", reason="the database is slow")
     await put_timeout(api, "other", "9s", targetRef={"kind": "Dataplane", "labels": {"app": "db"}})
@@ -27,7 +29,9 @@ async def test_a_value_its_policy_and_what_was_passed_over(api: Api, cli: Cli) -
     assert any(line.split()[:2] == ["MeshTimeout", "other"] and "labels app=db" in line for line in lines)
 
 
-async def test_a_resource_and_a_proxy(api: Api, cli: Cli) -> None:
+async def test_explain_lists_the_sources_of_an_envoy_resource_and_of_a_whole_proxy(
+    api: Api, cli: Cli
+) -> None:
     await with_web(api)
     await put_timeout(api, "slow", "7s")
     ran = await cli("explain", "dataplane", "web", CLUSTER, api=api)

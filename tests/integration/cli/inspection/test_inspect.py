@@ -32,7 +32,7 @@ INBOUND = {"port": 80, "tags": {"kuma.io/service": "web", "version": "1"}}
         ),
     ],
 )
-def test_what_cannot_be_inspected(
+def test_invalid_inspect_arguments_fail_with_a_message(
     arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["inspect", *arguments, "--no-config"]) == 1

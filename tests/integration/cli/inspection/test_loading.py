@@ -22,7 +22,7 @@ async def with_resources(make_api: ApiFactory, *resources: object) -> Api:
     return await make_api(store)
 
 
-async def test_doctor_recommends_it_for_a_large_mesh_until_that_has_decided(
+async def test_doctor_recommends_on_demand_loading_for_a_large_mesh_until_a_mode_is_set(
     make_api: ApiFactory, cli: Cli
 ) -> None:
     proxies = caller(), caller("web-2"), caller("listed", reachableBackends={"refs": []}), dataplane("plain")

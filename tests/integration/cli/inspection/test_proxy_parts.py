@@ -43,7 +43,7 @@ def kri(layout: str, way: str) -> str:
     return next(line.split()[3] for line in layout.splitlines() if line.startswith(way))
 
 
-async def test_from_the_layout_to_the_policies_and_routes_of_its_parts(api: Api, cli: Cli) -> None:
+async def test_layout_identifiers_can_be_used_to_inspect_policies_and_routes(api: Api, cli: Cli) -> None:
     await with_mesh(api)
     layout = (await inspected(api, cli, "--type", "layout")).out
     assert layout.splitlines()[0].split() == ["DIRECTION", "PORT", "PROTOCOL", "KRI", "ENVOY", "NAME"]
@@ -74,7 +74,7 @@ async def test_from_the_layout_to_the_policies_and_routes_of_its_parts(api: Api,
         (("--type", "layout", "--outbound", "b"), "--type=layout"),
     ],
 )
-async def test_what_does_not_go_together(api: Api, cli: Cli, flags: tuple[str, ...], told: str) -> None:
+async def test_conflicting_flags_are_rejected(api: Api, cli: Cli, flags: tuple[str, ...], told: str) -> None:
     ran = await inspected(api, cli, *flags)
     assert ran.status == 1
     assert told in ran.err

@@ -8,7 +8,7 @@ from tests.support.cli.subscriptions import REFUSED, subscription
 from tests.support.cp.worker import Api
 
 
-async def test_from_the_api(api: Api, cli: Cli) -> None:
+async def test_status_shows_the_xds_rejections_from_the_dataplane_insight(api: Api, cli: Cli) -> None:
     await api.mesh()
     document = {"type": "DataplaneInsight", "mesh": "default", "name": "web"}
     insight = document | {"subscriptions": [subscription(status={"rejections": [REFUSED]})]}

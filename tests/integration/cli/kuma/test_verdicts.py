@@ -109,7 +109,7 @@ def test_each_kind_is_known_or_has_a_replacement() -> None:
             assert word in inspectable() or removed_kind(word), command
 
 
-def test_each_variable_is_read_or_says_that_it_is_not() -> None:
+def test_each_kuma_variable_is_read_or_warned_about() -> None:
     variables = [
         (command.name, entry.name)
         for command in commands().values()
@@ -132,7 +132,7 @@ def test_each_variable_is_read_or_says_that_it_is_not() -> None:
             assert SCHEMA.path_of_variable(name.removeprefix(SCHEMA.prefixes[0])), name
 
 
-def test_each_verdict_is_about_something_recorded() -> None:
+def test_each_compatibility_verdict_refers_to_a_recorded_kuma_command_or_flag() -> None:
     assert verdicts.COMMANDS.keys() <= commands().keys()
     for command, listed in verdicts.ENTRIES.items():
         below = [name for name in commands() if f"{name} ".startswith(f"{command} ")]

@@ -65,7 +65,9 @@ async def test_the_values_have_kumas_zone_certificate_and_settings(
     }
 
 
-async def test_the_switch_is_shown_if_both_have_the_same(cli: Cli, serve: Serve) -> None:
+async def test_cutover_command_is_shown_if_kuma_and_raftmesh_have_the_same_resources(
+    cli: Cli, serve: Serve
+) -> None:
     done = await cli(
         "migrate", "kuma", "--in-place", "--address", await kuma(serve), "--cp-address", await raftmesh(serve)
     )

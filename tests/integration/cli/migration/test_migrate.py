@@ -52,7 +52,9 @@ async def everything(api: Api) -> dict[tuple[str, ...], Any]:
     return found
 
 
-async def test_plan_write_report_and_again(source: Api, target: Api, cli: Cli) -> None:
+async def test_migration_plans_first_writes_with_yes_and_is_idempotent(
+    source: Api, target: Api, cli: Cli
+) -> None:
     command = ("migrate", "kuma", "--address", source.base)
     planned = await cli(*command, api=target)
     assert planned.status == 0, planned.err
@@ -72,7 +74,9 @@ async def test_plan_write_report_and_again(source: Api, target: Api, cli: Cli) -
     assert again.out.endswith("nothing to write\n"), again.out
 
 
-async def test_what_changed_since_is_shown_and_copied(source: Api, target: Api, cli: Cli) -> None:
+async def test_a_repeated_migration_shows_and_copies_source_changes(
+    source: Api, target: Api, cli: Cli
+) -> None:
     command = ("migrate", "kuma", "--address", source.base, "--yes")
     await cli(*command, api=target)
     await source.put("/meshes/default/meshtimeouts/t1", timeout(9) | {"labels": {"team": "x"}})
@@ -83,7 +87,9 @@ async def test_what_changed_since_is_shown_and_copied(source: Api, target: Api, 
     assert "report: 1 written in 1 transaction" in again.out
 
 
-async def test_what_was_deleted_there_does_not_come_here(source: Api, target: Api, cli: Cli) -> None:
+async def test_default_policies_deleted_in_the_source_are_not_created_in_the_target(
+    source: Api, target: Api, cli: Cli
+) -> None:
     gone = "/meshes/default/meshretries/mesh-retry-all-default"
     assert (await source.delete(gone)).status == 200
     await cli("migrate", "kuma", "--address", source.base, "--yes", api=target)
@@ -99,7 +105,9 @@ async def test_the_default_mesh_takes_the_mode_of_the_source(source: Api, target
     assert "meshServices" not in (await target.get("/meshes/default")).json
 
 
-async def test_a_global_is_no_place_for_a_zone(source: Api, make_api: ApiFactory, cli: Cli) -> None:
+async def test_a_zone_cannot_be_migrated_into_a_global_control_plane(
+    source: Api, make_api: ApiFactory, cli: Cli
+) -> None:
     above = await make_api(KUMA_MODE="global")
     ran = await cli("migrate", "kuma", "--address", source.base, api=above)
     assert (ran.status, "the source is a zone control plane, this is a global one" in ran.err) == (1, True)
@@ -191,7 +199,7 @@ async def test_pages_are_followed(target: Api, serve: Serve, cli: Cli) -> None:
         ({"Mesh": 500}, "cannot read the source: No"),
     ],
 )
-async def test_answers_that_make_no_sense_end_it(
+async def test_malformed_source_responses_abort_the_migration_without_writes(
     target: Api, serve: Serve, cli: Cli, lists: dict[str, Any], said: str
 ) -> None:
     ran = await cli("migrate", "kuma", "--address", await serve(**lists), "--yes", api=target)
@@ -199,12 +207,12 @@ async def test_answers_that_make_no_sense_end_it(
     assert (await target.get("/meshes")).json["total"] == 0
 
 
-async def test_an_address_where_nobody_is(target: Api, cli: Cli) -> None:
+async def test_an_unreachable_source_is_reported_with_its_address(target: Api, cli: Cli) -> None:
     ran = await cli("migrate", "kuma", "--address", "http://127.0.0.1:1", api=target)
     assert ran.err.startswith("Error: cannot reach the control plane: http://127.0.0.1:1: ")
 
 
-async def test_copies_of_proxies_that_registered_themselves_only_hold_their_places(
+async def test_self_registered_dataplanes_are_copied_as_placeholders(
     serve: Serve, target: Api, cli: Cli
 ) -> None:
     networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}

@@ -48,7 +48,9 @@ async def target(make_api: ApiFactory) -> Api:
     return await make_api(KUMA_MODE="global")
 
 
-async def test_plan_write_and_again(target: Api, serve: Serve, cli: Cli) -> None:
+async def test_takeover_plans_first_writes_with_yes_and_is_idempotent(
+    target: Api, serve: Serve, cli: Cli
+) -> None:
     own = timeout(4) | {"mesh": "default", "labels": {"kuma.io/mesh": "default", "team": "x"}}
     command = (
         "migrate",
@@ -112,7 +114,7 @@ async def test_a_zone_that_has_moved_is_the_only_source_of_its_resources(
     assert (refused.status, "east" in refused.text) == (409, True)
 
 
-async def test_what_the_source_has_deleted_of_the_defaults_does_not_reach_the_zones(
+async def test_default_policies_deleted_in_the_source_are_deleted_in_the_target(
     make_api: ApiFactory, serve: Serve, cli: Cli
 ) -> None:
     target = await make_api(KUMA_MODE="global", **NEW_INSTALLATION)
@@ -139,7 +141,9 @@ async def test_the_default_mesh_gives_way_if_the_source_has_none(
     )
 
 
-async def test_what_a_zone_has_deleted_since_is_deleted_here(target: Api, serve: Serve, cli: Cli) -> None:
+async def test_a_repeated_takeover_deletes_resources_that_a_zone_has_deleted(
+    target: Api, serve: Serve, cli: Cli
+) -> None:
     for services in ([SERVICE, SERVICE | {"name": "gone"}], [SERVICE]):
         address = await kuma(serve, MeshService=services)
         ran = await cli("migrate", "kuma", "--global", "--address", address, "--yes", api=target)
@@ -147,7 +151,7 @@ async def test_what_a_zone_has_deleted_since_is_deleted_here(target: Api, serve:
         assert (await target.get("/meshservices")).json["total"] == len(services)
 
 
-async def test_the_target_is_no_source(target: Api, cli: Cli) -> None:
+async def test_the_target_cannot_be_its_own_source(target: Api, cli: Cli) -> None:
     ran = await cli("migrate", "kuma", "--global", "--address", target.base, api=target)
     assert (ran.status, "the target itself" in ran.err) == (1, True)
 
@@ -224,7 +228,7 @@ items:
 """
 
 
-async def test_manifests_have_what_the_api_denies(
+async def test_manifests_supply_the_secrets_that_the_source_api_denies(
     target: Api, serve: Serve, cli: Cli, tmp_path: Path
 ) -> None:
     (tmp_path / "all.yaml").write_text(MANIFESTS)

@@ -57,7 +57,7 @@ async def test_a_token_ends_its_line_only_on_a_terminal(
     assert ran.out.endswith("\n") == is_terminal
 
 
-async def test_a_token_that_is_signed_here(cli: Cli, tmp_path: Path) -> None:
+async def test_a_token_signed_offline_verifies_with_the_public_key(cli: Cli, tmp_path: Path) -> None:
     key = tmp_path / "key"
     for form in ("pem", "pem-base64"):
         key.write_text((await cli("generate", "signing-key", "--format", form)).out)
@@ -101,7 +101,7 @@ async def test_a_certificate_that_a_server_can_use(cli: Cli, tmp_path: Path) -> 
         (["tls-certificate", "--type=client", "--key-file", "/nowhere/k"], "/nowhere/k: cannot write"),
     ],
 )
-async def test_what_cannot_be_generated(arguments: list[str], message: str, cli: Cli) -> None:
+async def test_invalid_arguments_fail_with_a_message(arguments: list[str], message: str, cli: Cli) -> None:
     ran = await cli("generate", *arguments)
     assert (ran.status, ran.err.startswith("Error: ")) == (1, True)
     assert message in ran.err

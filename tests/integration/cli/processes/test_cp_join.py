@@ -22,7 +22,9 @@ PLAN = JoinResponse(
 
 
 @pytest.mark.parametrize("is_still_connected", [True, False])
-async def test_a_member_that_the_cluster_has_just_lost_is_no_obstacle(is_still_connected: bool) -> None:
+async def test_an_unreachable_member_blocks_a_join_only_while_the_cluster_sees_it_connected(
+    is_still_connected: bool,
+) -> None:
     responses = [PLAN, PLAN if is_still_connected else replace(PLAN, connected={})]
 
     async def dry_run() -> JoinResponse:

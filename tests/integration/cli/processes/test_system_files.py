@@ -65,7 +65,9 @@ def test_an_edited_unit_is_kept(tmp_path: Path, capsys: pytest.CaptureFixture[st
     assert install(tmp_path, "--overwrite") == 0 and "ExecStart" in unit.read_text()
 
 
-def test_a_program_that_services_cannot_see(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_install_rejects_an_executable_in_a_home_directory(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert install(tmp_path, "--program", "/home/jane/.venv/bin/raftmesh") == 1
     assert "/opt/raftmesh" in capsys.readouterr().err and not list(tmp_path.iterdir())
 

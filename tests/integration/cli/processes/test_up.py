@@ -26,7 +26,7 @@ def test_each_user_has_a_directory_of_its_own(monkeypatch: pytest.MonkeyPatch) -
     assert default_directory("fixed") != mine
 
 
-def test_what_cannot_be_replaced_is_told_with_a_remedy(tmp_path: Path) -> None:
+def test_an_unusable_directory_error_suggests_the_dir_flag(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(UpError, match=r"file/mesh: .*--dir"):
         LocalMesh(tmp_path / "file" / "mesh", ports=range(LocalMesh.PORTS))

@@ -127,7 +127,7 @@ async def test_more_than_a_transaction_takes_goes_in_batches_when_asked(
 # --- pruning ------------------------------------------------------------------------------
 
 
-async def test_what_the_set_no_longer_names_goes_in_the_same_transaction(
+async def test_prune_deletes_unlisted_resources_in_the_same_transaction(
     api: Api, cli: Cli, tmp_path: Path
 ) -> None:
     await api.mesh()
@@ -151,7 +151,7 @@ async def test_what_the_set_no_longer_names_goes_in_the_same_transaction(
     assert len({event["index"] for event in events}) == 1
 
 
-async def test_a_mesh_goes_after_what_is_in_it(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_prune_deletes_a_mesh_after_its_resources(api: Api, cli: Cli, tmp_path: Path) -> None:
     mesh = "type: Mesh\nname: {}\nskipCreatingInitialPolicies: ['*']\nlabels: {{team: x}}\n"
     inside = timeout("a", team="x").replace("mesh: default", "mesh: old")
     await cli("apply", "-f", write(tmp_path / "1", mesh.format("old"), inside), api=api)
@@ -193,7 +193,7 @@ async def test_pruning_obeys_every_term_of_the_selector(api: Api, cli: Cli, tmp_
     assert await names(api) == ["a", "c", "d"]
 
 
-async def test_what_the_control_plane_computes_is_skipped(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_insights_are_skipped_with_a_warning(api: Api, cli: Cli, tmp_path: Path) -> None:
     """`kumactl export` prints insights, too."""
     await api.mesh()
     insight = yaml.safe_dump({"type": "MeshInsight", "name": "default", "dpVersions": {}})

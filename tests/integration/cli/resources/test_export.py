@@ -30,7 +30,7 @@ def timeless(text: str) -> list[Any]:
     return documents
 
 
-async def test_applied_to_an_empty_cluster_it_is_equal(
+async def test_export_round_trips_through_an_empty_cluster(
     source: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path
 ) -> None:
     exported = await cli("export", "--profile", "all", "-a", api=source)
@@ -76,7 +76,7 @@ async def test_a_federation_export_is_taken_by_a_global(
     assert (await above.get("/meshes/default/meshtimeouts/t1")).json["labels"]["team"] == "x"
 
 
-async def test_profiles(source: Api, cli: Cli) -> None:
+async def test_each_profile_exports_its_own_set_of_kinds(source: Api, cli: Cli) -> None:
     async def kinds(*flags: str) -> set[str]:
         return {each["type"] for each in timeless((await cli("export", *flags, api=source)).out)}
 
@@ -87,7 +87,7 @@ async def test_profiles(source: Api, cli: Cli) -> None:
     assert everything - await kinds("--profile=no-dataplanes") == {"Dataplane"}
 
 
-async def test_the_past(source: Api, cli: Cli) -> None:
+async def test_export_at_a_past_index_includes_since_deleted_resources(source: Api, cli: Cli) -> None:
     index = str(source.worker.live.index)
     await source.delete("/meshes/default/meshtimeouts/t1")
     now, then = [(await cli("export", "-p", "all", *at, api=source)).out for at in ((), ("--at", index))]
@@ -95,7 +95,7 @@ async def test_the_past(source: Api, cli: Cli) -> None:
     assert "name: t1\n" in then
 
 
-async def test_the_form_of_kubernetes_can_be_applied_too(
+async def test_an_export_in_kubernetes_format_can_be_applied(
     source: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path
 ) -> None:
     exported = await cli("export", "-p", "no-dataplanes", "-a", "-f", "kubernetes", api=source)
@@ -112,6 +112,6 @@ async def test_the_form_of_kubernetes_can_be_applied_too(
 
 
 @pytest.mark.parametrize("flags", [("--profile", "some"), ("--format", "toml")])
-async def test_what_there_is_not(source: Api, cli: Cli, flags: tuple[str, str]) -> None:
+async def test_an_invalid_flag_value_is_rejected(source: Api, cli: Cli, flags: tuple[str, str]) -> None:
     ran = await cli("export", *flags, api=source)
     assert (ran.status, ran.err.startswith(f'Error: invalid {flags[0][2:]}: "{flags[1]}"')) == (1, True)

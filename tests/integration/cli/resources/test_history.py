@@ -43,7 +43,9 @@ async def test_apply_is_all_or_nothing(api: Api, cli: Cli, tmp_path: Path) -> No
     assert "Error: --reason: must be one line" in ran.err
 
 
-async def test_a_change_is_told_planned_and_undone(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_a_change_can_be_previewed_shown_in_the_history_and_rolled_back(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     await cli("apply", "-f", write(tmp_path / "1.yaml", a=1), api=api)
     first = str(api.worker.live.index)
@@ -71,7 +73,7 @@ async def test_a_change_is_told_planned_and_undone(api: Api, cli: Cli, tmp_path:
     assert "nothing to do" in (await cli(*rollback, api=api)).out
 
 
-async def test_what_is_not_there(api: Api, cli: Cli) -> None:
+async def test_an_unknown_resource_or_invalid_time_is_an_error(api: Api, cli: Cli) -> None:
     await api.mesh()
     for command in (["history", "meshtimeout", "x"], ["diff", "meshtimeout", "x", "--from", "1"]):
         ran = await cli(*command, api=api)
@@ -116,7 +118,7 @@ async def test_the_audit_log_is_exported_and_followed(api: Api, cli: Cli, tmp_pa
     assert len(one.out.splitlines()) == 1
 
 
-async def test_the_history_of_a_moment_a_kind_a_mesh_and_a_user(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_history_is_filtered_by_index_kind_mesh_and_user(api: Api, cli: Cli, tmp_path: Path) -> None:
     await api.mesh()
     await cli("apply", "-f", write(tmp_path / "t.yaml", a=1), api=api)
     then = str(api.worker.live.index)

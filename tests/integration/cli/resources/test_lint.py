@@ -36,7 +36,7 @@ spec:
 """
 
 
-async def test_it_judges_by_the_mode_of_the_control_plane(cli: Cli, tmp_path: Path) -> None:
+async def test_validation_depends_on_the_control_plane_mode(cli: Cli, tmp_path: Path) -> None:
     file = tmp_path / "p.yaml"
     file.write_text(POLICY.format(mesh="elsewhere", origin="zone"))
     assert (await cli("lint", "-f", str(file))).status == 0
@@ -47,7 +47,7 @@ async def test_it_judges_by_the_mode_of_the_control_plane(cli: Cli, tmp_path: Pa
     assert "cannot be written: DataplaneInsight" in ran.err
 
 
-async def test_a_mesh_may_stand_after_what_is_in_it_and_twice_is_told(cli: Cli, tmp_path: Path) -> None:
+async def test_a_mesh_may_follow_its_resources_and_duplicates_get_a_warning(cli: Cli, tmp_path: Path) -> None:
     file = tmp_path / "p.yaml"
     policy = POLICY.format(mesh="m", origin="zone")
     file.write_text("---\n".join([policy, "type: Mesh\nname: m\n", policy]))
@@ -58,7 +58,7 @@ async def test_a_mesh_may_stand_after_what_is_in_it_and_twice_is_told(cli: Cli, 
     assert (await cli("lint", "-f", str(file), "--strict")).status == 1
 
 
-async def test_findings_for_machines(cli: Cli, tmp_path: Path) -> None:
+async def test_json_output_lists_each_invalid_document_and_field(cli: Cli, tmp_path: Path) -> None:
     file = tmp_path / "p.yaml"
     file.write_text("type: Mesh\nname: ok\n---\ntype: Mesh\nname: ''\n")
     ran = await cli("lint", "-f", str(file), "-o", "json")

@@ -19,7 +19,9 @@ async def version(cli: Cli, api: Api) -> str:
     return ran.out.strip()
 
 
-async def test_two_who_read_the_same_cannot_both_write(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_if_match_with_a_stale_version_fails_apply_and_delete(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     await cli("apply", "-f", write(tmp_path / "a.yaml", timeout("slow", 1)), api=api)
     read = await version(cli, api)
@@ -38,14 +40,18 @@ async def test_two_who_read_the_same_cannot_both_write(api: Api, cli: Cli, tmp_p
     assert (await cli("delete", *NAMED, "--if-match", f'"{now}"', api=api)).status == 0
 
 
-async def test_what_exists_is_not_created_again(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_apply_with_if_none_match_fails_for_an_existing_resource(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     command = ("apply", "-f", write(tmp_path / "a.yaml", timeout("slow")), "--if-none-match", "*")
     assert (await cli(*command, api=api)).out.endswith("Created\n")
     assert (await cli(*command, api=api)).err.startswith("Error: Precondition Failed")
 
 
-async def test_what_is_known_is_not_sent_again(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_get_with_if_none_match_prints_nothing_for_the_current_version(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     await cli("apply", "-f", write(tmp_path / "a.yaml", timeout("slow")), api=api)
     now = await version(cli, api)
@@ -65,7 +71,7 @@ async def test_what_is_known_is_not_sent_again(api: Api, cli: Cli, tmp_path: Pat
         (("get", "meshtimeouts", "-o", "etag"), "require the NAME"),
     ],
 )
-async def test_conditions_that_make_no_sense(
+async def test_invalid_precondition_flags_are_rejected(
     cli: Cli, tmp_path: Path, arguments: tuple[str, ...], said: str
 ) -> None:
     one = write(tmp_path / "one.yaml", timeout("a"))

@@ -41,7 +41,7 @@ async def changed(make_api: ApiFactory, clock: Clock) -> Api:
 NOON_TEXT = "2023-11-14T22:13:20Z"
 
 
-async def test_everything_but_what_must_be_named(changed: Api, cli: Cli) -> None:
+async def test_rollback_all_reverts_policies_but_leaves_secrets(changed: Api, cli: Cli) -> None:
     ran = await cli("rollback", "--all", "--to", NOON_TEXT, api=changed)
     assert ran.out.endswith("nothing was written; repeat with --yes to write\n"), ran.err
     assert '    ~ spec.to[0].default.connectionTimeout: "2s" -> "1s"\n' in ran.out
@@ -73,7 +73,9 @@ async def test_everything_but_what_must_be_named(changed: Api, cli: Cli) -> None
         (["dataplane", "dp"], 1),
     ],
 )
-async def test_selections(changed: Api, cli: Cli, selection: list[str], count: int) -> None:
+async def test_rollback_reverts_only_the_selected_resources(
+    changed: Api, cli: Cli, selection: list[str], count: int
+) -> None:
     ran = await cli("rollback", *selection, "--to", NOON_TEXT, "--yes", api=changed)
     assert ran.out.endswith(f"rolled back: {count}\n"), ran.out + ran.err
     assert (await changed.get("/history?size=1")).json["items"][0]["reason"] == f"rollback to {NOON_TEXT}"
@@ -149,7 +151,7 @@ async def test_nothing_is_rolled_back_to_before_the_cluster(changed: Api, cli: C
     assert (await changed.get("/meshes/default")).status == 200
 
 
-async def test_what_the_control_plane_creates_by_itself_stays(make_api: ApiFactory, cli: Cli) -> None:
+async def test_rollback_keeps_automatically_created_default_resources(make_api: ApiFactory, cli: Cli) -> None:
     with_defaults = {
         f"RAFTMESH_DEFAULTS_SKIP_{each}": "false" for each in ("MESH_CREATION", "HOSTNAME_GENERATORS")
     }
@@ -178,6 +180,8 @@ async def test_history_is_never_rewritten(changed: Api, cli: Cli) -> None:
         (["nothing", "--to", "1"], "unknown TYPE: nothing. Allowed values: "),
     ],
 )
-async def test_what_cannot_be_done(changed: Api, cli: Cli, arguments: list[str], said: str) -> None:
+async def test_invalid_rollback_arguments_fail_with_a_message(
+    changed: Api, cli: Cli, arguments: list[str], said: str
+) -> None:
     ran = await cli("rollback", *arguments, api=changed)
     assert (ran.status, said in ran.err) == (1, True), ran.err

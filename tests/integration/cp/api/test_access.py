@@ -66,7 +66,7 @@ async def test_a_directory_without_certificates(
         await make_api(**environ)
 
 
-async def test_pages_of_other_sites(make_api: ApiFactory) -> None:
+async def test_cors_allows_only_configured_origins(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_API_SERVER_CORS_ALLOWED_DOMAINS=r"https://mesh\.example\.com")
     friend, foe = {"Origin": "https://mesh.example.com"}, {"Origin": "https://mesh.example.com.evil"}
     asked = {"Access-Control-Request-Method": "PUT"}
@@ -81,7 +81,7 @@ async def test_pages_of_other_sites(make_api: ApiFactory) -> None:
     assert "Access-Control-Allow-Origin" not in (await api.get("/meshes", headers=foe)).headers
 
 
-async def test_no_other_site_by_default(api: Api) -> None:
+async def test_cors_allows_no_origin_by_default(api: Api) -> None:
     answer = await api.get("/meshes", headers={"Origin": "https://mesh.example.com"})
     assert "Access-Control-Allow-Origin" not in answer.headers
 

@@ -42,7 +42,7 @@ async def test_a_manifest_that_is_read_can_be_written(api: Api, kind: Kind) -> N
 
 @pytest.mark.slow
 @BY_NAME
-async def test_identifiers(api: Api, kind: Kind) -> None:
+async def test_every_kind_with_a_short_name_can_be_read_by_kri(api: Api, kind: Kind) -> None:
     document = await written(api, kind)
     assert ("kri" in document) == bool(kind.short)
     if kind.short:
@@ -50,7 +50,7 @@ async def test_identifiers(api: Api, kind: Kind) -> None:
         assert (found.status, found.json["kri"], found.json["type"]) == (200, document["kri"], kind.name)
 
 
-async def test_other_names_of_paths(api: Api) -> None:
+async def test_path_aliases_serve_the_same_resource(api: Api) -> None:
     for kind in WRITTEN:
         for alias in kind.path_aliases:
             assert (await api.put(path_of(kind, alias), sample(kind))).status == 201
@@ -80,7 +80,7 @@ async def test_every_kind_is_listed_everywhere(api: Api) -> None:
 
 
 @pytest.mark.parametrize("path", ["/versions", "/status/zones", "/favicon.ico", "/meshes/default/others"])
-async def test_paths_that_are_not_here(api: Api, path: str) -> None:
+async def test_an_unknown_path_returns_a_json_404(api: Api, path: str) -> None:
     answer = await api.get(path)
     assert (answer.status, answer.json["title"], answer.json["type"]) == (404, "Not Found", "/std-errors")
     assert path in answer.json["detail"]

@@ -255,7 +255,7 @@ told = st.fixed_dictionaries(
     method=st.sampled_from(["GET", "GET", "HEAD", "PUT", "POST", "DELETE"]),
     body=st.sampled_from([None, *SECRETS.values(), [*SECRETS.values()], {"data": 5}]),
 )
-def test_no_answer_to_a_stranger_holds_a_secret(
+def test_no_response_to_an_anonymous_client_contains_a_secret(
     served: Served, path: str, query: dict[str, str], method: str, body: Any
 ) -> None:
     if method in ("PUT", "DELETE") and path == "/meshes/default":
@@ -286,7 +286,7 @@ def test_no_token_is_guessed(served: Served, header: str) -> None:
 
 @FUZZ
 @given(at=st.integers(0, 10_000), to=st.integers(0, 255))
-def test_a_token_that_was_changed_is_none(served: Served, at: int, to: int) -> None:
+def test_a_tampered_token_never_yields_another_identity(served: Served, at: int, to: int) -> None:
     body = {"name": "jane", "groups": ["ops"], "validFor": "1h"}
     token = served.call("POST", "/tokens/user", json=body)[1]
     place = at % len(token)

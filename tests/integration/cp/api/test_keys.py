@@ -44,7 +44,7 @@ async def stored(api: Api, document: dict[str, Any]) -> None:
     assert await api.worker.live.wait_for(outcome.index, 60.0)
 
 
-async def test_who_refers_to_a_secret_must_be_allowed_to_read_it(open_api: Api) -> None:
+async def test_referencing_a_secret_requires_permission_to_read_it(open_api: Api) -> None:
     api = open_api
     await api.mesh()
     assert (await api.put("/meshes/default/secrets/s", secret("s"))).status == 201
@@ -68,7 +68,7 @@ async def test_a_signing_key_cannot_be_referred_to_by_anybody(open_api: Api, nam
         assert name in answer.text
 
 
-async def test_references_from_before_give_no_key_away(open_api: Api) -> None:
+async def test_existing_secret_references_leak_no_key_through_inspection(open_api: Api) -> None:
     """An egress was configured with any Secret; its configuration could be read by everybody."""
     api = open_api
     await api.mesh()
@@ -116,7 +116,7 @@ async def test_a_key_inside_a_mesh_is_for_those_who_read_its_secrets(open_api: A
         assert MARK not in (await api.get(path)).text  # whoever asks: logs are kept
 
 
-async def test_what_was_hidden_is_no_key(open_api: Api) -> None:
+async def test_writing_back_a_redacted_key_is_rejected(open_api: Api) -> None:
     api = open_api
     await api.mesh()
     assert (await api.put("/meshes/default", with_inline_key())).status == 200

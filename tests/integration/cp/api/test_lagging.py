@@ -55,7 +55,7 @@ async def replicas(make_api: ApiFactory) -> tuple[Api, Api, Behind]:
     return first, other, store
 
 
-async def test_a_mesh_that_was_made_elsewhere_is_there(replicas: tuple[Api, Api, Behind]) -> None:
+async def test_a_lagging_replica_accepts_writes_to_a_new_mesh(replicas: tuple[Api, Api, Behind]) -> None:
     first, other, _ = replicas
     await first.mesh("new")
     assert (await other.put("/meshes/new/meshtimeouts/t1", TIMEOUT | {"mesh": "new"})).status == 201
@@ -78,7 +78,7 @@ async def test_a_user_who_was_revoked_elsewhere_gets_no_token(make_api: ApiFacto
     assert (await request).status == 401
 
 
-async def test_a_mesh_that_was_made_elsewhere_has_tokens(make_api: ApiFactory) -> None:
+async def test_a_lagging_replica_issues_tokens_for_a_new_mesh(make_api: ApiFactory) -> None:
     issues = {"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true"}
     first = await make_api(**issues)
     store = Behind(first.store)
@@ -92,19 +92,23 @@ async def test_a_mesh_that_was_made_elsewhere_has_tokens(make_api: ApiFactory) -
     assert missing.status == 404
 
 
-async def test_what_was_written_elsewhere_can_be_deleted(replicas: tuple[Api, Api, Behind]) -> None:
+async def test_a_lagging_replica_deletes_a_newly_written_resource(replicas: tuple[Api, Api, Behind]) -> None:
     first, other, _ = replicas
     await first.put(T1, TIMEOUT)
     assert (await other.delete(T1)).status == 200
 
 
-async def test_the_newest_version_is_matched(replicas: tuple[Api, Api, Behind]) -> None:
+async def test_a_lagging_replica_checks_if_match_against_the_newest_version(
+    replicas: tuple[Api, Api, Behind],
+) -> None:
     first, other, _ = replicas
     etag = (await first.put(T1, TIMEOUT)).headers["ETag"]
     assert (await other.put(T1, timeout("1s"), headers={"If-Match": etag})).status == 200
 
 
-async def test_what_was_deleted_elsewhere_is_absent(replicas: tuple[Api, Api, Behind]) -> None:
+async def test_a_lagging_replica_recreates_a_newly_deleted_resource(
+    replicas: tuple[Api, Api, Behind],
+) -> None:
     first, other, store = replicas
     store.news.set()
     created = await first.put(T1, TIMEOUT)
@@ -114,7 +118,7 @@ async def test_what_was_deleted_elsewhere_is_absent(replicas: tuple[Api, Api, Be
     assert (await other.put(T1, TIMEOUT, headers={"If-None-Match": "*"})).status == 201
 
 
-async def test_a_refusal_tells_what_is_there_now(replicas: tuple[Api, Api, Behind]) -> None:
+async def test_a_412_includes_the_current_version_and_resource(replicas: tuple[Api, Api, Behind]) -> None:
     first, other, _ = replicas
     old = (await first.put(T1, TIMEOUT)).headers["ETag"]
     new = (await first.put(T1, timeout("1s"))).headers["ETag"]
@@ -124,7 +128,9 @@ async def test_a_refusal_tells_what_is_there_now(replicas: tuple[Api, Api, Behin
     assert refused.json["detail"] == f"MeshTimeout default/t1 is at version {new[1:-1]}"
 
 
-async def test_of_a_repeated_write_too(replicas: tuple[Api, Api, Behind]) -> None:
+async def test_a_412_for_a_write_with_a_request_id_has_the_current_etag(
+    replicas: tuple[Api, Api, Behind],
+) -> None:
     """Its expectations are preconditions in the log; what they met is read after they failed."""
     first, other, store = replicas
     old = (await first.put(T1, TIMEOUT)).headers["ETag"]
@@ -190,7 +196,7 @@ async def test_credentials_are_not_rejected_from_an_unconfirmed_view(make_api: A
     assert (await other.put(T1, TIMEOUT, headers=admin)).status == 201
 
 
-async def test_the_current_secret_keeps_what_it_holds(api: Api) -> None:
+async def test_a_412_does_not_disclose_secret_data(api: Api) -> None:
     await api.mesh()
     secret = {"type": "Secret", "mesh": "default", "name": "s", "data": "aGVsbG8="}
     await api.put("/meshes/default/secrets/s", secret)
@@ -199,7 +205,7 @@ async def test_the_current_secret_keeps_what_it_holds(api: Api) -> None:
     assert "aGVsbG8=" not in refused.text
 
 
-async def test_a_replica_that_has_nothing_yet_says_so() -> None:
+async def test_a_replica_without_data_is_not_ready_until_it_has_joined() -> None:
     """It shall join, or has lost its log: an empty list would be a lie, and proxies would drop what they have."""
     store = MemoryStore()
     store.refuse = Unavailable("not a member yet")

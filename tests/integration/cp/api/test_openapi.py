@@ -22,7 +22,7 @@ def operations(document: dict[str, Any]) -> set[tuple[str, str]]:
     }
 
 
-async def test_what_is_described_is_served(api: Api) -> None:
+async def test_every_documented_operation_is_served(api: Api) -> None:
     for method, path in operations((await api.get("/openapi.json")).json):
         answer = await api.call(method, re.sub(r"{\w+}", "x", path))
         unserved = answer.status in (404, 405) and answer.json["detail"].startswith(
@@ -31,7 +31,7 @@ async def test_what_is_described_is_served(api: Api) -> None:
         assert not unserved, f"{method} {path} is described and not served: {answer.text}"
 
 
-async def test_what_is_served_is_described(api: Api) -> None:
+async def test_every_route_is_documented(api: Api) -> None:
     described = {
         (method, re.sub(r"{\w+}", "x", path))
         for method, path in operations((await api.get("/openapi.json")).json)
@@ -68,7 +68,7 @@ async def test_the_description_is_valid_openapi(api: Api) -> None:
     assert next(OpenAPIV31SpecValidator(document).iter_errors(), None)
 
 
-async def test_references_names_and_parameters(api: Api) -> None:
+async def test_references_resolve_and_parameters_are_consistent(api: Api) -> None:
     answer = await api.get("/openapi.json")
     document = answer.json
     assert (answer.status, document["openapi"]) == (200, "3.1.0")
@@ -84,14 +84,14 @@ async def test_references_names_and_parameters(api: Api) -> None:
             assert len(names) == len(set(names)), f"{verb} {path}"
 
 
-async def test_the_base_path_is_told_once(make_api: ApiFactory) -> None:
+async def test_base_path_appears_only_in_the_server_url(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_API_SERVER_BASE_PATH="/mesh-api/")
     document = (await api.get("/mesh-api/openapi.json")).json
     assert document["servers"] == [{"url": "/mesh-api"}]
     assert "/meshes" in document["paths"]
 
 
-async def test_the_page_needs_nothing_from_elsewhere(api: Api) -> None:
+async def test_docs_page_loads_no_external_assets(api: Api) -> None:
     page = await api.get("/docs")
     assert page.headers["Content-Type"].startswith("text/html")
     assert "openapi.json" in page.text and "http:" not in page.text and "https:" not in page.text

@@ -160,7 +160,7 @@ NOT_FOUND: list[tuple[str, str]] = [
 ]
 
 
-async def test_what_is_not_found_names_the_step(api: Api) -> None:
+async def test_not_found_errors_name_the_failed_lookup(api: Api) -> None:
     assert (await api.call("POST", "/transactions", WORLD)).status == 200
     for path, title in NOT_FOUND:
         answer = await api.get(path)
@@ -183,14 +183,14 @@ BAD = [
 ]
 
 
-async def test_what_cannot_be_understood(api: Api) -> None:
+async def test_malformed_paths_return_400(api: Api) -> None:
     assert (await api.call("POST", "/transactions", WORLD)).status == 200
     for path, title in BAD:
         answer = await api.get(path)
         assert (answer.status, answer.json["title"]) == (400, title), (path, answer.text)
 
 
-async def test_on_global_the_configuration_of_a_proxy_is_elsewhere(make_api: ApiFactory) -> None:
+async def test_proxy_configuration_endpoint_returns_405_on_global(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_MODE="global")
     await api.mesh()
     answer = await api.get(f"{M}/dataplanes/web-1/_config")

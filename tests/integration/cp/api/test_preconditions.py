@@ -22,7 +22,7 @@ async def test_etag_is_the_version(api: Api) -> None:
     assert (unchanged.status, unchanged.text) == (304, "")
 
 
-async def test_only_what_was_seen_is_replaced(api: Api) -> None:
+async def test_if_match_and_if_none_match_guard_writes_and_deletions(api: Api) -> None:
     await api.mesh()
     etag = (await api.put(T1, TIMEOUT)).headers["ETag"]
     assert (await api.put(T1, timeout("1s"), headers={"If-Match": etag})).status == 200
@@ -44,7 +44,7 @@ async def test_only_what_was_seen_is_replaced(api: Api) -> None:
         {"If-Match": "*", "If-None-Match": "*"},
     ],
 )
-async def test_conditions_that_are_none(api: Api, headers: dict[str, str]) -> None:
+async def test_invalid_precondition_headers_return_400(api: Api, headers: dict[str, str]) -> None:
     await api.mesh()
     assert (await api.put(T1, TIMEOUT, headers=headers)).status == 400
 
@@ -74,7 +74,7 @@ async def test_a_write_whose_fate_is_unknown_can_be_repeated_once(api: Api) -> N
     assert (first.status, first.index) == (again.status, again.index) == (201, first.index)
 
 
-async def test_a_write_beyond_the_limits_is_told_when_to_come_back(api: Api) -> None:
+async def test_an_overloaded_store_rejects_a_write_with_retry_after(api: Api) -> None:
     await api.mesh()
     api.store.refuse = Overloaded("20000 writes are waiting already", retry_after_s=1.4)
     refused = await api.put(T1, TIMEOUT, headers={"If-None-Match": "*"})
@@ -153,7 +153,9 @@ async def test_documents_of_a_file_are_a_transaction(api: Api) -> None:
         ({"operations": [{"op": "delete", "type": "Mesh", "name": "m", "if": 1}]}, "operations[0].if"),
     ],
 )
-async def test_operations_that_are_none(api: Api, body: Any, field: str) -> None:
+async def test_invalid_transaction_operations_return_400_with_the_field(
+    api: Api, body: Any, field: str
+) -> None:
     answer = await api.call("POST", "/transactions", body)
     assert answer.status == 400
     assert answer.json["invalid_parameters"][0]["field"] == field

@@ -119,7 +119,9 @@ async def test_the_next_page_is_of_the_same_list(make_api: ApiFactory) -> None:
         ("size=2000", "Invalid page size", "invalid page size of 2000. Maximum page size is 1000"),
     ],
 )
-async def test_wrong_pages(api: Api, query: str, detail: str, reason: str | None) -> None:
+async def test_invalid_pagination_parameters_return_400(
+    api: Api, query: str, detail: str, reason: str | None
+) -> None:
     answer = await api.get(f"/meshes?{query}")
     assert (answer.status, answer.json["title"]) == (400, "Could not retrieve resources")
     assert answer.json["detail"] == detail
@@ -159,7 +161,7 @@ async def test_filters(api: Api) -> None:
     assert (await api.get("/meshes/default/dataplanes?gateway=maybe")).status == 400
 
 
-async def test_under_an_unknown_mesh(api: Api) -> None:
+async def test_reads_in_an_unknown_mesh_return_404(api: Api) -> None:
     listed = await api.get("/meshes/not-a-mesh/meshtrafficpermissions")
     assert (listed.status, listed.json["title"]) == (404, "Failed to retrieve Mesh")
     assert (await api.get("/meshes/not-a-mesh/meshtimeouts/t")).json["title"] == "Failed to retrieve Mesh"
@@ -179,7 +181,7 @@ async def test_a_read_waits_for_the_index_it_must_see(api: Api) -> None:
 
 
 @pytest.mark.parametrize("index", ["-1", "x", "9" * 30, "1.5", "²"])
-async def test_an_index_that_is_none(api: Api, index: str) -> None:
+async def test_an_invalid_index_parameter_returns_400(api: Api, index: str) -> None:
     answer = await api.get(f"/meshes?index={index}")
     assert (answer.status, answer.json["invalid_parameters"][0]["field"]) == (400, "index")
 
@@ -194,7 +196,7 @@ async def test_a_linearizable_read_asks_the_leader(api: Api) -> None:
     assert (await api.get("/meshes")).status == 200
 
 
-async def test_a_minority_says_why_and_who_to_ask(api: Api) -> None:
+async def test_write_without_a_quorum_returns_503_with_the_reason_and_the_leader(api: Api) -> None:
     await api.mesh()
     api.store.refuse = Unavailable("no quorum: 1 of 3 replicas is reachable", "cp-2")
     refused = await api.put(T1, TIMEOUT)
@@ -205,7 +207,7 @@ async def test_a_minority_says_why_and_who_to_ask(api: Api) -> None:
     assert refused.headers["Retry-After"] == "1"
 
 
-async def test_time_travel(api: Api) -> None:
+async def test_read_at_a_past_index_returns_that_version(api: Api) -> None:
     await api.mesh()
     first = await api.put(T1, TIMEOUT)
     changed = TIMEOUT | {"spec": {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1m"}}]}}
@@ -221,7 +223,7 @@ async def test_time_travel(api: Api) -> None:
     assert (await at(second.index + 1)).status == 404
 
 
-async def test_what_it_says_of_itself(make_api: ApiFactory) -> None:
+async def test_metadata_endpoints_describe_the_control_plane(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_MULTIZONE_ZONE_KDS_TOKEN="hunter2")
     index = (await api.get("/")).json
     assert (index["product"], index["version"], index["clusterId"]) == ("Kuma", "2.14.3", "memory")

@@ -24,7 +24,7 @@ def fields_of(body: Any) -> list[tuple[str, str]]:
 @pytest.mark.parametrize(
     "path", ["/meshes", "/meshes/default", MESH_TIMEOUTS, T1, "/policies", "/global-insight", "/who-am-i"]
 )
-async def test_a_slash_at_the_end_means_nothing(api: Api, path: str) -> None:
+async def test_a_trailing_slash_is_ignored(api: Api, path: str) -> None:
     await api.mesh()
     await api.put(T1 + "/", TIMEOUT)
     with_slash, without = await api.get(path + "/"), await api.get(path)
@@ -73,7 +73,7 @@ async def test_answers_are_json(api: Api, method: str, path: str, status: int) -
     assert answer.headers["Content-Type"] == "application/json"
 
 
-async def test_errors_carry_both_spellings(api: Api) -> None:
+async def test_errors_have_both_current_and_legacy_fields(api: Api) -> None:
     await api.mesh()
     body = (await api.put(T1, TIMEOUT | {"spec": {"to": 5}})).json
     assert (body["type"], body["status"], body["details"]) == ("/std-errors", 400, body["detail"])
@@ -91,7 +91,7 @@ async def test_empty_parameters_are_absent(api: Api, query: str) -> None:
 
 
 @pytest.mark.parametrize("query", ["filter[name]=x", "filter[x", "filter[labels]=x", "filter[]=x"])
-async def test_filters_that_are_none(api: Api, query: str) -> None:
+async def test_invalid_filters_return_400(api: Api, query: str) -> None:
     await api.mesh()
     answer = await api.get(f"{MESH_TIMEOUTS}?{query}")
     assert (answer.status, answer.json["title"]) == (400, "Could not retrieve resources"), answer.text
@@ -131,7 +131,7 @@ async def test_across_all_meshes_in_order(api: Api, path: str) -> None:
         ({"type": "MeshRetry", "name": "t2", "mesh": "other"}, ["name", "type", "mesh"]),
     ],
 )
-async def test_the_body_says_what_the_url_says(api: Api, body: Any, fields: list[str]) -> None:
+async def test_a_body_that_contradicts_the_url_is_rejected(api: Api, body: Any, fields: list[str]) -> None:
     await api.mesh()
     answer = await api.put(T1, body | {"spec": TIMEOUT["spec"] if body["type"] == "MeshTimeout" else {}})
     assert (answer.status, answer.json["title"]) == (400, PROCESS)
@@ -163,7 +163,9 @@ ANONYMOUS = {"X-Forwarded-For": "1.2.3.4"}
         ("/zoneegressinsights/x", {}, 405),
     ],
 )
-async def test_the_order_of_checks(open_api: Api, path: str, headers: dict[str, str], status: int) -> None:
+async def test_request_checks_take_precedence_over_body_parsing(
+    open_api: Api, path: str, headers: dict[str, str], status: int
+) -> None:
     await open_api.mesh()
     assert (await open_api.put(path, "{not json", headers=headers)).status == status
 
@@ -172,7 +174,7 @@ async def test_the_order_of_checks(open_api: Api, path: str, headers: dict[str, 
     ("plural", "mode", "other"),
     [("dataplanes", "global", "ZONE"), ("meshservices", "global", "ZONE"), ("workloads", "global", "ZONE")],
 )
-async def test_what_is_written_elsewhere_is_refused_whatever_the_body_says(
+async def test_kinds_of_the_other_mode_return_405_before_the_body_is_parsed(
     make_api: ApiFactory, plural: str, mode: str, other: str
 ) -> None:
     api = await make_api(RAFTMESH_MODE=mode)
@@ -202,16 +204,14 @@ KINDS_OUTDATED = "value for 'targetRef.kind' is deprecated, use Dataplane with l
         ({"targetRef": {"kind": "Mesh", "proxyTypes": ["Sidecar"]}, "to": TO}, []),
     ],
 )
-async def test_a_write_that_is_taken_warns_of_what_is_deprecated(
-    api: Api, spec: Any, warnings: list[str]
-) -> None:
+async def test_an_accepted_write_warns_of_deprecated_fields(api: Api, spec: Any, warnings: list[str]) -> None:
     await api.mesh()
     for status in (201, 200):
         answer = await api.put(T1, TIMEOUT | {"spec": spec})
         assert (answer.status, answer.json) == (status, {"warnings": warnings} if warnings else {})
 
 
-async def test_what_kuma_takes_without_a_word(api: Api) -> None:
+async def test_writes_that_kuma_accepts_silently_return_no_warning(api: Api) -> None:
     """Deprecated in its documentation, not in its answers: scripts compare these with `{}`."""
     mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
     for path, body in (
@@ -241,7 +241,7 @@ INBOUND_BY_SOURCE = {"MeshFaultInjection", "MeshJWT", "MeshTrafficPermission"}
 SINGLE = {"MeshMetric", "MeshOPA", "MeshPassthrough", "MeshProxyPatch", "MeshTrace"}
 
 
-async def test_policies_and_resources_tell_the_same(api: Api) -> None:
+async def test_policies_and_resources_endpoints_agree(api: Api) -> None:
     policies = {each["name"]: each for each in (await api.get("/policies")).json["policies"]}
     listed = (await api.get("/_resources")).json
     resources = {each["name"]: each for each in (*listed["resources"], *listed["raftmesh"]["resources"])}
@@ -283,7 +283,7 @@ async def test_a_document_that_is_computed_is_answered_with_a_warning(api: Api) 
         assert (await api.put("/mesh-insights/default", other)).status == 405
 
 
-async def test_only_what_a_zone_hands_over_is_in_a_federation(api: Api) -> None:
+async def test_include_in_federation_is_set_only_for_kinds_that_move_to_global(api: Api) -> None:
     served = {each["name"]: each for each in (await api.get("/_resources")).json["resources"]}
     assert not served.keys() & {"AccessRole", "AccessRoleBinding"}  # kumactl does not know them
     for kind in ("MeshInsight", "ServiceInsight", "Zone", "ZoneInsight", "Dataplane", "MeshService"):

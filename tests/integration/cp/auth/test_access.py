@@ -41,14 +41,14 @@ def refused(answer: Answer, who: str, what: str = "access the resource") -> None
     assert answer.json["details"] == answer.json["detail"]
 
 
-async def test_administrators_may_everything_at_first_and_nobody_else(api: Api) -> None:
+async def test_only_administrators_may_write_by_default(api: Api) -> None:
     role = (await api.get("/access-roles/admin")).json
     assert set(role["rules"][0]["access"]) > {"CREATE", "UPDATE", "DELETE", "VIEW_STATS"}
     assert (await api.put(f"{TIMEOUTS}/t", timeout("t"))).status == 201
     refused(await api.put(f"{TIMEOUTS}/t", timeout("t"), headers=REMOTE), ANONYMOUS)
 
 
-async def test_a_role_is_what_one_may_from_the_moment_it_is_written(api: Api) -> None:
+async def test_role_and_binding_changes_take_effect_immediately(api: Api) -> None:
     jane = await user(api, "jane")
     who = "jane/mesh-system:authenticated"
     await apply(api, ONLY_ADMINS)
@@ -94,7 +94,7 @@ async def test_a_role_holds_on_each_replica(make_api: ApiFactory, api: Api) -> N
         assert answer.status == status, answer.text
 
 
-async def test_nobody_gives_himself_a_role(api: Api) -> None:
+async def test_a_user_without_a_role_cannot_edit_roles_or_bindings(api: Api) -> None:
     jane = await user(api, "jane")
     who = "jane/mesh-system:authenticated"
     await apply(api, ONLY_ADMINS)
@@ -143,7 +143,7 @@ async def test_tokens_need_a_role(api: Api) -> None:
 
 
 @pytest.mark.parametrize("access", ["static", "rbac"])
-async def test_nobody_hands_out_more_than_he_has(make_api: ApiFactory, access: str) -> None:
+async def test_issuing_user_tokens_cannot_escalate_privileges(make_api: ApiFactory, access: str) -> None:
     """Who may make tokens of users, and nothing else, made himself an administrator's."""
     may = {"RAFTMESH_ACCESS_STATIC_GENERATE_USER_TOKEN_USERS": "mesh-system:admin,issuer"}
     api = await make_api(**SETTINGS | may | {"KUMA_ACCESS_TYPE": access})
@@ -173,7 +173,7 @@ async def test_nobody_hands_out_more_than_he_has(make_api: ApiFactory, access: s
 
 
 @pytest.mark.slow
-async def test_looks_and_the_cluster_need_a_role(api: Api) -> None:
+async def test_config_dumps_and_cluster_operations_need_a_role(api: Api) -> None:
     jane = await user(api, "jane")
     who = "jane/mesh-system:authenticated"
     await apply(api, ONLY_ADMINS)
@@ -210,7 +210,7 @@ async def test_static_access_says_that_roles_have_no_effect(make_api: ApiFactory
     assert (await static.get("/access-roles", headers=REMOTE)).json["total"] == 1
 
 
-async def test_access_comes_before_the_document(make_api: ApiFactory) -> None:
+async def test_authorization_is_checked_before_validation(make_api: ApiFactory) -> None:
     """Who must not write a kind is not told what is wrong with the document."""
     static = await make_api(**OPEN)
     await static.mesh()

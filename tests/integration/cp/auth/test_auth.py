@@ -34,7 +34,9 @@ async def name_of(api: Api, headers: dict[str, str]) -> str:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FORWARDED)
 @pytest.mark.parametrize("value", ["127.0.0.1", "", "for=127.0.0.1"])
-async def test_whoever_forwards_is_not_this_machine(api: Api, name: str, value: str) -> None:
+async def test_a_request_with_forwarding_headers_is_not_localhost_admin(
+    api: Api, name: str, value: str
+) -> None:
     """Whatever the header says: that the client is local is for the connection to tell, not for a text."""
     assert await name_of(api, {name: value}) == NOBODY
     assert await name_of(api, {name.lower(): value}) == NOBODY
@@ -57,7 +59,7 @@ async def test_whoever_forwards_is_not_this_machine(api: Api, name: str, value: 
         ("", NOBODY),
     ],
 )
-async def test_a_name_that_others_can_point_here(api: Api, host: str, name: str) -> None:
+async def test_dns_rebinding_does_not_grant_localhost_admin(api: Api, host: str, name: str) -> None:
     """A page whose own name resolves to this machine (DNS rebinding) sends its own name."""
     assert await name_of(api, {"Host": host}) == name
 
@@ -71,11 +73,13 @@ async def test_a_name_that_others_can_point_here(api: Api, host: str, name: str)
         ({"Sec-Fetch-Site": "none"}, ADMIN_NAME),
     ],
 )
-async def test_pages(api: Api, headers: dict[str, str], name: str) -> None:
+async def test_browser_requests_are_localhost_admin_only_from_the_same_origin(
+    api: Api, headers: dict[str, str], name: str
+) -> None:
     assert await name_of(api, headers) == name
 
 
-async def test_what_nobody_may_stays_closed_when_headers_lie(api: Api) -> None:
+async def test_forged_forwarding_headers_do_not_give_access_to_secrets(api: Api) -> None:
     await api.mesh()
     secret = {"type": "Secret", "mesh": "default", "name": "s", "data": "dG9wLXNlY3JldA=="}
     assert (await api.put("/meshes/default/secrets/s", secret)).status == 201
@@ -85,7 +89,7 @@ async def test_what_nobody_may_stays_closed_when_headers_lie(api: Api) -> None:
 
 
 @pytest.mark.parametrize("header", ["Bearer", "Bearer ", "bearer x", "BEARER  a.b.c", "Bearer a b"])
-async def test_a_token_that_is_none_is_not_overlooked(api: Api, header: str) -> None:
+async def test_a_malformed_token_returns_401_even_from_localhost(api: Api, header: str) -> None:
     """From this machine too: who shows a token wants to be its user."""
     assert (await api.get("/who-am-i", headers={"Authorization": header})).status == 401
 
@@ -125,14 +129,14 @@ async def test_a_bad_token_opens_nothing(api: Api, path: str, status: int) -> No
         (None, "the connection is closed"),
     ],
 )
-def test_another_machine_is_not_this_one_whatever_it_calls_us(peer: Any, reason: str) -> None:
+def test_a_remote_peer_is_not_local_despite_a_localhost_host_header(peer: Any, reason: str) -> None:
     transport = asyncio.Transport(extra={"peername": peer})
     request = make_mocked_request("GET", "/", headers={"Host": "localhost:5681"}, transport=transport)
     assert not_local(request) == reason
 
 
 @pytest.mark.parametrize("version", [b"1.0", b"1.1"])
-async def test_nginx_on_this_machine_makes_nobody_local(api: Api, version: bytes) -> None:
+async def test_http_1_0_from_a_local_reverse_proxy_is_not_localhost_admin(api: Api, version: bytes) -> None:
     """As it is configured by default, it names itself in no header, and us by our address."""
     reader, writer = await asyncio.open_connection("127.0.0.1", api.worker.ports["apiServer.http.port"])
     writer.write(b"GET /who-am-i HTTP/%b\r\nHost: 127.0.0.1:5681\r\nConnection: close\r\n\r\n" % version)
@@ -142,7 +146,7 @@ async def test_nginx_on_this_machine_makes_nobody_local(api: Api, version: bytes
 
 
 @pytest.mark.parametrize("origin", ["http://[", "://", "", "localhost", "http://localhost:1:2"])
-async def test_an_origin_that_is_none(api: Api, origin: str) -> None:
+async def test_a_malformed_origin_header_makes_the_request_anonymous(api: Api, origin: str) -> None:
     assert await name_of(api, {"Origin": origin}) == NOBODY
 
 

@@ -148,7 +148,9 @@ async def started(make_api: ApiFactory, access: str = "static") -> Api:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("access", ["static", "rbac"])
-async def test_who_may_write_what(make_api: ApiFactory, access: str) -> None:
+async def test_each_builtin_role_may_write_only_its_allowed_resources(
+    make_api: ApiFactory, access: str
+) -> None:
     api = await started(make_api, access)
     wrong = []
     for group in (READER, OWNER, OF_BACKEND, *([""] if access == "static" else [])):

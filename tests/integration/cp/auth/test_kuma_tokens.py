@@ -70,7 +70,7 @@ async def refusal(kuma: Cluster, token: str) -> str:
 
 
 @pytest.mark.parametrize("line", [with_kuma("2"), with_kuma("3")])
-async def test_tokens_mean_the_same(
+async def test_tokens_are_interchangeable_with_those_of_kuma(
     make_api: ApiFactory, tmp_path: Path, harness: MeshHarness, line: str
 ) -> None:
     kuma = await harness.cluster("kuma", 1, WITH_DEFAULT_MESH, implementation=line)

@@ -61,7 +61,7 @@ def test_only_these_routes_need_no_user() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("access", ["static", "rbac"])
-async def test_each_row(make_api: ApiFactory, access: str) -> None:
+async def test_each_route_enforces_its_required_permission(make_api: ApiFactory, access: str) -> None:
     """rbac: whoever has no role may read, and nothing else. static: the settings allow looks to every user."""
     api = await with_key(
         await make_api(
@@ -133,7 +133,7 @@ async def test_pages_of_other_sites_write_nothing(
     assert known.status == 200
 
 
-async def test_pages_of_other_sites_are_not_this_machine(make_api: ApiFactory) -> None:
+async def test_cross_site_requests_are_not_localhost_admin(make_api: ApiFactory) -> None:
     api = await make_api()
     for headers, _ in PAGES:
         answer = await api.call("DELETE", "/meshes/m", headers=headers)

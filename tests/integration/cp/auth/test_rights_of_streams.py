@@ -44,14 +44,14 @@ async def _forever(message: bytes) -> AsyncIterator[bytes]:
 
 
 @pytest.mark.parametrize("method", [DELTA_METHOD, SOTW_METHOD])
-async def test_discovery(api: Api, tmp_path: Path, method: str) -> None:
+async def test_xds_stream_requires_the_token_of_its_proxy(api: Api, tmp_path: Path, method: str) -> None:
     certificate = tmp_path / "tls" / "server.pem"
     assert await code(api, certificate, method, "") == "UNAUTHENTICATED"
     assert await code(api, certificate, method, f"Bearer {token('another')}") == "UNAUTHENTICATED"
     assert await code(api, certificate, method, f"Bearer {token('web')}") == "OK"
 
 
-async def test_health_checks(api: Api, tmp_path: Path) -> None:
+async def test_hds_stream_requires_the_token_of_its_proxy(api: Api, tmp_path: Path) -> None:
     """Nothing is ever sent on such a stream: who may have it keeps it."""
     message = proto.msg("envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse")
     asked = proto.serialize(message(health_check_request={"node": {"id": "default.web"}}))
@@ -72,7 +72,7 @@ async def test_health_checks(api: Api, tmp_path: Path) -> None:
         allowed.cancel()
 
 
-async def test_bootstrap(api: Api, tmp_path: Path) -> None:
+async def test_bootstrap_requires_the_token_of_its_proxy(api: Api, tmp_path: Path) -> None:
     tls = ssl.create_default_context(cafile=str(tmp_path / "tls" / "server.pem"))
     url = f"https://localhost:{api.worker.ports['dpServer.port']}/bootstrap"
 

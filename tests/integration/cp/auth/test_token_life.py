@@ -141,7 +141,9 @@ CLAIMS = {
 
 
 @pytest.mark.parametrize("kind", ASKED)
-async def test_tokens_issued_where_the_private_key_is(make_api: ApiFactory, kind: str) -> None:
+async def test_offline_signed_tokens_are_accepted_with_only_a_public_key(
+    make_api: ApiFactory, kind: str
+) -> None:
     """The control plane holds no key that could sign one, and issues none."""
     api = await make_api(**offline(kind, use_secrets=False))
     await api.mesh()
@@ -155,7 +157,7 @@ async def test_tokens_issued_where_the_private_key_is(make_api: ApiFactory, kind
     assert refused.json["detail"] == "issuing tokens using the control plane is disabled."
 
 
-async def test_both_keys_of_the_log_and_of_the_settings(make_api: ApiFactory) -> None:
+async def test_stored_and_configured_keys_both_verify_tokens(make_api: ApiFactory) -> None:
     api = await make_api(**offline("user", use_secrets=True))
     mine = new_key()
     await put(api, USER, f"{USER.prefix}-1", mine)
@@ -165,7 +167,7 @@ async def test_both_keys_of_the_log_and_of_the_settings(make_api: ApiFactory) ->
     assert "the token is not valid" in await admits(api, "user", sign(mine, "ci", CLAIMS["user"], now, 60))
 
 
-async def test_a_dataplane_token_of_one_mesh_is_nothing_in_another(api: Api) -> None:
+async def test_a_dataplane_token_is_invalid_in_another_mesh(api: Api) -> None:
     await api.mesh("another")
     await until_there(api, of_dataplanes("another"))
     token = await issued(api, "dataplane")

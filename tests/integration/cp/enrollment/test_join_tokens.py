@@ -373,7 +373,7 @@ async def test_an_expired_token_is_a_problem_and_is_readmitted_unless_revoked(pl
     assert await plane.bootstrap(tokens["web-1"], dataplane("web-1")) == 401
 
 
-async def test_a_stranger_leaves_no_refusal_and_a_member_blames_nobody_else(plane: Plane) -> None:
+async def test_rejections_are_recorded_only_for_authentic_tokens_and_attributed_to_them(plane: Plane) -> None:
     _, token = await plane.enroll(await plane.join_token(), dataplane("web-1"))
     forged = sign(new_key(), "1", unverified_claims(token), int(time.time()), 60)
     for given in (forged, "no token", token):

@@ -55,7 +55,7 @@ async def rest(reader: asyncio.StreamReader) -> bytes:
 
 
 @pytest.mark.parametrize("port", PORTS)
-async def test_connections_of_one_address(make_api: ApiFactory, port: str) -> None:
+async def test_connections_per_address_are_limited(make_api: ApiFactory, port: str) -> None:
     api = await make_api(**{f"{PORTS[port]}_CONNECTIONS_PER_ADDRESS": "2"})
     kept = [await connect(api, port) for _ in range(2)]
     reader, writer = await connect(api, port)
@@ -79,7 +79,7 @@ async def test_connections_of_one_address(make_api: ApiFactory, port: str) -> No
 @pytest.mark.slow
 @pytest.mark.parametrize("sent", [b"", HEAD])
 @pytest.mark.parametrize("port", PORTS)
-async def test_time_for_a_head(make_api: ApiFactory, port: str, sent: bytes) -> None:
+async def test_header_timeout_closes_the_connection(make_api: ApiFactory, port: str, sent: bytes) -> None:
     api = await make_api(**{f"{PORTS[port]}_HEAD_TIMEOUT": SHORT})
     reader, writer = await connect(api, port)
     writer.write(sent)
@@ -88,7 +88,7 @@ async def test_time_for_a_head(make_api: ApiFactory, port: str, sent: bytes) -> 
 
 
 @pytest.mark.parametrize("port", ["apiServer.http.port", "diagnostics.serverPort"])
-async def test_time_between_two_requests(make_api: ApiFactory, port: str) -> None:
+async def test_idle_timeout_closes_the_connection(make_api: ApiFactory, port: str) -> None:
     api = await make_api(**{f"{PORTS[port]}_IDLE_TIMEOUT": SHORT})
     reader, writer = await connect(api, port)
     writer.write(HEAD + b"\r\n")
@@ -96,7 +96,7 @@ async def test_time_between_two_requests(make_api: ApiFactory, port: str) -> Non
     writer.close()
 
 
-async def test_time_for_a_body_and_its_size(make_api: ApiFactory) -> None:
+async def test_a_slow_or_oversized_body_is_rejected(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_API_SERVER_LIMITS_BODY_TIMEOUT=SHORT)
     head = b"PUT /meshes/default HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
     for length, sent, status in ((100, b"{", b"408"), (9 << 20, b" " * (2 << 20), b"413")):

@@ -28,7 +28,7 @@ GET = b"GET /meshes HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.booleans(), st.floats(0, 9))))
-def test_nobody_is_overdue_before_time_and_everybody_is_after(
+def test_deadlines_expire_exactly_at_their_timeout(
     steps: list[tuple[str, bool, float]],
 ) -> None:
     deadlines: Deadlines[str] = Deadlines(10.0)
@@ -73,7 +73,7 @@ async def answer_of(reader: asyncio.StreamReader) -> bytes:
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET /meshes HTTP/1.1\r\nHost: local"])
-async def test_half_a_head_is_not_waited_for(api: Api, sent: bytes) -> None:
+async def test_incomplete_request_headers_time_out(api: Api, sent: bytes) -> None:
     async with served(api, head_s=0.3) as (port, _):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(sent)
@@ -81,7 +81,7 @@ async def test_half_a_head_is_not_waited_for(api: Api, sent: bytes) -> None:
         writer.close()
 
 
-async def test_only_heads_are_waited_for(api: Api) -> None:
+async def test_header_timeout_does_not_run_between_requests(api: Api) -> None:
     """Not the pause between two requests: that is the idle timeout's matter."""
     async with served(api) as (port, timeouts):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -98,7 +98,7 @@ async def test_only_heads_are_waited_for(api: Api) -> None:
         await eventually(lambda: not timeouts.heads, within_s=REACTION_S)
 
 
-async def test_a_watch_has_all_the_time_that_it_wants(api: Api) -> None:
+async def test_a_watch_is_exempt_from_timeouts(api: Api) -> None:
     await api.mesh()
     async with served(api) as (port, timeouts):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -110,7 +110,7 @@ async def test_a_watch_has_all_the_time_that_it_wants(api: Api) -> None:
         writer.close()
 
 
-async def test_who_reads_nothing_is_let_go(api: Api) -> None:
+async def test_a_client_that_does_not_read_its_response_is_disconnected(api: Api) -> None:
     await api.mesh()
     policies = "/meshes/default/meshtimeouts"
     for n in range(50):  # an answer of half a megabyte: more than the buffers between the two hold together

@@ -71,7 +71,7 @@ async def test_a_derivation_that_misses_an_event_is_caught(caplog: pytest.LogCap
     assert f"xds_consistency_differences_total {len(found)}.0" in text
 
 
-async def test_a_proxy_that_has_left_is_not_judged() -> None:
+async def test_audit_skips_a_disconnected_proxy() -> None:
     """It keeps what it had when it left, and a round over many proxies takes long."""
     view, connections = world(dataplane("web-2", 8080, networking=TRANSPARENT)), Connections()
     source = DerivedConfigSource(view, later=asyncio.get_running_loop().call_soon)
@@ -88,7 +88,7 @@ async def test_a_proxy_that_has_left_is_not_judged() -> None:
         assert await auditor.check_next() == []
 
 
-async def test_it_waits_until_the_wave_is_over() -> None:
+async def test_audit_waits_until_recomputation_has_finished() -> None:
     view, connections = world(), Connections()
     later: list[Any] = []
     source = DerivedConfigSource(view, later=later.append)

@@ -13,7 +13,7 @@ from raftstore.port import Checksum
 from tests.support.cp.worker import Api
 
 
-async def test_nothing_but_diagnostics_is_there(api: Api) -> None:
+async def test_diagnostics_port_serves_health_and_metrics_but_not_the_api(api: Api) -> None:
     base = f"http://127.0.0.1:{api.worker.ports['diagnostics.serverPort']}"
     for path, status in (
         ("/healthy", 200),
@@ -30,7 +30,7 @@ async def test_nothing_but_diagnostics_is_there(api: Api) -> None:
     assert "\nraft_has_quorum 1.0" in text
 
 
-async def test_the_view_is_compared_with_the_store_when_somebody_asks(
+async def test_consistency_endpoint_compares_the_view_with_the_store(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url = f"http://127.0.0.1:{api.worker.ports['diagnostics.serverPort']}/consistent"
@@ -53,7 +53,7 @@ async def test_the_view_is_compared_with_the_store_when_somebody_asks(
             assert "the store restarts" in await response.text()
 
 
-async def test_each_sample_is_under_its_worker() -> None:
+async def test_merged_metrics_have_a_worker_label() -> None:
     texts = []
     for number in range(2):
         metrics = Metrics()

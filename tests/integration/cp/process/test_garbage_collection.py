@@ -25,7 +25,7 @@ def run(text: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_what_is_old_is_not_looked_at_while_the_process_does_not_grow_much() -> None:
+def test_oldest_generation_is_not_collected_while_memory_is_stable() -> None:
     run(
         """
 garbage_collection.LEAST_BYTES = 1 << 40
@@ -57,7 +57,7 @@ loop.run_until_complete(until_collected())
     )
 
 
-def test_a_cycle_that_died_old_is_found_when_the_process_has_grown() -> None:
+def test_memory_growth_triggers_a_full_collection() -> None:
     run(
         """
 garbage_collection.LEAST_BYTES, garbage_collection.CHECK_S = garbage_collection.resident_bytes(), 0.01
@@ -99,7 +99,7 @@ loop.run_until_complete(until_read())
     )
 
 
-def test_what_is_loaded_is_not_examined_but_can_be_collected_later() -> None:
+def test_objects_created_while_gc_is_paused_move_to_the_oldest_generation() -> None:
     run(
         """
 garbage_collection.LEAST_BYTES = 1 << 40

@@ -229,7 +229,7 @@ async def test_a_port_in_use_is_one_line(tmp_path: Path, setting: str) -> None:
     assert "Traceback" not in text
 
 
-async def test_wrong_settings_are_all_told_at_once(tmp_path: Path) -> None:
+async def test_all_invalid_settings_are_reported_together(tmp_path: Path) -> None:
     config = settings(tmp_path, "cp-1", free_ports(4)) | {"mode": "zne", "wrkers": 2}
     async with processes() as (session, started):
         replica = await start(tmp_path, session, config)
@@ -241,7 +241,9 @@ async def test_wrong_settings_are_all_told_at_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("embedded", ["always", "never"])
-async def test_a_data_directory_belongs_to_one(tmp_path: Path, embedded: str) -> None:
+async def test_a_second_replica_on_the_same_data_directory_exits_with_one_error(
+    tmp_path: Path, embedded: str
+) -> None:
     """A store that cannot start is told in one line, whether it is a process of its own or not."""
     async with processes() as (session, started):
         first = await start(tmp_path, session, settings(tmp_path, "cp-1", free_ports(4)))

@@ -147,7 +147,9 @@ async def test_restarts_are_counted_where_a_worker_serves_them(tmp_path: Path) -
 @pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.parametrize("was_healthy", [False, True])
-async def test_what_may_pass_stops_a_replica_at_its_start_only(tmp_path: Path, was_healthy: bool) -> None:
+async def test_a_temporary_child_failure_is_fatal_only_at_the_first_start(
+    tmp_path: Path, was_healthy: bool
+) -> None:
     """A port that is in use: the operator has to learn it at a first start; later it is tried until it is free."""
     (tmp_path / "worker-0").write_text(str(os.EX_TEMPFAIL))
     (tmp_path / "worker-0.reason").write_text("127.0.0.1:5681: the port is in use\n")

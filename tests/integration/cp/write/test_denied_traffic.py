@@ -20,7 +20,7 @@ async def warnings(api: Api, *operations: dict[str, Any], dry: bool = False) -> 
     return [result.get("warnings", []) for result in answer.json["results"]]
 
 
-async def test_who_enables_mtls_learns_what_it_denies_and_how_to_allow_it(api: Api) -> None:
+async def test_enabling_mtls_warns_of_denied_traffic_and_shows_how_to_allow_it(api: Api) -> None:
     put = {"op": "put", "resource": SHOP}
     for dry in (True, False):
         (warned,), *_ = await warnings(api, put, dry=dry)

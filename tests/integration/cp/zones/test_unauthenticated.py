@@ -61,7 +61,7 @@ async def test_a_connection_ends_after_some_refused_calls(api: Api) -> None:
         assert await status_of(channel, messages.HEALTH_CHECK) == "UNAVAILABLE"
 
 
-async def test_idle_strangers_are_closed_and_lock_no_zone_out(
+async def test_idle_unauthenticated_connections_are_evicted_and_block_no_zone(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(unauthenticated, "CONNECTIONS_PER_ADDRESS_MAX", 2)

@@ -127,7 +127,7 @@ async def test_a_zone_serves_without_global_and_finds_another_address(make_api: 
 
 
 @pytest.mark.slow
-async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) -> None:
+async def test_a_zone_keeps_its_resources_when_global_loses_its_state(make_api: ApiFactory) -> None:
     """Kuma's zones delete their resources then."""
     mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
     async with local_global("before") as central:
@@ -157,7 +157,7 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
 
 
 @pytest.mark.slow
-async def test_a_restored_global_brings_nothing_back(make_api: ApiFactory) -> None:
+async def test_a_restored_global_reverts_nothing_in_a_zone_until_confirmed(make_api: ApiFactory) -> None:
     """It has the same identity, and the protocol tells no age."""
     kind, backup = "MeshTrafficPermission", (MESH, secret(), permission("open", "Allow"))
     async with local_global() as central:

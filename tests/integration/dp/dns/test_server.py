@@ -32,7 +32,7 @@ from tests.support.dp.dns.queries import (
 NOBODY = 1
 
 
-async def test_names_of_the_mesh_are_answered_without_anybody_else(tmp_path: Path) -> None:
+async def test_mesh_names_are_resolved_without_an_upstream_server(tmp_path: Path) -> None:
     async with serving(tmp_path, NOBODY) as (_, port):
         for name in ("web.mesh", "WEB.Mesh"):
             asked = query(name)
@@ -71,7 +71,7 @@ async def test_only_the_control_plane_may_deny_a_name_that_is_loaded_on_demand(t
             assert code_of(await ask(port, query(name))) == NO_SUCH_NAME
 
 
-async def test_without_a_name_server_the_client_is_told(tmp_path: Path) -> None:
+async def test_an_unreachable_upstream_yields_servfail(tmp_path: Path) -> None:
     async with serving(tmp_path, NOBODY) as (server, port):
         assert code_of(await ask(port, query("example.org"))) == SERVER_FAILURE
         assert server.counts.failed == 1
@@ -111,7 +111,7 @@ async def test_long_answers(tmp_path: Path) -> None:
         assert answers[1][:2] == b"\0\x08"
 
 
-async def test_what_is_no_query_is_refused(tmp_path: Path) -> None:
+async def test_a_malformed_query_yields_formerr(tmp_path: Path) -> None:
     async with serving(tmp_path, NOBODY) as (_, port):
         refused = await ask(port, query("web.mesh")[:-1])
         assert (refused[:2], code_of(refused)) == (b"\0\7", FORMAT_ERROR)

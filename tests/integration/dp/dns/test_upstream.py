@@ -35,7 +35,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream, "TRY_S", 0.1)
 
 
-async def test_a_server_that_cannot_help_is_not_the_last(tmp_path: Path) -> None:
+async def test_a_refused_query_is_retried_at_the_next_server(tmp_path: Path) -> None:
     async with (
         name_server(failing(REFUSED), FIRST) as port,
         name_server(saying("10.0.0.1"), SECOND, port),

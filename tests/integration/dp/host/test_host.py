@@ -75,7 +75,7 @@ def test_a_host_has_one_proxy(tmp_path: Path) -> None:
         check_other(replace(first, dataplane={**first.dataplane, "name": "web-1"}))
 
 
-def test_the_way_to_a_control_plane_tells_this_hosts_address() -> None:
+def test_host_address_is_detected_from_the_route_to_the_control_plane() -> None:
     assert route_to("https://127.0.0.1:5678") == ("127.0.0.1", True)
     assert is_loopback("127.0.0.1") and is_loopback("localhost") and not is_loopback("10.0.0.1")
     with pytest.raises(BadInput, match=r"no-host\.invalid"):

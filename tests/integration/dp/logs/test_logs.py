@@ -59,7 +59,7 @@ async def test_entries_reach_their_collectors(tmp_path: Path) -> None:
     assert collectors.dropped == 0
 
 
-async def test_a_collector_that_is_away_gets_what_waited_and_holds_up_no_other() -> None:
+async def test_logs_for_an_unreachable_collector_are_buffered_without_blocking_others() -> None:
     away, there = Collector(), Collector()
     await away.start()
     await there.start()

@@ -145,7 +145,7 @@ async def text_of(endpoint: Endpoint, path: str, timeout_s: float = 15) -> bytes
 
 @pytest.mark.skipif(not shutil.which("promtool"), reason="apt-get install prometheus")
 @pytest.mark.parametrize("path", ["/meshmetric", "/?usedonly"])
-async def test_promtool_reads_it(rig: Rig, path: str) -> None:
+async def test_promtool_accepts_the_merged_metrics(rig: Rig, path: str) -> None:
     text = await text_of(rig.endpoint(*TEXTS), path)
     done = await asyncio.to_thread(
         subprocess.run, ["promtool", "check", "metrics"], input=text, capture_output=True

@@ -153,7 +153,7 @@ async def test_a_policy_in_a_namespace_of_another_mesh_gets_a_warning(webhook: W
         (timeout("shop", ALL, labels={"kuma.io/managed-by": "me"}), "so it is ignored"),
     ],
 )
-async def test_what_would_be_ignored_is_refused_but_can_be_cleaned_up(
+async def test_an_object_without_effect_is_rejected_but_can_be_deleted(
     webhook: Webhook, obj: Json, message: str
 ) -> None:
     response = await webhook.review(obj)
@@ -164,7 +164,7 @@ async def test_what_would_be_ignored_is_refused_but_can_be_cleaned_up(
     assert await webhook.review(None, obj) == Response()
 
 
-async def test_a_connected_zone(make_api: ApiFactory) -> None:
+async def test_a_federated_zone_admits_only_resources_that_zones_may_own(make_api: ApiFactory) -> None:
     webhook = Webhook(await make_api(**CONNECTED), {("Mesh", "default"): custom("Mesh", "default")})
     own = {"kuma.io/origin": "zone"}
     for obj, message in (
@@ -179,7 +179,7 @@ async def test_a_connected_zone(make_api: ApiFactory) -> None:
     assert (await webhook.review(before | {"spec": timeout("", service("a"))["spec"]}, before)).code == 200
 
 
-async def test_what_is_in_use_is_not_deleted_except_with_its_namespace(webhook: Webhook) -> None:
+async def test_a_resource_in_use_can_only_be_deleted_with_its_namespace(webhook: Webhook) -> None:
     await webhook.copy(mesh := provided_ca("retail"))
     await webhook.copy(key := secret("key", b"", {"kuma.io/mesh": "retail"}))
     assert "currently in use" in (await webhook.review(None, key)).message

@@ -30,7 +30,7 @@ def metric(text: str, name: str) -> float:
 
 
 @pytest.mark.parametrize(("days", "status"), [(30, "ok"), (5, "warning")])
-async def test_a_token_that_nobody_renews(
+async def test_an_expiring_token_is_reported_as_a_problem_and_in_a_metric(
     make_api: ApiFactory, cli: Cli, tmp_path: Path, days: int, status: str
 ) -> None:
     ports = await started(make_api, tmp_path, "sidecar")

@@ -19,7 +19,7 @@ async def test_a_client_gets_only_the_proxies_that_changed(api: Api) -> None:
     assert (past["since"], [each["status"] for each in past["proxies"]]) == (None, ["offline"] * 3)
 
 
-async def test_troubles_include_meshes_and_zones(make_api: ApiFactory) -> None:
+async def test_problems_include_those_of_meshes_and_zones(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_MODE="global")
     mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
     await api.call("POST", "/transactions", [MESH | {"mtls": mtls}, {"type": "Zone", "name": "east"}])
@@ -30,7 +30,7 @@ async def test_troubles_include_meshes_and_zones(make_api: ApiFactory) -> None:
         assert [each["code"] for each in (await api.get("/problems" + query)).json["items"]] == codes
 
 
-async def test_an_authority_that_ends_within_a_month_is_a_trouble(api: Api) -> None:
+async def test_a_ca_expiring_within_a_month_is_a_problem(api: Api) -> None:
     for name, lifetime in {"long": "31d", "short": "29d"}.items():
         backend = {"name": "ca", "type": "builtin", "conf": {"caCert": {"expiration": lifetime}}}
         await api.call(

@@ -569,7 +569,7 @@ async def test_an_invalid_regular_expression_is_reported_everywhere(make_api: Ap
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", EXAMPLES)
-async def test_it_is_reported_wherever_it_can_be_known(
+async def test_each_analyzer_finding_appears_in_all_expected_outputs(
     name: str, make_api: ApiFactory, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     example = EXAMPLES[name]

@@ -81,7 +81,9 @@ async def test_an_undo_reverts_creations_updates_and_deletions_in_one_commit(api
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "POST"])
-async def test_each_route_starts_a_guard_whose_rescue_is_not_offered_for_undo(api: Api, method: str) -> None:
+async def test_each_write_endpoint_starts_a_guard_whose_rollback_is_not_offered_for_undo(
+    api: Api, method: str
+) -> None:
     await api.mesh()
     await apply(api, timeout("a", 1))
     path = "/transactions" if method == "POST" else PATH + "a"
@@ -180,7 +182,9 @@ async def test_a_retry_starts_one_guard_and_a_write_without_a_change_none(api: A
     assert "guard" not in (await guarded(api, timeout("b", 9))).json
 
 
-async def test_what_cannot_be_guarded_is_not_written(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_write_is_rejected_if_its_guard_cannot_start(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await api.mesh()
     guard_id, new = await started(api, timeout("a", 9)), timeout("new", 1)
     secret = {"type": "Secret", "mesh": "default", "name": "s", "data": "eA=="}

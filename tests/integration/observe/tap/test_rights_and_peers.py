@@ -122,7 +122,7 @@ async def export(channel: grpc.aio.Channel, given: str, name: str, count: int = 
     await channel.unary_unary(LOGS_METHOD)(field(1, field(2, record * count)), metadata=metadata, timeout=60)
 
 
-async def test_a_proxy_speaks_only_for_itself_in_printable_text(api: Api, channel: grpc.aio.Channel) -> None:
+async def test_tap_reports_are_authenticated_escaped_and_limited(api: Api, channel: grpc.aio.Channel) -> None:
     await apply(api, OTHER)
     taps, poll = api.worker.services.get(Taps), Poll("a", "default", "web", {"web": 1.0})
     await taps.poll(poll)

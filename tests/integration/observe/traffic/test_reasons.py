@@ -385,7 +385,7 @@ async def test_a_connection_that_waits_for_a_greeting_is_counted(shop: Shop) -> 
 
 
 @pytest.mark.slow
-async def test_the_clients_of_a_gateway(shop: Shop) -> None:
+async def test_doctor_diagnoses_tls_problems_of_gateway_clients(shop: Shop) -> None:
     authority = Authority()
     (port,) = free_ports(1)
     tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}

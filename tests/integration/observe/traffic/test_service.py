@@ -80,7 +80,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
         yield replicas, workers
 
 
-async def test_each_worker_answers_for_all_and_names_who_is_missing(cluster: Cluster) -> None:
+async def test_each_worker_aggregates_all_workers_and_warns_of_missing_ones(cluster: Cluster) -> None:
     replicas, workers = cluster
     for each in workers:
         report(each)
@@ -191,7 +191,7 @@ TROUBLES = {
 
 @pytest.mark.usefixtures("large")
 @pytest.mark.parametrize("trouble", TROUBLES)
-async def test_trouble_at_one_worker_brings_the_rates_of_all_and_none_of_other_destinations(
+async def test_a_degraded_destination_is_aggregated_from_all_workers_without_healthy_ones(
     cluster: Cluster, trouble: str
 ) -> None:
     _, workers = cluster
@@ -211,7 +211,9 @@ async def test_trouble_at_one_worker_brings_the_rates_of_all_and_none_of_other_d
 
 
 @pytest.mark.usefixtures("large")
-async def test_all_rates_are_asked_for_unless_each_worker_has_named_its_trouble(cluster: Cluster) -> None:
+async def test_all_rates_are_fetched_if_a_worker_does_not_report_degraded_destinations(
+    cluster: Cluster,
+) -> None:
     replicas, workers = cluster
     count(workers[0], web=sent(API, 30))
     assert not (await workers[0].summary(Query(window_s=30, finds_degraded=True))).edges

@@ -117,7 +117,7 @@ async def test_zones_without_a_response_are_unknown(api: Api, monkeypatch: pytes
     await eventually(all_are_offline, within_s=REACTION_S)
 
 
-async def test_a_zone_speaks_only_for_itself(api: Api) -> None:
+async def test_a_zone_cannot_report_traffic_of_other_zones(api: Api) -> None:
     now = time.time()
     db = Target(TAGGED, "default", "db", zone="honest")
     failed = Values(now, now, 2.0, 2.0, failures=[(Failure(Reason.CONNECTION_CLOSED, 503), 2.0)])

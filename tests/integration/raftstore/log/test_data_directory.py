@@ -36,7 +36,7 @@ def test_a_new_directory_is_made_and_opens_again(tmp_path: Path) -> None:
     assert path.stat().st_mode & 0o077 == 0
 
 
-def test_one_process_at_a_time(tmp_path: Path) -> None:
+def test_a_locked_directory_cannot_be_opened_twice(tmp_path: Path) -> None:
     with open_dir(tmp_path), pytest.raises(DataDirInUse, match=rf"in use by process {os.getpid()}"):
         open_dir(tmp_path)
     open_dir(tmp_path).close()
@@ -76,7 +76,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"format": "x"}'])
-def test_an_unreadable_meta_file_is_said(tmp_path: Path, text: str) -> None:
+def test_an_unreadable_meta_file_raises_corrupt(tmp_path: Path, text: str) -> None:
     (tmp_path / "meta.json").write_text(text)
     with pytest.raises(Corrupt, match=r"meta\.json"):
         open_dir(tmp_path)
@@ -89,7 +89,7 @@ def test_a_log_without_a_meta_file_is_not_adopted(tmp_path: Path) -> None:
         open_dir(tmp_path)
 
 
-def test_setting_aside_keeps_the_old_log_and_remembers_not_to_vote(tmp_path: Path) -> None:
+def test_recovery_keeps_the_old_log_and_persists_the_recovering_flag(tmp_path: Path) -> None:
     with open_dir(tmp_path) as directory:
         assert directory.set_aside() is None and directory.meta.recovering
         (directory.wal_path / "000000000001.wal").write_bytes(b"old")

@@ -69,7 +69,9 @@ async def test_a_dead_replica_is_replaced_by_one_change(four: Replicas) -> None:
         await leader.admin.remove(dead.id)
 
 
-async def test_who_leads_next_carries_a_change_on(four: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_new_leader_completes_a_pending_membership_change(
+    four: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("raftstore.membership.controller.WAIT_S", 0.0)
     leader = await four.leader()
     under_way = await leader.run(leader.core.membership.add("n4", address(four, "n4"), voter=True))

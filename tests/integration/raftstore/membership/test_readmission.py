@@ -30,7 +30,7 @@ async def start_anew(three: Replicas, node_id: str) -> Replica:
     return three.running[node_id]
 
 
-async def test_it_is_readmitted_and_holds_everything(three: Replicas) -> None:
+async def test_a_wiped_replica_catches_up_and_becomes_a_voter_again(three: Replicas) -> None:
     (lost, _) = await three.followers()
     outcome = await lost.submit(put("a", b"1"))
     await three.stop(lost.id)
@@ -44,7 +44,7 @@ async def test_it_is_readmitted_and_holds_everything(three: Replicas) -> None:
     assert anew.core.node.term == leader.core.node.term
 
 
-async def test_while_silent_it_neither_votes_nor_acknowledges(three: Replicas) -> None:
+async def test_a_recovering_replica_neither_votes_nor_acknowledges(three: Replicas) -> None:
     """Also when it is started again meanwhile, without being asked to recover."""
     leader, (lost, other) = await three.leader(), await three.followers()
     await lost.submit(put("a"))
@@ -70,7 +70,7 @@ async def test_while_silent_it_neither_votes_nor_acknowledges(three: Replicas) -
     assert anew.core.node.term < term + 5 and anew.core.node.drain_outbox() == []
 
 
-async def test_it_is_readmitted_whoever_leads_meanwhile(three: Replicas) -> None:
+async def test_readmission_completes_across_leader_changes(three: Replicas) -> None:
     """Leadership moves when it asks, and again between its removal and its return."""
     (lost, other) = await three.followers()
     leader = await three.leader()

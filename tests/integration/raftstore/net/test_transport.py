@@ -192,7 +192,7 @@ async def test_values_arrive_in_order_and_only_after_flush(net: Net) -> None:
     await eventually(lambda: net.owners["a"].got == [("b", (1, b"x" * 3_000_000))], "a large frame arrives")
 
 
-async def test_sending_to_nobody_says_so_and_too_large_is_an_error(net: Net) -> None:
+async def test_send_fails_for_an_unknown_peer_or_an_oversized_frame(net: Net) -> None:
     a, _ = await pair(net)
     assert not a.send("c", 1)
     with pytest.raises(FrameError, match="the limit"):
@@ -226,7 +226,7 @@ def copy_of(net: Net, node_id: str) -> tuple[Transport, Recorder]:
     return copy, owner
 
 
-async def test_a_copy_finds_the_original_at_its_own_address(net: Net) -> None:
+async def test_a_cloned_replica_detects_the_running_original(net: Net) -> None:
     a, b = await pair(net)
     copy, _ = copy_of(net, "a")
     with pytest.raises(DuplicateReplica, match=r"a is already running at 127\.0\.0\.1"):
@@ -286,7 +286,7 @@ async def test_a_process_replaces_one_that_no_longer_answers(net: Net) -> None:
     assert not net.owners["b"].failures
 
 
-async def test_without_certificate(net: Net, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_peer_without_a_certificate_is_rejected(net: Net, caplog: pytest.LogCaptureFixture) -> None:
     await net.add("a")
     net.connect()
     await stranger(net, None, b"")
@@ -294,7 +294,7 @@ async def test_without_certificate(net: Net, caplog: pytest.LogCaptureFixture) -
     assert net.owners["a"].up == []
 
 
-async def test_with_a_certificate_of_another_authority(
+async def test_a_peer_with_a_certificate_from_another_ca_is_rejected(
     net: Net, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     await net.add("a")
@@ -315,7 +315,7 @@ async def test_with_a_certificate_of_another_authority(
         ({"to": "z"}, "it expects 'z', and this is 'a'"),
     ],
 )
-async def test_a_hello_that_disagrees(
+async def test_a_peer_with_a_mismatched_hello_is_rejected(
     net: Net, caplog: pytest.LogCaptureFixture, changed: dict, why: str
 ) -> None:
     await net.add("a")
@@ -357,7 +357,9 @@ async def test_an_empty_replica_of_the_former_build_is_admitted_by_one_that_has_
     writer.close()
 
 
-async def test_a_stranger_of_the_same_cluster_and_oneself(net: Net, caplog: pytest.LogCaptureFixture) -> None:
+async def test_non_members_and_connections_to_self_are_rejected(
+    net: Net, caplog: pytest.LogCaptureFixture
+) -> None:
     await net.add("a")
     issue(net.root, "x")
     await stranger(net, "x", hello(net, "x"))
@@ -407,7 +409,7 @@ async def pair_after_abuse(net: Net) -> None:
     await eventually(lambda: net.owners["a"].up == ["b"], "the port still serves peers")
 
 
-async def test_a_frame_that_its_owner_refuses_cuts_the_link(
+async def test_a_frame_rejected_by_the_handler_causes_a_reconnect(
     net: Net, caplog: pytest.LogCaptureFixture
 ) -> None:
     a, _ = await pair(net)
@@ -463,7 +465,7 @@ async def test_a_peer_is_found_at_a_seed_that_also_leads_to_the_replica_itself(n
     assert a.duplicate_of("a") is None
 
 
-async def test_who_is_reset_right_after_the_handshake_dials_again(net: Net) -> None:
+async def test_a_reset_right_after_the_handshake_causes_a_redial(net: Net) -> None:
     """As a proxy does that breaks connections. The transport has no socket any more when it is made."""
     b = await net.add("b")
     issue(net.root, "a")
@@ -472,7 +474,7 @@ async def test_who_is_reset_right_after_the_handshake_dials_again(net: Net) -> N
         await eventually(lambda: a.connections >= 3, "b has come three times")
 
 
-async def test_a_task_that_ends_over_the_unexpected_is_told(net: Net) -> None:
+async def test_an_unexpected_task_exception_is_reported_to_the_owner(net: Net) -> None:
     """A replica that does not dial any more only seems to live."""
     b = await net.add("b")
     b.set_peers({"a": None})  # type: ignore[dict-item]
@@ -495,7 +497,7 @@ async def test_silent_connections_do_not_keep_a_member_out(net: Net, monkeypatch
     assert closed >= len(silent) - limits.HANDSHAKES_PER_ADDRESS_MAX
 
 
-async def test_a_hello_that_comes_byte_by_byte_is_no_hello(
+async def test_a_slowly_trickled_hello_times_out(
     net: Net, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(limits, "HANDSHAKE_S", 1.0)

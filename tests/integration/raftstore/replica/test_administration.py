@@ -22,9 +22,7 @@ async def replica(tmp_path: Path) -> AsyncIterator[Replica]:
 @pytest.mark.parametrize(
     "known", [{"n2": "nowhere"}, {"n2": 5}, {"n2": "h" * 1000 + ":1"}, {"a b": "h:1"}, {"n" * 64: "h:1"}]
 )
-async def test_addresses_that_can_be_none_are_a_fault_of_the_peer(
-    replica: Replica, known: dict[str, object]
-) -> None:
+async def test_invalid_addresses_from_a_peer_are_rejected(replica: Replica, known: dict[str, object]) -> None:
     """ValueError is what the transport cuts a link for."""
     before = dict(replica.core.addresses.known)
     with pytest.raises(ValueError, match=r"HOST:PORT|characters|node id"):

@@ -49,13 +49,13 @@ async def test_a_follower_forwards_in_order_and_answers_when_it_has_applied(thre
     assert follower.core.machine.state.get(Key("Thing", "default", "same")).value == b"49"  # type: ignore[union-attr]
 
 
-async def test_a_precondition_that_fails_is_an_outcome(three: Replicas) -> None:
+async def test_a_failed_precondition_is_returned_and_not_raised(three: Replicas) -> None:
     key = Key("Thing", "default", "absent")
     outcome = await (await three.leader()).submit(Txn((Put(key, b"v"),), (Exists(key),)))
     assert not outcome.applied and outcome.failed_precondition == 0
 
 
-async def test_times_are_the_leaders_and_equal_everywhere(three: Replicas) -> None:
+async def test_event_timestamps_are_equal_on_all_replicas(three: Replicas) -> None:
     (follower, _) = await three.followers()
     outcome = await follower.submit(put("stamped"))
     found = [(await read(replica, outcome.index, after=0))[1] for replica in three.running.values()]
@@ -87,7 +87,7 @@ async def test_reads_are_linearizable_on_followers(three: Replicas) -> None:
             assert index >= outcome.index and follower.core.machine.state.index >= outcome.index
 
 
-async def test_too_large_is_refused_before_anything_happens(three: Replicas) -> None:
+async def test_an_oversized_write_is_rejected_before_it_is_appended(three: Replicas) -> None:
     leader = await three.leader()
     before = leader.core.node.last_index
     with pytest.raises(TooLarge, match="value"):
@@ -95,7 +95,7 @@ async def test_too_large_is_refused_before_anything_happens(three: Replicas) -> 
     assert leader.core.node.last_index == before
 
 
-async def test_too_many_at_once_are_refused_and_the_others_go_through(three: Replicas) -> None:
+async def test_writes_beyond_the_queue_limit_raise_overloaded_and_the_rest_complete(three: Replicas) -> None:
     leader = await three.leader()
     told: list[object] = []
     encoded = b"not a transaction, which the state machine tells too"
@@ -105,7 +105,7 @@ async def test_too_many_at_once_are_refused_and_the_others_go_through(three: Rep
     await eventually(lambda: len(told) == limits.SUBMITS_WAITING_MAX, "all that were taken are answered")
 
 
-async def test_a_new_leader_takes_over_what_was_under_way(three: Replicas) -> None:
+async def test_in_flight_writes_survive_a_leader_change_in_order(three: Replicas) -> None:
     leader, (follower, _) = await three.leader(), await three.followers()
     await follower.submit(put("first"))
     writes = [asyncio.create_task(follower.submit(put(f"w{n}"), timeout_s=15.0)) for n in range(200)]
@@ -117,7 +117,7 @@ async def test_a_new_leader_takes_over_what_was_under_way(three: Replicas) -> No
     assert [event.key.name for event in events] == ["first"] + [f"w{n}" for n in range(200)]
 
 
-async def test_an_unknown_outcome_is_decided_once_whoever_is_asked_again(three: Replicas) -> None:
+async def test_retries_after_an_unknown_outcome_apply_once_on_any_replica(three: Replicas) -> None:
     leader, followers = await three.leader(), await three.followers()
     for follower in followers:
         await three.stop(follower.id)
@@ -136,7 +136,7 @@ async def test_an_unknown_outcome_is_decided_once_whoever_is_asked_again(three: 
 
 
 @pytest.mark.slow
-async def test_alone_it_says_that_there_is_no_quorum(three: Replicas) -> None:
+async def test_the_last_running_replica_reports_no_quorum(three: Replicas) -> None:
     followers = await three.followers()
     leader = await three.leader()
     await three.stop(followers[1].id)
@@ -149,7 +149,7 @@ async def test_alone_it_says_that_there_is_no_quorum(three: Replicas) -> None:
     assert {m.id: m.connected for m in status.members} == {n: n == left.id for n in ("n1", "n2", "n3")}
 
 
-async def test_the_status_of_a_leader_tells_how_far_each_is(three: Replicas) -> None:
+async def test_leader_status_reports_the_progress_of_each_follower(three: Replicas) -> None:
     outcome = await (await three.leader()).submit(put("w"))
     async with asyncio.timeout(DEADLINE_S):
         while True:  # after a pause of this process, the leader may be another one, or doubt its quorum
@@ -179,7 +179,7 @@ async def test_an_unexpected_error_ends_the_replica(tmp_path: Path) -> None:
     await replica.close()
 
 
-async def test_an_unexpected_error_of_the_timer_ends_it_too(tmp_path: Path) -> None:
+async def test_an_unexpected_timer_error_stops_the_replica(tmp_path: Path) -> None:
     """Else it would go on without elections, deadlines and changes of the membership."""
     replica = await Replica.start(StoreConfig(node_id="n1", data_dir=str(tmp_path / "data")))
     replica.core.machine.state = None  # type: ignore[assignment]
@@ -189,7 +189,7 @@ async def test_an_unexpected_error_of_the_timer_ends_it_too(tmp_path: Path) -> N
     await replica.close()
 
 
-async def test_an_unexpected_error_over_a_frame_ends_it_too(three: Replicas) -> None:
+async def test_an_unexpected_frame_handler_error_stops_the_replica(three: Replicas) -> None:
     """The link alone would end, and come back, and end."""
     follower = (await three.followers())[0]
     follower.core.node.message_filter = None  # type: ignore[assignment]
@@ -198,7 +198,7 @@ async def test_an_unexpected_error_over_a_frame_ends_it_too(three: Replicas) -> 
             await follower.failed
 
 
-async def test_where_every_pass_of_the_loop_is_slow_there_are_turns_all_the_same(tmp_path: Path) -> None:
+async def test_writes_complete_on_a_constantly_slow_event_loop(tmp_path: Path) -> None:
     """A follower that reads what it was owed is such a place, and so is a machine with too much to do."""
     one = Replicas(tmp_path, 1, election_timeout_min_s=20.0, election_timeout_max_s=40.0)
     await one.start()

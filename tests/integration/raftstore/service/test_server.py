@@ -63,7 +63,7 @@ async def served(tmp_path: Path) -> AsyncIterator[Served]:
     await made.down()
 
 
-async def test_it_is_a_store_like_any_other(served: Served) -> None:
+async def test_socket_client_supports_writes_reads_and_status(served: Served) -> None:
     outcomes = await asyncio.gather(*(served.client.submit(put(f"w{n}")) for n in range(200)))
     index = max(outcome.index for outcome in outcomes)
     assert await served.client.read_index() >= index
@@ -74,7 +74,7 @@ async def test_it_is_a_store_like_any_other(served: Served) -> None:
     assert await served.client.status() == await served.embedded.status()
 
 
-async def test_the_checksum_is_that_of_what_its_feed_has_given(served: Served) -> None:
+async def test_checksum_matches_the_records_of_the_feed_snapshot(served: Served) -> None:
     await asyncio.gather(*(served.client.submit(put(f"w{n}")) for n in range(300)))
     found = await served.client.checksum()
     assert found == await served.embedded.checksum()
@@ -90,11 +90,11 @@ async def test_the_checksum_is_that_of_what_its_feed_has_given(served: Served) -
     assert (await served.client.checksum()).sum != found.sum
 
 
-async def test_the_socket_is_the_users_alone(served: Served) -> None:
+async def test_socket_has_mode_0600(served: Served) -> None:
     assert stat.S_IMODE(os.stat(served.path).st_mode) == 0o600
 
 
-async def test_errors_arrive_as_what_they_are(served: Served) -> None:
+async def test_errors_keep_their_type_across_the_socket(served: Served) -> None:
     with pytest.raises(TooLarge):
         await served.client.submit(put("big", b"x" * (VALUE_BYTES_MAX + 1)))
     with pytest.raises(Refused, match="not another voter"):
@@ -127,7 +127,7 @@ async def test_without_a_store_a_request_ends_at_its_deadline(tmp_path: Path) ->
         await client.status()
 
 
-async def test_a_store_that_is_there_and_does_not_answer_is_told_apart(tmp_path: Path) -> None:
+async def test_an_unresponsive_store_is_distinguished_from_an_unreachable_one(tmp_path: Path) -> None:
     async def greet_and_wait(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(encode(("hello", 1, "n1", "c"), 1_000))
         await reader.read()
@@ -219,7 +219,7 @@ async def test_a_reader_that_does_not_read_holds_up_nobody(served: Served) -> No
     await lazy.aclose()  # type: ignore[attr-defined]
 
 
-async def test_what_is_no_request_closes_that_connection_only(served: Served) -> None:
+async def test_a_malformed_request_closes_only_its_connection(served: Served) -> None:
     for bad in (b"\xff\xff\xff\xff", encode(("x",), 100), encode((1, "drop everything"), 100)):
         reader, writer = await asyncio.open_unix_connection(served.path)
         writer.write(bad)
@@ -294,7 +294,7 @@ async def test_a_request_that_cannot_travel_is_refused_and_takes_no_other_with_i
     assert isinstance(outcome, Outcome) and outcome.applied
 
 
-async def test_a_store_that_greets_and_closes_is_not_asked_without_end(tmp_path: Path) -> None:
+async def test_reconnects_to_a_store_that_keeps_closing_are_rate_limited(tmp_path: Path) -> None:
     greeted = 0
 
     async def greet_and_close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

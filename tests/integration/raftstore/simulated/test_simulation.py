@@ -88,7 +88,7 @@ def test_the_result_does_not_depend_on_the_number_of_processes(
     assert lines[0].endswith("replicas: 3 schedules from seed 3, 0 violations\n")
 
 
-def test_it_runs_for_the_given_time(capsys: pytest.CaptureFixture[str]) -> None:
+def test_simulation_runs_for_the_given_time(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["replicas", "--minutes", "0.001", "--first-seed", "77", "--jobs", "1"]) == 0
     assert "replicas: 1 schedules from seed 77" in capsys.readouterr().out
 

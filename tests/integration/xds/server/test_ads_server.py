@@ -59,7 +59,7 @@ async def test_a_proxy_receives_everything_it_refers_to() -> None:
         await connect(envoy).until(complete)
 
 
-async def test_the_source_sees_the_node() -> None:
+async def test_config_source_receives_the_node_id_cluster_and_metadata() -> None:
     source = mesh()
     async with serving(AdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1", {"dataplane.proxyType": "ingress"}, "backend")
@@ -156,7 +156,7 @@ async def test_observers_see_streams_come_and_go_and_what_they_do() -> None:
         assert journal.lines == ["opened default.dp-1", "closed default.dp-1"]
 
 
-async def test_admission_decides() -> None:
+async def test_a_stream_with_an_invalid_token_is_rejected_before_it_gets_configuration() -> None:
     source, journal = mesh(), Journal()
     async with serving(AdsServer(source, admit_all(authenticator=TokenAdmission()), [journal])) as connect:
         await connect(FakeEnvoy("default.dp-1"), authorization="secret").until(complete)
@@ -188,7 +188,7 @@ async def test_stopping_tells_the_proxies() -> None:
 
 
 @pytest.mark.parametrize("token", ["", "secret"])
-async def test_who_has_no_valid_token_may_send_short_messages_only(token: str) -> None:
+async def test_large_requests_need_a_valid_token(token: str) -> None:
     """A long one occupies the event loop for a second or more."""
 
     def token_id(headers: Mapping[str, str]) -> str | None:
@@ -221,7 +221,7 @@ async def test_clients_without_a_token_do_not_queue_before_proxies() -> None:
         await connect(envoy, authorization="secret").until(complete)
 
 
-async def test_in_a_storm_everybody_is_let_in_and_who_has_nothing_first() -> None:
+async def test_a_reconnect_storm_admits_unconfigured_proxies_first() -> None:
     """Ten proxies come back with what they have, then two come with nothing; one is let in at a time."""
     journal = Journal()
     server = AdsServer(mesh(), admit_all(rate_limiter=RateLimiter(rate=100, burst=1)), [journal])
@@ -242,7 +242,7 @@ async def test_in_a_storm_everybody_is_let_in_and_who_has_nothing_first() -> Non
         assert len({*journal.lines}) == 13
 
 
-async def test_streams_are_sent_away_one_after_the_other() -> None:
+async def test_shutdown_closes_streams_gradually() -> None:
     server = AdsServer(mesh(), admit_all(), drain_rate=5)
     async with serving(server) as connect:
         connections = []
@@ -272,7 +272,7 @@ async def test_a_request_without_a_node_ends_the_stream() -> None:
         assert (await connect(FakeEnvoy("", wildcards=ONE_REQUEST)).ended())[0] == "INVALID_ARGUMENT"
 
 
-async def test_a_silent_client_is_sent_away() -> None:
+async def test_a_client_without_a_first_request_gets_deadline_exceeded() -> None:
     async with serving(AdsServer(mesh(), admit_all(), first_request_timeout=0.05)) as connect:
         silent = FakeEnvoy("default.dp-1", wildcards=())
         assert (await connect(silent).ended())[0] == "DEADLINE_EXCEEDED"

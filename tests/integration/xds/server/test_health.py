@@ -44,7 +44,7 @@ async def ended(streams: HealthStreams, *messages: bytes, address: str = "") -> 
     return caught.value.code
 
 
-async def test_it_is_kept_waiting_until_the_end() -> None:
+async def test_an_idle_hds_stream_stays_open_until_shutdown() -> None:
     server = AdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
     port = await server.start("127.0.0.1:0")
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(30):
@@ -58,7 +58,7 @@ async def test_it_is_kept_waiting_until_the_end() -> None:
         assert (await call.code(), await call.details()) == (grpc.StatusCode.UNAVAILABLE, STOPPING)
 
 
-async def test_who_has_no_token_is_sent_away() -> None:
+async def test_an_hds_stream_without_a_token_is_unauthenticated() -> None:
     server = AdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
     port = await server.start("127.0.0.1:0")
     try:
@@ -70,7 +70,7 @@ async def test_who_has_no_token_is_sent_away() -> None:
         await server.stop(0)
 
 
-def test_who_says_nothing_or_nonsense_is_sent_away() -> None:
+def test_an_hds_stream_with_no_or_a_malformed_first_request_is_closed() -> None:
     async def work() -> None:
         streams = HealthStreams(admit_all(), 10.0)
         assert await ended(streams) == "DEADLINE_EXCEEDED"
@@ -102,7 +102,7 @@ def test_a_token_that_is_revoked_later_ends_the_stream() -> None:
     run(work())
 
 
-def test_a_proxy_has_so_many_and_the_newest_live() -> None:
+def test_per_proxy_stream_limit_closes_the_oldest_streams() -> None:
     async def work() -> None:
         streams = HealthStreams(admit_all(), 10.0)
         opened = [asyncio.create_task(ended(streams, asking())) for _ in range(STREAMS_PER_PROXY_MAX + 2)]

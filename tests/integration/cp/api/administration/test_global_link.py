@@ -75,7 +75,7 @@ async def test_nothing_is_recorded_if_global_refuses(api: Api, address: str) -> 
     assert GLOBAL_LINK.get(api.worker.live.view) is None
 
 
-async def test_settings_and_global_do_not_join(make_api: ApiFactory) -> None:
+async def test_join_is_rejected_on_global_and_when_settings_configure_the_link(make_api: ApiFactory) -> None:
     under_global = await make_api(KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpc://127.0.0.1:1")
     assert (await under_global.put("/global-link", {"addresses": ["grpc://b:1"]})).status == 409
     assert (await under_global.get("/global-link")).json["by"] == "settings"

@@ -9,7 +9,7 @@ from urllib.parse import urljoin
 from tests.support.cp.worker import ApiFactory
 
 
-async def test_the_page_knows_its_control_plane(make_api: ApiFactory) -> None:
+async def test_index_page_embeds_the_control_plane_configuration(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_MODE="global", RAFTMESH_API_SERVER_BASE_PATH="/mesh-api/")
     for path in ("/gui", "/gui/", "/gui/meshes/default"):
         page = await api.get("/mesh-api" + path)
@@ -38,20 +38,22 @@ async def test_a_browser_is_led_to_the_page_and_to_the_description_of_the_api(ma
     assert (await api.get("/cp/openapi.json", headers=browser)).status == 401
 
 
-async def test_a_setting_cannot_end_the_element_that_holds_it(make_api: ApiFactory) -> None:
+async def test_settings_cannot_inject_html_into_the_index_page(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_API_SERVER_ROOT_URL="https://mesh.example/</script><b>")
     page = (await api.get("/gui")).text
     assert page.count("</script>") == 2 and "<b>" not in page
 
 
-async def test_a_page_that_is_off_says_how_to_have_it(make_api: ApiFactory) -> None:
+async def test_disabled_gui_names_the_setting_that_enables_it(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_API_SERVER_GUI_ENABLED="false")
     page = await api.get("/gui")
     assert page.status == 200 and "KUMA_API_SERVER_GUI_ENABLED=true" in page.text
     assert (await api.get("/")).json["gui"] == ""
 
 
-async def test_a_stranger_gets_the_files_that_the_page_names_and_no_others(make_api: ApiFactory) -> None:
+async def test_an_anonymous_client_gets_only_the_assets_that_the_index_page_references(
+    make_api: ApiFactory,
+) -> None:
     api, stranger = await make_api(), {"X-Forwarded-For": "10.0.0.9"}
     for path in ("/gui", "/gui/", "/gui/meshes/default"):
         page = await api.get(path, headers=stranger)

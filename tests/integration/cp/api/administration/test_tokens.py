@@ -25,7 +25,7 @@ SECRET = {"type": "Secret", "mesh": "default", "name": "s", "data": "dGVzdAo="}
 REMOTE = {"X-Forwarded-For": "10.0.0.1"}  # somebody is behind the proxy on this machine
 
 
-async def test_issued_over_http(make_api: ApiFactory) -> None:
+async def test_api_issues_valid_tokens(make_api: ApiFactory) -> None:
     api = await make_api(**ISSUER)
     created = await api.mesh()
     assert created.index <= api.worker.live.index
@@ -71,7 +71,9 @@ async def test_issued_over_http(make_api: ApiFactory) -> None:
         ("user", {"name": 5, "groups": {}, "validFor": "0s"}, ["name", "groups", "name", "validFor"]),
     ],
 )
-async def test_requests_that_are_none(make_api: ApiFactory, path: str, body: Any, faults: list[str]) -> None:
+async def test_invalid_token_requests_return_400_with_the_fields(
+    make_api: ApiFactory, path: str, body: Any, faults: list[str]
+) -> None:
     api = await make_api(**ISSUER)
     answer = await api.call("POST", f"/tokens/{path}", body)
     assert (answer.status, answer.json["title"]) == (400, "Invalid request")

@@ -22,7 +22,7 @@ async def explained(api: Api, **params: str) -> Any:
     return answer.json
 
 
-async def test_a_value_names_its_policy_rule_writer_and_moment(api: Api) -> None:
+async def test_explanation_names_the_policy_rule_author_and_commit_of_a_value(api: Api) -> None:
     await with_web(api)
     index = await put_timeout(api, "slow", "7s", reason="the database is slow")
     await put_timeout(api, "unrelated", "9s", targetRef={"kind": "Dataplane", "labels": {"app": "db"}})
@@ -41,7 +41,7 @@ async def test_a_value_names_its_policy_rule_writer_and_moment(api: Api) -> None
     }.items()
 
 
-async def test_the_past_is_explained_from_the_past(api: Api) -> None:
+async def test_explanation_at_a_past_index_uses_the_state_at_that_index(api: Api) -> None:
     await with_web(api)
     before = await put_timeout(api, "slow", "7s")
     await put_timeout(api, "slow", "8s")
@@ -51,7 +51,7 @@ async def test_the_past_is_explained_from_the_past(api: Api) -> None:
     assert past["since"] == past["since"] | {"index": before, "exact": True}
 
 
-async def test_a_deletion_can_be_why(api: Api) -> None:
+async def test_a_policy_deletion_is_reported_as_the_cause_of_a_value(api: Api) -> None:
     await with_web(api)
     await put_timeout(api, "slow", "7s")
     gone = await api.delete("/meshes/default/meshtimeouts/slow")
@@ -61,7 +61,7 @@ async def test_a_deletion_can_be_why(api: Api) -> None:
     assert found["since"]["events"][0]["op"] == "delete"
 
 
-async def test_without_a_resource_the_whole_proxy_is_told(api: Api) -> None:
+async def test_without_a_resource_parameter_the_whole_proxy_is_explained(api: Api) -> None:
     await with_web(api)
     await put_timeout(api, "slow", "7s")
     await put_timeout(api, "unrelated", "9s", targetRef={"kind": "Dataplane", "labels": {"app": "db"}})
@@ -71,7 +71,7 @@ async def test_without_a_resource_the_whole_proxy_is_told(api: Api) -> None:
     assert [each["name"] for each in found["passedOver"]] == ["unrelated"]
 
 
-async def test_a_name_alone_is_enough_when_it_is_the_only_one(api: Api) -> None:
+async def test_a_unique_resource_name_needs_no_type(api: Api) -> None:
     await with_web(api)
     found = (await api.get(PATH, params={"resource": LISTENER})).json
     assert found["type"].endswith(".Listener")
@@ -87,7 +87,7 @@ async def test_a_name_alone_is_enough_when_it_is_the_only_one(api: Api) -> None:
         ("x", "Cluster"),
     ],
 )
-async def test_of_a_cluster_and_its_endpoints_that_is_meant_which_has_the_path(
+async def test_field_path_disambiguates_a_cluster_from_its_load_assignment(
     api: Api, path: str, kind: str
 ) -> None:
     await with_web(api)
@@ -116,14 +116,16 @@ async def test_of_a_cluster_and_its_endpoints_that_is_meant_which_has_the_path(
         ({"shadow": "perhaps"}, 400, "perhaps"),
     ],
 )
-async def test_what_cannot_be_answered(api: Api, params: dict[str, str], status: int, named: str) -> None:
+async def test_invalid_queries_return_an_error_that_names_the_cause(
+    api: Api, params: dict[str, str], status: int, named: str
+) -> None:
     await with_web(api)
     answer = await api.get(PATH, params=params)
     assert answer.status == status, answer.text
     assert named in answer.text
 
 
-async def test_more_questions_than_can_wait_are_sent_away() -> None:
+async def test_a_full_explanation_queue_returns_503() -> None:
     queue, release = Queue(), asyncio.Event()
 
     async def ask() -> None:
@@ -140,7 +142,7 @@ async def test_more_questions_than_can_wait_are_sent_away() -> None:
     await ask()
 
 
-async def test_a_name_that_is_nearly_right(api: Api) -> None:
+async def test_a_misspelled_resource_name_gets_a_suggestion(api: Api) -> None:
     await with_web(api)
     answer = await api.get(f"{PATH}?resource=localhost:8008")
     assert answer.status == 404

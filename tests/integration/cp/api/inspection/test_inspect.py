@@ -52,7 +52,7 @@ async def test_the_past_is_inspected_like_the_present(api: Api) -> None:
     assert len((await api.get(f"{path}?at={index - 1}")).json["rules"]) == 1
 
 
-async def test_the_older_paths(api: Api) -> None:
+async def test_legacy_inspect_endpoints_are_served(api: Api) -> None:
     await filled(api)
     attached = (await api.get(f"{BASE}/meshtimeouts/slow/dataplanes")).json
     assert [item["dataplane"]["name"] for item in attached["items"]] == ["db-1", "web-1"]
@@ -100,7 +100,9 @@ async def test_proxies_of_a_service(api: Api) -> None:
         (f"{BASE}/meshservices/web/_dataplanes?filter[labels.a][eq]=b", 400, "Could not retrieve resources"),
     ],
 )
-async def test_what_is_not_there(api: Api, path: str, status: int, title: str) -> None:
+async def test_inspecting_a_missing_resource_returns_an_error(
+    api: Api, path: str, status: int, title: str
+) -> None:
     await filled(api, **EXCLUSIVE)
     answer = await api.get(path)
     assert (answer.status, answer.json["title"]) == (status, title), answer.text
@@ -114,7 +116,7 @@ async def test_a_mesh_without_services_has_no_layout(api: Api) -> None:
         assert f"can't use {suffix} endpoint" in answer.json["detail"]
 
 
-async def test_a_template_that_cannot_be_rendered_is_told(api: Api) -> None:
+async def test_an_unrenderable_hostname_template_returns_500_with_the_cause(api: Api) -> None:
     await filled(api)
     selector = {"meshService": {"matchLabels": {}}}
     spec = {"template": '{{ label "team" }}.local', "selector": selector}

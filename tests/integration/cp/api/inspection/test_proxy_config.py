@@ -40,7 +40,7 @@ async def put_timeout(api: Api, **labels: str) -> int:
     return answer.index
 
 
-async def test_a_policy_on_trial_only_shows_in_the_shadow(api: Api) -> None:
+async def test_a_shadow_policy_appears_only_in_the_shadow_configuration(api: Api) -> None:
     await with_proxy(api)
     await put_timeout(api, **{"kuma.io/effect": "shadow"})
     answer = await api.get(PATH)
@@ -70,7 +70,7 @@ async def test_the_configuration_of_the_past(api: Api) -> None:
         ("/meshes/default/dataplanes/nope/_config", 404),
     ],
 )
-async def test_what_cannot_be_answered(api: Api, path: str, status: int) -> None:
+async def test_invalid_requests_return_an_error_status(api: Api, path: str, status: int) -> None:
     await with_proxy(api)
     assert (await api.get(path)).status == status
 

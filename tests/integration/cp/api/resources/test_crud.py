@@ -47,14 +47,14 @@ async def test_a_dataplane_gets_the_zone_of_the_control_plane(api: Api) -> None:
     assert stored["networking"]["inbound"][0]["tags"] == {"kuma.io/service": "web", "kuma.io/zone": "default"}
 
 
-async def test_times_are_the_logs(api: Api) -> None:
+async def test_a_new_resource_has_equal_creation_and_modification_times(api: Api) -> None:
     await api.mesh()
     await api.put(T1, TIMEOUT)
     first = (await api.get(T1)).json
     assert first["creationTime"] == first["modificationTime"] != "0001-01-01T00:00:00Z"
 
 
-async def test_yaml_is_taken_too(api: Api) -> None:
+async def test_a_yaml_body_is_accepted(api: Api) -> None:
     answer = await api.put(
         "/meshes/m1", "type: Mesh\nname: m1\n", headers={"Content-Type": "application/yaml"}
     )
@@ -124,7 +124,7 @@ async def test_as_a_kubernetes_manifest(api: Api) -> None:
     assert (await api.get(T1 + "?format=xml")).json["invalid_parameters"][0]["field"] == "format"
 
 
-async def test_found_by_kri(api: Api) -> None:
+async def test_a_resource_can_be_read_by_its_kri(api: Api) -> None:
     await api.mesh()
     await api.put(T1, TIMEOUT)
     assert (await api.get("/_kri/kri_mt_default_default__t1_")).json["name"] == "t1"
@@ -165,7 +165,7 @@ async def test_a_wrong_write_is_refused(
     assert api.worker.live.index == answer.index
 
 
-async def test_all_faults_of_a_document_at_once(api: Api) -> None:
+async def test_all_validation_errors_are_returned_together(api: Api) -> None:
     await api.mesh()
     body = dataplane()
     body["networking"]["inbound"] = [{"port": "y", "tags": {"kuma.io/service": 5}}, {"port": "x"}]
@@ -222,7 +222,7 @@ async def test_hostile_bodies(api: Api, body: bytes, content_type: str, status: 
     assert api.worker.live.index == 0
 
 
-async def test_labels_that_never_change(api: Api) -> None:
+async def test_changing_an_immutable_label_is_rejected(api: Api) -> None:
     await api.mesh()
     path = "/meshes/default/dataplanes/dp-1"
     assert (await api.put(path, dataplane(**{"kuma.io/display-name": "a"}))).status == 201
@@ -237,7 +237,7 @@ async def test_labels_that_never_change(api: Api) -> None:
     ]
 
 
-async def test_a_workload_label_that_is_none(api: Api) -> None:
+async def test_an_invalid_workload_label_is_rejected(api: Api) -> None:
     await api.mesh()
     refused = await api.put(
         "/meshes/default/dataplanes/dp-1", dataplane(**{"kuma.io/workload": "MyWorkload"})
@@ -248,7 +248,7 @@ async def test_a_workload_label_that_is_none(api: Api) -> None:
     )
 
 
-async def test_kinds_that_belong_to_the_other_side(make_api: ApiFactory) -> None:
+async def test_a_federated_zone_rejects_writes_of_global_only_kinds(make_api: ApiFactory) -> None:
     api = await make_api(
         RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpcs://global:5685", RAFTMESH_MULTIZONE_ZONE_NAME="east"
     )

@@ -20,7 +20,7 @@ async def with_proxies(api: Api) -> None:
         assert (await api.put(f"/meshes/default/dataplanes/{document['name']}", document)).status == 201
 
 
-async def test_fields_proxies_and_resources_and_nothing_is_written(api: Api) -> None:
+async def test_dry_run_reports_changed_fields_and_affected_proxies_without_writing(api: Api) -> None:
     await with_proxies(api)
     written = await api.put(T1, timeout(7))
     told = (await api.call("POST", DRY, [timeout(8)])).json
@@ -51,7 +51,7 @@ async def test_fields_proxies_and_resources_and_nothing_is_written(api: Api) -> 
     assert kept.json["spec"] == timeout(7)["spec"]
 
 
-async def test_what_it_told_is_what_happens(api: Api) -> None:
+async def test_dry_run_reports_no_change_after_the_transaction_is_applied(api: Api) -> None:
     await with_proxies(api)
     told = (await api.call("POST", DRY, [timeout(7)])).json
     assert [each["name"] for each in told["proxies"]] == ["web"]
@@ -60,14 +60,14 @@ async def test_what_it_told_is_what_happens(api: Api) -> None:
     assert (again["results"][0]["outcome"], again["proxies"]) == ("unchanged", [])
 
 
-async def test_the_record_of_new_proxies_with_identities_is_not_listed(api: Api) -> None:
+async def test_dry_run_omits_the_internal_identity_record_of_a_new_proxy(api: Api) -> None:
     await api.mesh()
     assert (await api.call("POST", "/transactions", [identity()])).status == 200
     told = (await api.call("POST", DRY, [sidecar("web")])).json["results"]
     assert [each["type"] for each in told] == ["Dataplane"]
 
 
-async def test_what_follows_is_told_too(api: Api) -> None:
+async def test_dry_run_lists_implied_creations_and_cascading_deletions(api: Api) -> None:
     await api.mesh()
     told = (await api.call("POST", DRY, [{"type": "Mesh", "name": "new"}])).json["results"]
     assert told[0]["name"] == "new"
@@ -84,7 +84,7 @@ async def test_what_follows_is_told_too(api: Api) -> None:
     ]
 
 
-async def test_what_would_be_refused_is_refused(open_api: Api) -> None:
+async def test_dry_run_returns_the_same_errors_as_a_real_write(open_api: Api) -> None:
     api = open_api
     await api.mesh()
     bad = TIMEOUT | {"spec": {"targetRef": {"kind": "Nothing"}}}
@@ -98,12 +98,12 @@ async def test_what_would_be_refused_is_refused(open_api: Api) -> None:
 
 
 @pytest.mark.parametrize("query", ["dryRun=perhaps", "dryRun=true&proxies=few"])
-async def test_questions_that_are_none(api: Api, query: str) -> None:
+async def test_invalid_query_parameters_return_400(api: Api, query: str) -> None:
     await api.mesh()
     assert (await api.call("POST", f"/transactions?{query}", [dataplane()])).status == 400
 
 
-async def test_without_proxies_and_on_global(api: Api, make_api: ApiFactory) -> None:
+async def test_affected_proxies_are_omitted_on_request_and_on_global(api: Api, make_api: ApiFactory) -> None:
     await api.mesh()
     assert "proxies" not in (await api.call("POST", f"{DRY}&proxies=false", [TIMEOUT])).json
     above = await make_api(KUMA_MODE="global")

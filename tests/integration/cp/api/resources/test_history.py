@@ -46,17 +46,17 @@ async def timed(make_api: ApiFactory, clock: Clock) -> Api:
         ("2024-01-01T00:00:00Z", "3s"),
     ],
 )
-async def test_as_it_was_at_a_time(timed: Api, at: str, found: str) -> None:
+async def test_read_at_a_timestamp_returns_the_version_current_then(timed: Api, at: str, found: str) -> None:
     answer = await timed.get(f"{T1}?at={at}")
     assert answer.status == 200, answer.text
     assert seconds_of(answer.json) == found
 
 
-async def test_before_everything_there_was_nothing(timed: Api) -> None:
+async def test_list_before_the_first_commit_is_empty(timed: Api) -> None:
     assert (await timed.get("/meshes?at=2001-01-01T00:00:00Z")).json["total"] == 0
 
 
-async def test_a_clock_that_goes_back_does_not_turn_the_order(timed: Api, clock: Clock) -> None:
+async def test_a_backward_clock_jump_does_not_reorder_the_history(timed: Api, clock: Clock) -> None:
     clock.now_ms = NOON + 5_000
     await timed.put(T1, timeout(4))
     assert seconds_of((await timed.get(f"{T1}?at=2023-11-14T22:13:25Z")).json) == "1s"
@@ -73,21 +73,21 @@ async def test_a_clock_that_goes_back_does_not_turn_the_order(timed: Api, clock:
         ("", "'' is neither"),
     ],
 )
-async def test_times_that_are_none(timed: Api, at: str, reason: str) -> None:
+async def test_an_invalid_at_parameter_returns_400(timed: Api, at: str, reason: str) -> None:
     answer = await timed.get(f"/meshes?at={at}")
     assert answer.status == 400
     assert answer.json["invalid_parameters"][0]["field"] == "at"
     assert answer.json["invalid_parameters"][0]["reason"].startswith(reason)
 
 
-async def test_a_worker_that_restarts_knows_the_past(timed: Api, make_api: ApiFactory) -> None:
+async def test_a_restarted_worker_serves_the_same_history(timed: Api, make_api: ApiFactory) -> None:
     later = await make_api(timed.store)
     assert seconds_of((await later.get(f"{T1}?at=2023-11-14T22:13:30Z")).json) == "2s"
     told, known = [(await api.get("/history?format=jsonl")).text for api in (later, timed)]
     assert told == known
 
 
-async def test_a_time_before_what_is_kept_is_gone(timed: Api, make_api: ApiFactory) -> None:
+async def test_read_of_a_compacted_time_or_index_returns_410(timed: Api, make_api: ApiFactory) -> None:
     timed.store.events.compact(3)
     later = await make_api(timed.store)
     for what in ("at=2023-11-14T22:13:29Z", "at=1"):
@@ -111,13 +111,13 @@ async def test_a_time_before_what_is_kept_is_gone(timed: Api, make_api: ApiFacto
         "/history",
     ],
 )
-async def test_every_read_takes_a_time(timed: Api, path: str) -> None:
+async def test_every_read_endpoint_accepts_the_at_parameter(timed: Api, path: str) -> None:
     answer = await timed.get(f"{path}?at=2023-11-14T22:13:30Z")
     assert answer.index == 3, answer.text
     assert (await timed.get(f"{path}?at=then")).status == 400
 
 
-async def test_a_watch_begins_in_the_past_by_since_alone(timed: Api) -> None:
+async def test_watch_accepts_since_but_rejects_at(timed: Api) -> None:
     assert (await timed.get("/meshes?watch=true&at=1")).status == 400
     async with watching(timed, f"{T1}?watch=true&since=2023-11-14T22:13:20Z") as stream:
         assert seconds_of((await stream.next())[2]["events"][0]["resource"]) == "2s"
@@ -126,7 +126,7 @@ async def test_a_watch_begins_in_the_past_by_since_alone(timed: Api) -> None:
 # --- the audit log ------------------------------------------------------------------------
 
 
-async def test_what_changed_is_told_by_field(timed: Api) -> None:
+async def test_history_includes_field_level_changes(timed: Api) -> None:
     await timed.delete(T1)
     items = (await timed.get("/history?include=changes&name=t1")).json["items"]
     field = "spec.to[0].default.connectionTimeout"
@@ -135,7 +135,7 @@ async def test_what_changed_is_told_by_field(timed: Api) -> None:
     assert {change["op"] for change in items[3]["changes"]} == {"add"}
 
 
-async def test_secrets_change_unseen(open_api: Api) -> None:
+async def test_history_redacts_secret_data(open_api: Api) -> None:
     api = open_api
     await api.mesh()
     path, secret = "/meshes/default/secrets/s", {"type": "Secret", "mesh": "default", "name": "s"}
@@ -189,7 +189,7 @@ async def test_a_mesh_has_a_history_and_a_watch_of_its_own(timed: Api) -> None:
 
 
 @pytest.mark.parametrize("query", ["format=xml", "include=everything", "type=Nothing", "since=x"])
-async def test_questions_that_are_none(timed: Api, query: str) -> None:
+async def test_invalid_history_queries_return_400(timed: Api, query: str) -> None:
     assert (await timed.get(f"/history?{query}")).status == 400
 
 

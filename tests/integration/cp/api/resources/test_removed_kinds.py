@@ -13,7 +13,7 @@ __all__ = ["cli"]
 
 
 @pytest.mark.parametrize("kind", REMOVED.values(), ids=REMOVED)
-async def test_the_replacement_is_named(api: Api, cli: Cli, kind: RemovedKind) -> None:
+async def test_error_for_a_removed_kind_names_its_replacement(api: Api, cli: Cli, kind: RemovedKind) -> None:
     await api.mesh()
     assert kind.instead.split()[0] in KINDS
     path = f"/meshes/default/{kind.path}"
@@ -28,7 +28,7 @@ async def test_the_replacement_is_named(api: Api, cli: Cli, kind: RemovedKind) -
         assert kind.instead in (await cli(*command, api=api)).err
 
 
-async def test_in_a_transaction(api: Api) -> None:
+async def test_a_transaction_with_a_removed_kind_is_rejected_with_the_replacement(api: Api) -> None:
     await api.mesh()
     answer = await api.call("POST", "/transactions", [{"type": "Retry", "mesh": "default", "name": "x"}])
     assert (answer.status, "MeshRetry" in answer.json["detail"]) == (400, True)

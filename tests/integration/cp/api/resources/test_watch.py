@@ -41,7 +41,7 @@ async def test_resuming_after_an_index_misses_and_repeats_nothing(api: Api) -> N
         assert (await stream.next())[1] == indexes[3]
 
 
-async def test_one_resource_only(api: Api) -> None:
+async def test_watch_of_one_resource_omits_events_of_others(api: Api) -> None:
     await api.mesh()
     start = api.worker.live.index
     async with watching(api, f"{T1}?watch=true&since={start}") as stream:
@@ -73,7 +73,7 @@ async def test_a_transaction_is_one_message(api: Api) -> None:
 
 
 @pytest.mark.parametrize("query", ["watch=maybe", "watch=true&since=x"])
-async def test_watches_that_are_none(api: Api, query: str) -> None:
+async def test_invalid_watch_parameters_return_400(api: Api, query: str) -> None:
     assert (await api.get(f"/meshes?{query}")).status == 400
 
 
@@ -126,7 +126,7 @@ async def test_a_page_of_the_history_counts_all_pages(api: Api) -> None:
 
 
 @pytest.mark.parametrize("path", ["/secrets", "/meshes/default/secrets", "/meshes/default/secrets/s"])
-async def test_a_watch_does_not_tell_what_secrets_hold(api: Api, path: str) -> None:
+async def test_watch_redacts_secret_data(api: Api, path: str) -> None:
     """GET does, to those who may read them; a stream is kept and passed on."""
     await api.mesh()
     secret = {"type": "Secret", "mesh": "default", "name": "s", "data": "dGVzdAo="}
@@ -140,7 +140,9 @@ async def test_a_watch_does_not_tell_what_secrets_hold(api: Api, path: str) -> N
     assert (await api.get("/meshes/default/secrets/s")).json["data"] == "b3RoZXI="
 
 
-async def test_everything_that_happens(open_api: Api) -> None:
+async def test_history_watch_streams_all_kinds_but_hides_secrets_from_anonymous_clients(
+    open_api: Api,
+) -> None:
     api = open_api
     await api.mesh()
     secret = {"type": "Secret", "mesh": "default", "name": "s", "data": "dGVzdAo="}

@@ -24,7 +24,7 @@ async def both_secrets(api: Api) -> None:
     await eventually(there, "the authority of the mesh")
 
 
-async def test_mtls_brings_an_authority(api: Api) -> None:
+async def test_enabling_mtls_creates_a_ca(api: Api) -> None:
     assert (await api.put("/meshes/default", MESH)).status == 201
     await both_secrets(api)
     view = api.worker.live.view
@@ -34,7 +34,7 @@ async def test_mtls_brings_an_authority(api: Api) -> None:
     assert Ca(found.pair).certificate.public_key().key_size == 2048  # type: ignore[union-attr]
 
 
-async def test_it_stays_when_mtls_is_switched_off_and_on(api: Api) -> None:
+async def test_ca_is_kept_when_mtls_is_disabled_and_enabled_again(api: Api) -> None:
     await api.put("/meshes/default", MESH)
     await both_secrets(api)
     before = backend_of(api.worker.live.view, "default", str.encode)
@@ -43,13 +43,13 @@ async def test_it_stays_when_mtls_is_switched_off_and_on(api: Api) -> None:
     assert backend_of(api.worker.live.view, "default", str.encode) == before
 
 
-async def test_it_cannot_be_deleted_while_it_is_used(api: Api) -> None:
+async def test_a_ca_secret_in_use_cannot_be_deleted(api: Api) -> None:
     await api.put("/meshes/default", MESH)
     await both_secrets(api)
     assert (await api.delete(f"/meshes/default/secrets/{SECRETS[0]}")).status == 400
 
 
-async def test_half_an_authority_is_not_overwritten(api: Api) -> None:
+async def test_a_ca_with_only_one_of_its_two_secrets_is_not_overwritten(api: Api) -> None:
     await api.mesh()
     half = {"type": "Secret", "mesh": "default", "name": SECRETS[0], "data": "AAAA"}
     assert (await api.put(f"/meshes/default/secrets/{SECRETS[0]}", half)).status == 201
@@ -70,7 +70,7 @@ async def test_half_an_authority_is_not_overwritten(api: Api) -> None:
     assert view.get("Secret", "default", SECRETS[1]) is None
 
 
-async def test_the_first_proxy_brings_the_admin_authority(api: Api) -> None:
+async def test_the_first_proxy_triggers_creation_of_the_envoy_admin_ca(api: Api) -> None:
     await api.mesh()
     networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "a"}}]}
     body = {"type": "Dataplane", "mesh": "default", "name": "a", "networking": networking}

@@ -50,14 +50,16 @@ def test_files_below_the_folder_are_read(folder: Path) -> None:
         ("gone", "No such file"),
     ],
 )
-def test_nothing_else_is(folder: Path, name: str, reason: str) -> None:
+def test_only_regular_files_in_the_data_source_directory_are_readable(
+    folder: Path, name: str, reason: str
+) -> None:
     with pytest.raises(Unreadable, match=reason):
         read_beneath(str(folder), name)
     with pytest.raises(Unreadable, match=r"general\.dataSourceDir is not set"):
         read_beneath("", name)
 
 
-async def test_what_was_read_is_there_the_next_time(folder: Path) -> None:
+async def test_a_file_is_read_in_the_background_and_then_cached(folder: Path) -> None:
     changed = asyncio.Event()
     files = SourceFiles(str(folder), changed.set)
     with pytest.raises(NotReadYet):

@@ -28,7 +28,7 @@ def authority(pair: Pair) -> Ca:
     return Ca(pair)
 
 
-def test_an_authority_signs_certificates_and_nothing_else(pair: Pair) -> None:
+def test_ca_certificate_is_self_signed_and_limited_to_certificate_signing(pair: Pair) -> None:
     found = x509.load_pem_x509_certificate(pair.certificate)
     constraints = found.extensions.get_extension_for_class(x509.BasicConstraints).value
     assert (constraints.ca, constraints.path_length) == (True, 0)
@@ -39,7 +39,7 @@ def test_an_authority_signs_certificates_and_nothing_else(pair: Pair) -> None:
     found.verify_directly_issued_by(found)
 
 
-def test_a_leaf_has_its_names_its_time_and_its_issuer(authority: Ca) -> None:
+def test_leaf_certificate_has_the_requested_sans_validity_and_issuer(authority: Ca) -> None:
     uris = ["spiffe://default/web", "kuma://team/a"]
     leaf = authority.issue(NOW_S, DAY_S, uris=uris)
     found = x509.load_pem_x509_certificate(leaf.pair.certificate)
@@ -84,7 +84,7 @@ def test_openssl_takes_the_chain(authority: Ca, tmp_path: Path) -> None:
     context.load_verify_locations(cadata=authority.roots.decode())
 
 
-def test_what_is_no_authority(pair: Pair, authority: Ca) -> None:
+def test_an_invalid_ca_pair_is_rejected_with_the_reason(pair: Pair, authority: Ca) -> None:
     leaf = authority.issue(NOW_S, DAY_S, dns="x").pair
     for wrong, reason in (
         (Pair(b"", pair.key), "PEM"),

@@ -83,7 +83,7 @@ def request_of(seen: Seen) -> dict[str, Any]:
 @pytest.mark.slow
 @needs_vault
 @pytest.mark.process
-async def test_with_a_real_vault(tmp_path: Path) -> None:
+async def test_client_works_against_a_real_vault(tmp_path: Path) -> None:
     exchanges: list[dict[str, Any]] = []
 
     async def relay(seen: Seen) -> web.Response:
@@ -125,7 +125,7 @@ async def test_the_roots_are_those_of_the_role(tmp_path: Path) -> None:
     verify_chain(signed, KEY, URIS, roots, time.time())
 
 
-async def test_with_its_recording(tmp_path: Path) -> None:
+async def test_client_requests_match_the_recorded_vault_exchange(tmp_path: Path) -> None:
     recording = json.loads(RECORDING.read_text())
 
     async def replay(seen: Seen) -> web.Response:
@@ -148,7 +148,9 @@ async def test_with_its_recording(tmp_path: Path) -> None:
     ],
     ids=["redirect", "html", "empty", "long", "echo"],
 )
-async def test_another_server_at_its_address(tmp_path: Path, status: int, text: str, message: str) -> None:
+async def test_unexpected_server_responses_raise_external_error(
+    tmp_path: Path, status: int, text: str, message: str
+) -> None:
     async def answer(seen: Seen) -> web.Response:
         return web.Response(status=status, text=text, headers={"Location": "/elsewhere"})
 

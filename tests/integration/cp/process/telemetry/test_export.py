@@ -110,14 +110,14 @@ async def assert_a_write_is_reported(api: Api, backend: Backend) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["grpc", "http/protobuf"])
-async def test_by_settings(
+async def test_otlp_export_is_enabled_by_settings(
     backend: Backend, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch, protocol: str
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
     await assert_a_write_is_reported(await make_api(**exporting_to(backend.urls[protocol])), backend)
 
 
-async def test_by_the_variables_of_kuma(
+async def test_otlp_export_is_enabled_by_kuma_environment_variables(
     backend: Backend, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", backend.urls["grpc"])

@@ -118,7 +118,7 @@ def proxy(name: str = "web", refuses: str = "") -> FakeEnvoy:
     return FakeEnvoy(f"default.{name}", node(name).metadata, judge=judge)
 
 
-async def test_counters_are_kumas(rig: Rig) -> None:
+async def test_insight_has_xds_counters_in_kuma_format(rig: Rig) -> None:
     rig.source.put(cluster("a"), endpoints("a", 80))
     client = rig.connect(proxy())
     await rig.until(lambda: any(c.stream.status.of(ENDPOINT).acked for c in rig.connections))
@@ -133,7 +133,7 @@ async def test_counters_are_kumas(rig: Rig) -> None:
     await client.close()
 
 
-async def test_a_refusal_names_the_resource_and_the_reason_and_goes_when_it_is_good(rig: Rig) -> None:
+async def test_a_nack_is_reported_with_resource_and_reason_until_it_is_fixed(rig: Rig) -> None:
     rig.source.put(cluster("good"), cluster("bad"))
     judged_bad = {"bad"}
     envoy = FakeEnvoy(
@@ -160,7 +160,7 @@ async def test_a_refusal_names_the_resource_and_the_reason_and_goes_when_it_is_g
     await client.close()
 
 
-async def test_what_is_refused_is_not_sent_again_until_it_changes(rig: Rig) -> None:
+async def test_a_rejected_resource_is_not_resent_until_it_changes(rig: Rig) -> None:
     rig.source.put(cluster("bad"))
     envoy = proxy(refuses="bad")
     client = rig.connect(envoy)
@@ -183,7 +183,7 @@ async def test_the_last_status_is_written_when_the_stream_ends(rig: Rig) -> None
     assert rig.status()["cds"]["responsesAcknowledged"] == "1"
 
 
-async def test_many_proxies_are_one_commit_and_nothing_new_is_none(rig: Rig) -> None:
+async def test_status_flush_is_one_commit_and_writes_nothing_if_unchanged(rig: Rig) -> None:
     rig.source.put(cluster("a"))
     names = [f"p{number}" for number in range(20)]
     clients = [rig.connect(proxy(name)) for name in names]
@@ -224,7 +224,7 @@ async def test_a_refusal_does_not_wait_for_the_interval(rig: Rig) -> None:
     await client.close()
 
 
-async def test_the_certificate_of_a_proxy_is_told_until_its_mesh_has_none(rig: Rig) -> None:
+async def test_insight_reports_the_certificate_until_mtls_is_disabled(rig: Rig) -> None:
     async def mesh(**settings: Any) -> None:
         document = {"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"], **settings}
         await rig.resources.write([PutOp(document)], Origin())
@@ -258,7 +258,7 @@ async def test_the_certificate_of_a_proxy_is_told_until_its_mesh_has_none(rig: R
     await client.close()
 
 
-async def test_who_is_cancelled_as_something_urgent_comes_does_not_go_on(rig: Rig) -> None:
+async def test_reporter_cancellation_is_not_lost_to_a_concurrent_urgent_report(rig: Rig) -> None:
     """A task that lost its cancellation here kept a worker from stopping."""
     reporting = asyncio.create_task(rig.reporter.run())
     await asyncio.sleep(0)

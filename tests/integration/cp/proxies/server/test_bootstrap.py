@@ -114,7 +114,7 @@ async def test_json_carries_the_yaml_and_the_settings_of_the_runner(settings: Se
     assert yaml.safe_load(base64.b64decode(answer["bootstrap"])) == await config(settings)
 
 
-async def test_versions_are_told_as_they_came(settings: Settings) -> None:
+async def test_reported_versions_are_copied_to_the_node_metadata(settings: Settings) -> None:
     version = {
         "kumaDp": {"version": "2.14.3"},
         "envoy": {"version": "1.36.0"},
@@ -189,7 +189,7 @@ async def test_a_runner_without_a_list_gets_the_one_it_reached(settings: Setting
     assert endpoints(await config(settings)) == [("localhost", 5678)]
 
 
-async def test_an_address_that_is_none_is_named(settings: Settings) -> None:
+async def test_an_invalid_control_plane_address_returns_422(settings: Settings) -> None:
     status, text = await ask(settings, cpAddresses=["https://:5678"])
     assert status == 422
     assert text.startswith("cpAddresses: 'https://:5678'")

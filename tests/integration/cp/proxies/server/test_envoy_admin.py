@@ -71,7 +71,7 @@ async def with_proxy(api: Api, port: int) -> None:
         ("clusters?format=text", "/clusters"),
     ],
 )
-async def test_what_envoy_is_asked(api: Api, path: str, asked: str) -> None:
+async def test_inspection_endpoints_map_to_envoy_admin_paths(api: Api, path: str, asked: str) -> None:
     async with Envoy() as envoy:
         await with_proxy(api, envoy.port)
         answer = await api.get(f"{PATH}/{path}")
@@ -91,7 +91,9 @@ async def test_what_envoy_is_asked(api: Api, path: str, asked: str) -> None:
         ("/zoneegresses/nope/clusters", 404),
     ],
 )
-async def test_what_cannot_be_answered(api: Api, path: str, status: int) -> None:
+async def test_invalid_requests_and_an_unreachable_envoy_return_an_error_status(
+    api: Api, path: str, status: int
+) -> None:
     async with Envoy() as envoy:
         port = envoy.port
     await with_proxy(api, port)  # nobody listens there any more
@@ -99,7 +101,7 @@ async def test_what_cannot_be_answered(api: Api, path: str, status: int) -> None
     assert answer.status == status, answer.text
 
 
-async def test_who_may_not_look_is_told_so(make_api: ApiFactory) -> None:
+async def test_viewing_stats_without_permission_returns_403(make_api: ApiFactory) -> None:
     api = await make_api(
         RAFTMESH_ACCESS_STATIC_VIEW_STATS_USERS="nobody", RAFTMESH_ACCESS_STATIC_VIEW_STATS_GROUPS="none"
     )
@@ -108,7 +110,7 @@ async def test_who_may_not_look_is_told_so(make_api: ApiFactory) -> None:
     assert (await api.get(f"{PATH}/clusters")).status == 502
 
 
-async def test_who_may_look_at_a_proxy_does_not_get_its_token(api: Api) -> None:
+async def test_config_dump_redacts_the_proxy_token(api: Api) -> None:
     async with Envoy(web.Response(body=DUMP, content_type="application/json")) as envoy:
         await with_proxy(api, envoy.port)
         answer = await api.get(f"{PATH}/xds")
@@ -119,7 +121,7 @@ async def test_who_may_look_at_a_proxy_does_not_get_its_token(api: Api) -> None:
     assert "secret" not in answer.text
 
 
-async def test_a_proxy_is_not_trusted_with_pages_and_other_ways(api: Api) -> None:
+async def test_html_from_a_proxy_is_served_as_plain_text(api: Api) -> None:
     """Or whoever runs one had a script of his on the administrator's screen, and the control plane's eyes."""
     async with Envoy(web.Response(text="<script>", content_type="text/html")) as envoy:
         await with_proxy(api, envoy.port)
@@ -138,7 +140,7 @@ ELSEWHERE = {"Location": "http://127.0.0.1:1/"}
         web.Response(status=302, headers=ELSEWHERE, text="secrets of another service"),
     ],
 )
-async def test_what_is_no_envoy_is_not_shown(api: Api, answer: web.Response) -> None:
+async def test_a_response_from_a_non_envoy_server_returns_502(api: Api, answer: web.Response) -> None:
     """A proxy may have reported the port of another service on the machine of the replica."""
     async with Envoy(answer) as other:
         await with_proxy(api, other.port)
@@ -147,7 +149,7 @@ async def test_what_is_no_envoy_is_not_shown(api: Api, answer: web.Response) -> 
     assert "secrets" not in shown.text
 
 
-async def test_an_endless_answer_ends(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_endless_admin_response_times_out(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever runs a proxy keeps no connection of a replica for ever, by a byte now and then."""
     monkeypatch.setattr(envoy_admin, "RESPONSE_TIMEOUT_S", 2.0)
 

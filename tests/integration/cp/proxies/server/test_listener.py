@@ -209,7 +209,7 @@ async def test_connections_count_before_they_speak_tls(certificate: Certificate)
         await asyncio.wait(ends)
 
 
-async def test_an_address_has_so_many_connections_and_others_are_served(certificate: Certificate) -> None:
+async def test_connection_limit_of_one_address_does_not_affect_others(certificate: Certificate) -> None:
     async with serving(certificate, mesh(), per_address=2) as rig, asyncio.timeout(60):
 
         async def connect(local: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -266,7 +266,7 @@ class Decrypted(asyncio.Transport):
 
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("data", [PREFACE[:3], PREFACE, b""])
-def test_the_timeout_of_the_first_bytes_meets_them(data: bytes, offset: float) -> None:
+def test_protocol_detection_racing_with_its_timeout_leaks_no_connection(data: bytes, offset: float) -> None:
     async def work() -> None:
         server = DpServer(
             AdsServer(mesh(), admit_all()), web.Application(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -90,7 +90,7 @@ def secrets_of(live: LiveView) -> dict[str, int]:
 
 @pytest.mark.parametrize("offset_s", MEETINGS)
 @pytest.mark.parametrize("event", ["a mesh comes", "a mesh is made anew", "a snapshot comes"])
-def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:
+def test_a_retry_racing_with_an_event_creates_each_secret_once(event: str, offset_s: float) -> None:
     async def scenario(store: MemoryStore, live: LiveView) -> None:
         await put(store, mesh("a"))
         store.refuse = Unavailable("no leader")
@@ -114,7 +114,7 @@ def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:
 
 
 @pytest.mark.parametrize("offset_s", MEETINGS)
-def test_the_look_at_everything_meets_a_new_mesh(offset_s: float) -> None:
+def test_a_resync_racing_with_a_new_mesh_creates_its_secret_once(offset_s: float) -> None:
     async def scenario(store: MemoryStore, live: LiveView) -> None:
         await asyncio.sleep(RESYNC_S + offset_s)
         await put(store, mesh("a"))
@@ -140,7 +140,7 @@ def test_a_mesh_made_anew_while_its_key_is_written_has_one_in_the_end(iterations
     provisioned(scenario)
 
 
-def test_what_another_replica_has_created_meanwhile_is_not_retried() -> None:
+def test_a_secret_created_by_another_replica_ends_the_retries() -> None:
     async def scenario(store: MemoryStore, live: LiveView) -> None:
         await put(store, mesh("a"))
         store.refuse = Unavailable("no leader")
@@ -180,7 +180,7 @@ async def test_meshes_get_keys_and_authorities_after_a_snapshot_came_from_the_le
     await has_secrets(api, "after", 2)
 
 
-async def test_what_no_leader_took_is_written_when_there_is_one(api: Api) -> None:
+async def test_secrets_are_created_once_a_leader_is_available(api: Api) -> None:
     await written_elsewhere(api, mesh("m", mtls=MTLS))
     refusal = api.store.refuse = Unavailable("no leader")
 

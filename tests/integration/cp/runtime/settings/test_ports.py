@@ -30,7 +30,7 @@ def test_two_settings_with_one_port() -> None:
         )
 
 
-def test_what_is_not_served_needs_no_port() -> None:
+def test_only_enabled_listeners_need_a_port() -> None:
     environ = {"RAFTMESH_MODE": "global", "RAFTMESH_API_SERVER_HTTPS_ENABLED": "false"}
     settings = {listener.setting for listener in listeners(load(None, environ).config)}
     assert settings == {"apiServer.http.port", "diagnostics.serverPort", "multizone.global.kds.grpcPort"}

@@ -46,7 +46,7 @@ async def behind(three: Replicas) -> tuple[Replica, str, int]:
     return leader, away.id, outcomes[-1].index
 
 
-async def test_it_is_sent_a_snapshot_and_goes_on_with_the_log(three: Replicas) -> None:
+async def test_a_lagging_follower_installs_a_snapshot_and_resumes_replication(three: Replicas) -> None:
     leader, away, index = await behind(three)
     term = leader.core.node.term
     await three.start(away)
@@ -238,7 +238,7 @@ async def test_more_than_was_asked_for_cuts_the_link(tmp_path: Path) -> None:
     await store.close()
 
 
-async def test_what_is_not_wanted_is_declined(three: Replicas) -> None:
+async def test_a_snapshot_older_than_the_applied_index_is_declined(three: Replicas) -> None:
     """A snapshot below what is applied here."""
     leader, (follower, _) = await three.leader(), await three.followers()
     await follower.submit(put("a"))
