@@ -22,15 +22,19 @@ _TARGETS = f"{_ROLES}test_the_target_of_a_policy"
 # Kind -> test -> fields.
 _SHOWN: dict[str, dict[str, str]] = {
     "AccessRole": {
-        f"{_ROLES}test_what_a_rule_covers": "rules[].access[] rules[].types[] rules[].names[] rules[].mesh",
+        f"{_ROLES}test_a_rule_allows_only_writes_within_its_scope": (
+            "rules[].access[] rules[].types[] rules[].names[] rules[].mesh"
+        ),
         f"{_ROLES}test_selectors_of_a_gateway_and_wildcards": "rules[].when[].selectors.match",
-        f"{_ROLES}test_tokens": "rules[].when[].dpToken.tags[].name rules[].when[].dpToken.tags[].value",
+        f"{_ROLES}test_token_generation_is_limited_by_mesh_and_tags": (
+            "rules[].when[].dpToken.tags[].name rules[].when[].dpToken.tags[].value"
+        ),
         _TARGETS: " ".join(
             f"rules[].when[].{where}targetRef.{field}"
             for where in ("", "to.", "from.")
             for field in ("kind", "name", "namespace", "labels", "sectionName", "tags")
         ),
-        f"{_ROLES}test_a_qualifier_of_what_the_kind_does_not_have": (
+        f"{_ROLES}test_a_qualifier_on_a_field_that_the_kind_lacks_grants_nothing": (
             "rules[].when[].sources.match rules[].when[].destinations.match"
         ),
     },
@@ -69,10 +73,10 @@ _SHOWN: dict[str, dict[str, str]] = {
             "metrics.backends[].name"
         ),
         "tests/unit/mesh/admission/test_defaults.py::test_policies_can_be_skipped": "skipCreatingInitialPolicies[]",
-        f"{_CAS}test_certificates_live_a_day_unless_told_otherwise_and_never_no_time": (
+        f"{_CAS}test_certificate_lifetime_defaults_to_a_day_and_has_a_minimum": (
             "mtls.backends[].dpCert.rotation.expiration"
         ),
-        f"{_CAS}test_settings_of_an_authority_to_be_made": "mtls.backends[].conf",
+        f"{_CAS}test_builtin_ca_key_size_and_lifetime_fall_back_to_defaults": "mtls.backends[].conf",
         f"{_CAS}test_a_builtin_authority_is_in_secrets_with_kumas_names": "mtls.backends[].name",
     },
     "MeshGateway": {
@@ -84,10 +88,14 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_STATUS}test_a_generated_authority_is_trusted_until_its_identity_is_deleted": (
             "provider.bundled.autogenerate.enabled"
         ),
-        f"{_STATUS}test_ready_without_a_trust": "provider.type provider.bundled.meshTrustCreation",
-        f"{_STATUS}test_why_it_is_not_ready": "provider.bundled.insecureAllowSelfSigned",
+        f"{_STATUS}test_an_identity_can_be_ready_without_a_meshtrust": (
+            "provider.type provider.bundled.meshTrustCreation"
+        ),
+        f"{_STATUS}test_status_condition_explains_why_an_identity_is_not_ready": (
+            "provider.bundled.insecureAllowSelfSigned"
+        ),
         f"{_BUNDLED}test_the_lifetime_of_certificates": "provider.bundled.certificateParameters.expiry",
-        f"{_BUNDLED}test_each_source": " ".join(
+        f"{_BUNDLED}test_ca_is_loaded_from_each_type_of_data_source": " ".join(
             f"provider.bundled.ca.{part}.{field}"
             for part in ("certificate", "privateKey")
             for field in (
@@ -121,7 +129,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_ZONES}test_old_services_are_weighted_by_the_instances_behind_an_ingress": (
             "availableServices[].tags availableServices[].instances availableServices[].mesh"
         ),
-        f"{_ZONES}test_or_at_the_public_address_of_its_ingresses_each_once": (
+        f"{_ZONES}test_a_remote_service_uses_deduplicated_ingress_addresses": (
             "networking.advertisedAddress networking.advertisedPort"
         ),
     },

@@ -210,7 +210,9 @@ OUTBOUND = [{"port": 1, "tags": {"kuma.io/service": "cart", "version": "v1"}}]
         ),
     ],
 )
-def test_a_write_warns(document: Json, control_plane: ControlPlane, text: str) -> None:
+def test_a_write_warns_of_settings_that_break_cross_zone_calls(
+    document: Json, control_plane: ControlPlane, text: str
+) -> None:
     def warns(where: ControlPlane) -> Any:
         view = View.of([resource({"type": "Mesh", "name": MESH}), resource(WEB)])
         is_valid = not admit_document(document, where, view).faults

@@ -32,7 +32,7 @@ def is_found(rule: str) -> bool:
 
 
 @pytest.mark.slow
-def test_it_finds_policies_that_miss_the_services_of_other_zones(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checker_detects_policies_that_miss_services_of_other_zones(monkeypatch: pytest.MonkeyPatch) -> None:
     def without_zone_of_copies(meta: Meta) -> str:
         zone = "" if meta.origin is Origin.GLOBAL else meta.zone
         return kri(meta.kind, meta.mesh, zone, meta.namespace, meta.display_name)
@@ -42,7 +42,7 @@ def test_it_finds_policies_that_miss_the_services_of_other_zones(monkeypatch: py
 
 
 @pytest.mark.slow
-def test_it_finds_a_server_name_without_the_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checker_detects_an_sni_without_the_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
     right = naming.hashed_sni
     monkeypatch.setattr(naming, "hashed_sni", lambda found, port: right(found._replace(namespace=""), port))
     assert is_found("no filter chain at Kuma's ingress")

@@ -51,6 +51,6 @@ def test_the_base_image_can_be_named_and_each_replica_has_a_health_check(topolog
     assert found["chaos"]["profiles"] == ["chaos"]
 
 
-def test_the_dockerfile_takes_it() -> None:
+def test_dockerfile_takes_the_base_image_as_a_build_argument() -> None:
     lines = (COMPOSE.parent / "Dockerfile").read_text().splitlines()
     assert lines.index("ARG BASE=python:3.11-slim") + 1 == lines.index("FROM ${BASE} AS build")

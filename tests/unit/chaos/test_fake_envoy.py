@@ -23,19 +23,19 @@ def give(envoy: FakeEnvoy, *resources: tuple[str, Encoded], removed: tuple[str, 
     return decoded(envoy.receive(delta_response(type_url, "n", [r for _, r in resources], removed)))
 
 
-def test_it_says_who_it_is_once_and_asks_for_everything() -> None:
+def test_fake_envoy_subscribes_to_cds_and_lds_and_sends_its_node_once() -> None:
     first, second = decoded(FakeEnvoy("default.dp-1", {"a": "b"}, "web").hello())
     assert (first.type_url, first.node.id, first.node.cluster) == (CLUSTER, "default.dp-1", "web")
     assert (second.type_url, second.HasField("node")) == (LISTENER, False)
 
 
-def test_it_asks_for_endpoints_before_it_acknowledges_clusters() -> None:
+def test_fake_envoy_requests_endpoints_before_it_acks_clusters() -> None:
     subscription, ack = give(FakeEnvoy("n"), cluster("a"))
     assert (subscription.type_url, list(subscription.resource_names_subscribe)) == (ENDPOINT, ["a"])
     assert (ack.type_url, ack.response_nonce, ack.HasField("error_detail")) == (CLUSTER, "n", False)
 
 
-def test_it_leaves_the_endpoints_of_a_removed_cluster() -> None:
+def test_fake_envoy_unsubscribes_from_the_endpoints_of_a_removed_cluster() -> None:
     envoy = FakeEnvoy("n")
     give(envoy, cluster("a"))
     give(envoy, endpoints("a", 80))
@@ -44,13 +44,13 @@ def test_it_leaves_the_endpoints_of_a_removed_cluster() -> None:
     assert envoy.resources[ENDPOINT] == {}
 
 
-def test_it_ignores_what_it_no_longer_asks_for() -> None:
+def test_fake_envoy_ignores_unsubscribed_resources() -> None:
     envoy = FakeEnvoy("n")
     give(envoy, endpoints("unauthenticated", 80))
     assert envoy.resources[ENDPOINT] == {}
 
 
-def test_it_rejects_what_its_judge_rejects_and_applies_the_rest_without_versions() -> None:
+def test_fake_envoy_nacks_invalid_resources_and_applies_the_rest_without_versions() -> None:
     envoy = FakeEnvoy("n", judge=lambda type_url, name, body: "ugly" if name == "bad" else None)
     (*_, nack) = give(envoy, cluster("bad"), cluster("good"))
     assert nack.error_detail.message == "Error adding/updating bad: ugly"
@@ -58,7 +58,7 @@ def test_it_rejects_what_its_judge_rejects_and_applies_the_rest_without_versions
     assert envoy.versions[CLUSTER] == {}
 
 
-def test_it_comes_back_with_what_it_has() -> None:
+def test_fake_envoy_reconnects_with_initial_resource_versions() -> None:
     envoy = FakeEnvoy("n")
     envoy.hello()
     resource = cluster("a")
@@ -68,7 +68,7 @@ def test_it_comes_back_with_what_it_has() -> None:
     assert list(again[ENDPOINT].resource_names_subscribe) == ["a"]
 
 
-def test_it_finds_what_resources_refer_to_at_any_depth() -> None:
+def test_nested_eds_rds_and_sds_references_are_found() -> None:
     assert references(CLUSTER, cluster("a")[1].body) == ((ENDPOINT, "a"),)
     assert references(LISTENER, listener("in", 80, "r")[1].body) == ((ROUTE, "r"),)
     assert route("r", "a")[0] == ROUTE

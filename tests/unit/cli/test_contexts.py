@@ -11,11 +11,11 @@ PROD = ControlPlane(
 )
 
 
-def test_without_a_file_it_is_the_local_control_plane(tmp_path: Path) -> None:
+def test_without_a_context_file_the_local_control_plane_is_used(tmp_path: Path) -> None:
     assert ContextFile(tmp_path / "none").current().addresses == (DEFAULT_ADDRESS,)
 
 
-def test_a_control_plane_survives_the_file(tmp_path: Path) -> None:
+def test_a_context_round_trips_through_a_private_file(tmp_path: Path) -> None:
     file = ContextFile(tmp_path / "dir" / "config")
     file.add(PROD, overwrite=False)
     save_contexts(file)
@@ -64,7 +64,7 @@ def test_a_broken_file_is_named(tmp_path: Path, content: str) -> None:
         ("[1]", "must be a YAML mapping"),
     ],
 )
-def test_a_file_of_another_form_is_told_with_the_place(tmp_path: Path, text: str, said: str) -> None:
+def test_an_invalid_context_file_is_rejected_with_the_field(tmp_path: Path, text: str, said: str) -> None:
     (tmp_path / "config").write_text(text)
     with pytest.raises(CommandError) as raised:
         ContextFile(tmp_path / "config")

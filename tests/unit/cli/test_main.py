@@ -18,11 +18,13 @@ from raftmesh_api.version import version
         (["--version"], f"raftmesh {version()}"),
     ],
 )
-def test_who_asks_is_told(arguments: list[str], shown: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_is_printed_on_request_with_exit_status_0(
+    arguments: list[str], shown: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(arguments) == 0
     assert capsys.readouterr().out.startswith(shown)
 
 
-def test_help_of_what_is_no_command(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_for_a_misspelled_command_suggests_the_right_one(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["help", "gett"]) == 2
     assert "did you mean get?" in capsys.readouterr().err

@@ -197,7 +197,7 @@ def test_services_that_share_a_namespace_share_a_sidecar() -> None:
         ({"choices": Choices(excluded=["db"]), "web": {"network_mode": "service:db"}}, "both or for neither"),
     ],
 )
-def test_errors(arguments: dict[str, Any], message: str) -> None:
+def test_unsupported_compose_configuration_is_rejected(arguments: dict[str, Any], message: str) -> None:
     with pytest.raises(ComposeError, match=message):
         application(db={}, **arguments)
 
@@ -219,7 +219,7 @@ def test_errors(arguments: dict[str, Any], message: str) -> None:
         ({"web": {"cap_add": ["NET_RAW"]}}, "pose as the host"),
     ],
 )
-def test_warnings(arguments: dict[str, Any], message: str) -> None:
+def test_risky_compose_configuration_gets_a_warning(arguments: dict[str, Any], message: str) -> None:
     assert message in "\n".join(application(db={}, **arguments).warnings)
 
 

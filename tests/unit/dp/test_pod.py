@@ -22,7 +22,7 @@ from dp.pod import Departure, Wait
         pytest.param(range(99), 0, math.inf, math.inf, (10, False), id="only the container is restarted"),
     ],
 )
-def test_the_end_of_the_wait(
+def test_shutdown_wait_ends_when_callers_have_left_or_on_timeout(
     arrived_s: Sequence[float],
     open_until_s: float,
     announced_s: float,

@@ -19,7 +19,7 @@ from dp.envoy.refusal import Refusals
         ("rccr..", "      "),
     ],
 )
-def test_a_refusal_begins_and_ends(seconds: str, refused: str) -> None:
+def test_refusal_state_follows_rejected_and_open_streams(seconds: str, refused: str) -> None:
     """One letter a second. r: a stream was refused. c: one is open. R: both."""
     refusals, found = Refusals(), ""
     for now_s, letter in enumerate(seconds):

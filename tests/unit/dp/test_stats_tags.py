@@ -29,7 +29,7 @@ def test_a_faster_pattern_finds_the_same_parts(slow: str) -> None:
     assert found == [match and match.regs for match in (re.search(FASTER[slow], name) for name in NAMES)]
 
 
-def test_they_take_the_places_of_the_slow_ones() -> None:
+def test_slow_tag_regexes_are_replaced_in_the_bootstrap() -> None:
     config = "statsTags:\n- regex: {}\n  tagName: listener\n"
     slow, fast = next(iter(FASTER.items()))
     assert faster(config.format(slow).encode()) == config.format(fast).encode()

@@ -11,7 +11,7 @@ from dp.errors import BadInput, Busy, Unwritable
 from dp.workdir import PATH_BYTES_MAX, work_dir, write_bootstrap
 
 
-def test_it_is_made_for_its_owner_alone(tmp_path: Path) -> None:
+def test_work_directory_and_its_files_are_private(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         with work_dir(tmp_path / "new" / "proxy") as made:
@@ -40,7 +40,7 @@ def test_a_link_is_not_followed(tmp_path: Path) -> None:
     assert (tmp_path / "elsewhere").read_bytes() == b"precious"
 
 
-def test_a_second_runner_is_told_of_the_first(tmp_path: Path) -> None:
+def test_a_second_runner_fails_with_the_pid_of_the_first(tmp_path: Path) -> None:
     path = tmp_path / "proxy"
     with work_dir(path), pytest.raises(Busy, match=rf"process {os.getpid()}\).*--work-dir"), work_dir(path):
         pytest.fail("two have it")
@@ -57,7 +57,7 @@ def test_a_directory_that_others_may_write_to_is_refused(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("make", ["file", "link"])
-def test_what_is_no_directory_is_refused(tmp_path: Path, make: str) -> None:
+def test_a_file_or_symlink_is_rejected_as_the_work_directory(tmp_path: Path, make: str) -> None:
     path = tmp_path / "proxy"
     if make == "file":
         path.touch()

@@ -85,7 +85,7 @@ def _covers(field: str, sampled: str) -> bool:
 
 
 @pytest.mark.parametrize("kind", FIELDS)
-def test_what_is_declared_exists(kind: str) -> None:
+def test_every_declared_field_path_exists_in_its_kind(kind: str) -> None:
     declared = fields_of(kind)
     for path in FIELDS[kind]:
         assert not path or any(_covers(path, field) for field in declared), path
@@ -149,7 +149,7 @@ def _has_effect(document: Json, path: Path, whole: frozenset[Any]) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", sorted(SAMPLES.keys() & FIELDS.keys()))
-def test_what_is_declared_without_effect_has_none(kind: str) -> None:
+def test_fields_declared_as_ignored_change_no_output(kind: str) -> None:
     """Whoever makes such a field work removes the declaration."""
     for sample in SAMPLES[kind]:
         whole = _observed(sample)

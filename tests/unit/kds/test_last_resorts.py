@@ -109,11 +109,13 @@ UNREACHABLE_V2 = ingress("west", 0, version="v2")
         ),
     ],
 )
-def test_by_tags(documents: list[Json], is_offered: bool) -> None:
+def test_an_unreachable_tagged_service_is_advertised_to_kuma_only_as_a_last_resort(
+    documents: list[Json], is_offered: bool
+) -> None:
     assert bool(of_west("ZoneIngress", *documents).spec.available_services) is is_offered
 
 
-def test_offers_that_are_kept_apart() -> None:
+def test_unreachable_services_in_zone_services_records_are_only_a_last_resort() -> None:
     empty = ingress("west", 0) | {"availableServices": []}
     part = of("west", "ZoneServices", "part-1", availableServices=offers("west", 0))
     assert of_west("ZoneIngress", empty, part).spec.available_services
@@ -140,11 +142,13 @@ def test_offers_that_are_kept_apart() -> None:
         ),
     ],
 )
-def test_by_multi_zone_services(documents: list[Json], state: str) -> None:
+def test_an_unreachable_multi_zone_member_is_available_to_kuma_only_as_a_last_resort(
+    documents: list[Json], state: str
+) -> None:
     assert of_west("MeshService", *documents).spec.state == state
 
 
-def test_only_kuma_is_spared_also_as_global() -> None:
+def test_unreachable_services_are_hidden_only_from_kuma_peers() -> None:
     documents = (
         UNREACHABLE_V2,
         ingress("north", 1) | {"labels": {"kuma.io/origin": "global", "kuma.io/zone": "north"}},
@@ -157,7 +161,7 @@ def test_only_kuma_is_spared_also_as_global() -> None:
         assert bool(of_west("ZoneIngress", *documents, rules=rules).spec.available_services) is is_offered
 
 
-def test_the_offer_returns_when_the_other_instance_goes() -> None:
+def test_an_unreachable_service_is_advertised_again_when_its_alternative_is_deleted() -> None:
     rules, before = ToZone(kuma_2_14("east")), view_of(UNREACHABLE_V2, other := proxy("east", "api"))
     after, changes = before.with_changes(1, [(unvalidated(other).key, None)])
     (copy,) = (

@@ -63,7 +63,7 @@ def test_all_inputs_can_be_read_and_stored() -> None:
     assert not refused
 
 
-def test_answers_are_written_exactly_so() -> None:
+def test_golden_api_documents_round_trip_exactly() -> None:
     passed, failed = 0, []
     for path, golden in documents("api/crud/*.golden.json", "kds/**/*.golden.yaml"):
         if "creationTime" not in golden:

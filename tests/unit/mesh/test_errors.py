@@ -15,7 +15,7 @@ def test_plain_problem() -> None:
     }
 
 
-def test_faults_are_told_twice_for_old_clients() -> None:
+def test_field_errors_appear_in_invalid_parameters_and_legacy_causes() -> None:
     body = problem(400, "Could not create a resource", INVALID_DETAIL, [FieldError("spec.a", "is wrong")])
     assert body["invalid_parameters"] == [{"field": "spec.a", "reason": "is wrong"}]
     assert body["causes"] == [{"field": "spec.a", "message": "is wrong"}]
@@ -23,9 +23,9 @@ def test_faults_are_told_twice_for_old_clients() -> None:
     assert body["detail"] == body["details"] == "Resource is not valid"
 
 
-def test_instance_is_there_when_there_is_a_trace() -> None:
+def test_problem_includes_the_given_instance_id() -> None:
     assert problem(500, "t", "d", instance="abc")["instance"] == "abc"
 
 
-def test_text_of_invalid() -> None:
+def test_invalid_exception_message_joins_its_field_errors() -> None:
     assert str(Invalid([FieldError("a", "is wrong"), FieldError("", "bad")])) == "a: is wrong; bad"

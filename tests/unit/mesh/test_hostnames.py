@@ -43,7 +43,7 @@ def test_generators_of_other_kinds_do_not_count() -> None:
     assert found(service(), generator("one", "{{ .Name }}", {}, "meshExternalService")) == []
 
 
-def test_a_zone_sees_the_origin_as_it_is_and_global_both() -> None:
+def test_global_shows_local_and_synced_hostnames_and_a_zone_only_its_own() -> None:
     local = generator("local", "{{ .DisplayName }}.local", {"kuma.io/origin": "zone"})
     synced = generator("synced", "{{ .DisplayName }}.synced", {"kuma.io/origin": "global"})
     assert [one.hostname for one in found(service(), local, synced)] == ["web.local"]
@@ -51,7 +51,7 @@ def test_a_zone_sees_the_origin_as_it_is_and_global_both() -> None:
     assert [one.hostname for one in both] == ["web.local", "web.synced"]
 
 
-def test_equal_names_are_one() -> None:
+def test_duplicate_hostnames_are_merged() -> None:
     twice = [generator(name, "{{ .DisplayName }}", {}) for name in ("a", "b")]
     assert found(service(), *twice) == [Hostname("web", ("east",))]
 

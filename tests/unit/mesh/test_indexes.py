@@ -48,7 +48,7 @@ def test_kinds_without_an_index() -> None:
     assert entries(decode({"type": "Secret", "name": "s", "labels": {"a": "b"}})) == frozenset()
 
 
-def test_parts_are_as_declared() -> None:
+def test_index_entries_have_the_declared_number_of_key_parts() -> None:
     document = {"type": "Dataplane", "name": "dp", "labels": {"a": "b", "kuma.io/zone": "z"}}
     for name, *parts in entries(decode(document)):
         assert len(parts) == len(INDEXES[name].parts)

@@ -135,12 +135,12 @@ def test_zones_of_a_service_come_from_labels_or_tags() -> None:
     assert to_document(service_insight(view, "default"))["services"]["web"]["zones"] == ["east", "west"]
 
 
-def test_what_is_stored_is_taken_as_it_is() -> None:
+def test_a_stored_mesh_insight_is_returned_unchanged() -> None:
     stored = resource({"type": "MeshInsight", "name": "default", "dataplanes": {"total": 7}})
     assert mesh_insight(View.of([DEFAULT, stored]), "default") is stored
 
 
-def test_everything_is_counted() -> None:
+def test_global_insight_counts_meshes_zones_services_and_resources() -> None:
     found = global_insight(VIEW, NOW)
     assert found["createdAt"] == NOW
     assert found["meshes"] == {"total": 1}

@@ -77,7 +77,7 @@ def test_zone_proxies() -> None:
     assert zone_proxy_status(insight("ZoneEgressInsight", CLOSED)) is Status.OFFLINE
 
 
-def test_the_document_has_both() -> None:
+def test_overview_contains_the_dataplane_and_its_insight() -> None:
     seen = insight("DataplaneInsight", OPEN)
     dataplane = proxy("Ready")
     assert insight_of(dataplane, view_of([dataplane, seen])) == seen

@@ -36,7 +36,7 @@ def test_a_provided_authority_is_shown_without_its_key() -> None:
 
 
 @pytest.mark.parametrize("conf", [{"key": {"inline_string": "k"}}, {"vault": {"token": "k"}}, {"key": "k"}])
-def test_what_a_free_mapping_is_not_declared_to_hold_is_hidden(conf: dict[str, Any]) -> None:
+def test_undeclared_fields_of_a_backend_conf_are_redacted(conf: dict[str, Any]) -> None:
     shown = to_document(redact_resource(decode(provided(**conf))))
     assert "'k'" not in str(shown)
     assert "(hidden)" in str(shown)
@@ -66,7 +66,7 @@ def test_which_kinds_may_hold_keys() -> None:
     }
 
 
-def test_references_and_what_was_hidden_are_found_by_their_paths() -> None:
+def test_secret_references_and_redacted_fields_are_listed_by_path() -> None:
     certificates = [{"secret": "a"}, {"inline": "(hidden)"}]
     listener = {"port": 443, "protocol": "HTTPS", "tls": {"certificates": certificates}}
     gateway = decode({"type": "MeshGateway", "mesh": "m", "name": "g", "conf": {"listeners": [listener]}})

@@ -30,7 +30,7 @@ def test_names_do_not_collide() -> None:
     ("path", "name"),
     [("meshes", "Mesh"), ("zone-ingresses", "ZoneIngress"), ("global-secrets", "GlobalSecret"), ("x", None)],
 )
-def test_by_path(path: str, name: str | None) -> None:
+def test_kind_lookup_by_url_path(path: str, name: str | None) -> None:
     kind = kind_by_path(path)
     assert (kind.name if kind else None) == name
 
@@ -53,7 +53,7 @@ def test_by_path(path: str, name: str | None) -> None:
         ("nonsense", None),
     ],
 )
-def test_by_argument(arg: str, name: str | None) -> None:
+def test_kind_lookup_by_cli_argument(arg: str, name: str | None) -> None:
     kind = kind_by_arg(arg)
     if name is None and arg == "config":
         assert kind is None or kind.name == "Config"

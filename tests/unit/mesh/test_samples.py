@@ -22,7 +22,7 @@ def test_every_sample_is_valid(kind: Kind) -> None:
 @pytest.mark.slow
 @settings(max_examples=150, suppress_health_check=[HealthCheck.too_slow])
 @given(st.sampled_from(WRITTEN).flatmap(valid_documents))
-def test_what_is_valid_is_still_so_when_it_was_stored_and_told(document: dict[str, Any]) -> None:
+def test_valid_documents_stay_valid_after_a_storage_round_trip(document: dict[str, Any]) -> None:
     assert is_valid(document)
     resource = decode(document)
     stored = decode_value(resource.key, encode_value(resource), 7, 1, 2)

@@ -76,7 +76,9 @@ def test_the_last_of_a_subset_is_held_if_something_selects_it(
 @pytest.mark.parametrize(
     ("unreachable", "connected", "hold"), [(1, 1, None), (2, 4, None), (2, 3, "many"), (9, 1, "many")]
 )
-def test_more_than_a_third_of_a_service_is_many(unreachable: int, connected: int, hold: str | None) -> None:
+def test_deletion_is_held_if_over_a_third_of_a_service_is_unreachable(
+    unreachable: int, connected: int, hold: str | None
+) -> None:
     others = [instance(f"b-{n}") for n in range(50)]
     members = [
         instance(f"a-{n}", 1000 * n if n < unreachable else None) for n in range(unreachable + connected)
@@ -84,12 +86,12 @@ def test_more_than_a_third_of_a_service_is_many(unreachable: int, connected: int
     assert set(holds(*members, *others).values()) == {hold}
 
 
-def test_one_of_each_service_can_be_many_of_a_mesh() -> None:
+def test_deletion_is_held_if_many_proxies_across_services_are_unreachable() -> None:
     rack = [instance(f"{service}-1", 1) for service in "abc"]
     assert set(holds(*rack, *(instance(f"{service}-2") for service in "abc")).values()) == {"many"}
 
 
-def test_proxies_that_were_replaced_or_died_one_by_one_are_not_many() -> None:
+def test_deletion_is_not_held_for_replaced_or_gradually_lost_proxies() -> None:
     dead = [instance(f"a-{n}", 1) for n in range(5)]
     new = [instance(f"a-new{n}", created_ms=2) for n in range(4)]
     assert set(holds(*dead, *new).values()) == {None}

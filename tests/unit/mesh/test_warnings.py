@@ -31,12 +31,12 @@ def policy(kind: str, **spec: Any) -> list[str]:
     return warnings(decode({"type": kind, "mesh": "default", "name": "p", "spec": spec}))
 
 
-def test_nothing_is_said_of_what_is_current() -> None:
+def test_resources_without_deprecated_fields_get_no_warning() -> None:
     for kind in ("MeshTimeout", "MeshRetry", "MeshTrace", "MeshMetric", "Mesh"):
         assert warnings(decode(sample(KINDS[kind]))) == []
 
 
-def test_from_where_rules_exist() -> None:
+def test_from_gets_a_deprecation_warning() -> None:
     conf = {"targetRef": MESH, "default": {"connectionTimeout": "1s"}}
     assert policy("MeshTimeout", **{"from": [conf]}) == [FROM]
 
@@ -44,7 +44,7 @@ def test_from_where_rules_exist() -> None:
 @pytest.mark.parametrize(
     ("kind", "instead"), [("MeshFaultInjection", "SPIFFE-based"), ("MeshTrafficPermission", "MeshIdentity")]
 )
-def test_from_where_rules_name_an_identity(kind: str, instead: str) -> None:
+def test_deprecation_of_from_names_the_identity_based_replacement(kind: str, instead: str) -> None:
     (warning,) = warnings(decode(sample(KINDS[kind])))
     assert instead in warning
 
@@ -61,7 +61,7 @@ def test_a_gateway_of_an_export_is_no_reason_for_a_warning() -> None:
         ("MeshCircuitBreaker", {"targetRef": {"kind": "MeshGateway", "name": "g"}, "from": TO}, "'from'"),
     ],
 )
-def test_parts_without_effect(kind: str, spec: Json, field: str) -> None:
+def test_policy_sections_without_effect_get_a_warning(kind: str, spec: Json, field: str) -> None:
     """A policy that does nothing is accepted, as by Kuma, and says so."""
     (warning,) = ineffective_lists(decode({"type": kind, "mesh": "default", "name": "p", "spec": spec}).spec)
     assert "no effect" in warning
@@ -69,7 +69,7 @@ def test_parts_without_effect(kind: str, spec: Json, field: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["MeshSubset", "MeshService"])
-def test_kinds_of_targets(kind: str) -> None:
+def test_deprecated_target_kinds_get_a_warning(kind: str) -> None:
     (warning,) = policy("MeshTimeout", targetRef={"kind": kind, "name": "x"}, to=TO)
     assert warning == f"{kind} value for 'targetRef.kind' is deprecated, use Dataplane with labels instead"
 
@@ -83,16 +83,16 @@ def test_kinds_of_targets(kind: str) -> None:
         ("MeshTrace", {"default": {"backends": [OTEL]}}),
     ],
 )
-def test_collectors_by_address(kind: str, spec: Json) -> None:
+def test_an_inline_collector_address_gets_a_warning(kind: str, spec: Json) -> None:
     assert policy(kind, **spec) == [COLLECTOR]
 
 
-def test_collectors_by_reference() -> None:
+def test_a_collector_reference_gets_no_warning() -> None:
     assert policy("MeshTrace", default={"backends": [BY_REF]}) == []
 
 
 @pytest.mark.parametrize(("status", "warned"), [(399, True), (400, False), (429, False)])
-def test_answers_to_what_is_too_much(status: int, warned: bool) -> None:
+def test_a_rate_limit_status_below_400_gets_a_warning(status: int, warned: bool) -> None:
     local = {"http": {"requestRate": {"num": 1, "interval": "1s"}, "onRateLimit": {"status": status}}}
     found = policy("MeshRateLimit", rules=[{"default": {"local": local}}])
     text = (

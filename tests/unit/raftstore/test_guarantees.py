@@ -55,7 +55,7 @@ LOG, ACKED, ITEMS = history()
 ONE, TWO, THREE = LOG
 
 
-def test_a_true_history_passes_every_judge() -> None:
+def test_a_correct_history_passes_every_checker() -> None:
     g.check_durable(ACKED, LOG)
     g.check_exactly_once([*ACKED, *ACKED], LOG)  # a retry, answered alike
     check_watch(ITEMS, LOG)

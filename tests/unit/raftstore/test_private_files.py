@@ -41,7 +41,7 @@ def test_a_failure_keeps_the_old_file_and_leaves_nothing(tmp_path: Path) -> None
     assert [each.read_text() for each in tmp_path.iterdir()] == ["before"]
 
 
-def test_what_a_killed_writer_left_is_removed(tmp_path: Path) -> None:
+def test_temporary_files_of_a_killed_writer_are_removed(tmp_path: Path) -> None:
     (tmp_path / "other").touch()
     with pytest.raises(FileNotFoundError), private_file(tmp_path / "key"):
         remove_unfinished(tmp_path / "key")

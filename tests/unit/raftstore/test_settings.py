@@ -13,7 +13,7 @@ LEAST: dict[str, Any] = {"node_id": "n1", "data_dir": "/data"}
 PEERS = {"n1": "h1:1", "n2": "h2:2", "n3": "[::1]:3"}
 
 
-def test_it_comes_back_from_json() -> None:
+def test_store_config_round_trips_through_json() -> None:
     config = StoreConfig(
         **LEAST, peers=PEERS, tls_dir="/tls", election_timeout_min_s=0.16, election_timeout_max_s=0.32
     )
@@ -46,7 +46,7 @@ def test_peers_are_the_first_voters_and_may_leave_out_oneself() -> None:
         ({"election_timeout_max_s": 0.31}, "election_timeout_max_s = 0.31"),
     ],
 )
-def test_what_cannot_be_is_named(changed: dict[str, Any], why: str) -> None:
+def test_invalid_settings_are_rejected_with_the_reason(changed: dict[str, Any], why: str) -> None:
     with pytest.raises(BadConfig, match=why):
         StoreConfig(**LEAST | changed)
 
@@ -64,7 +64,7 @@ def test_what_cannot_be_is_named(changed: dict[str, Any], why: str) -> None:
         (json.dumps(LEAST | {"recover_from_peers": True}), "recover_from_peers: there are no peers"),
     ],
 )
-def test_json_that_cannot_be_is_named(text: str, why: str) -> None:
+def test_invalid_json_config_is_rejected_with_the_reason(text: str, why: str) -> None:
     with pytest.raises(BadConfig, match=why):
         StoreConfig.from_json(text)
 

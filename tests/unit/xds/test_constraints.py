@@ -45,13 +45,15 @@ FILTER = "envoy.config.listener.v3.Filter"
         ),
     ],
 )
-def test_whole_messages(message: str, value: dict[str, Any], fields: list[str]) -> None:
+def test_constraint_violations_are_reported_by_field(
+    message: str, value: dict[str, Any], fields: list[str]
+) -> None:
     found = list(violations(proto.from_json(message, value)))
     assert len(found) == len(fields)
     assert all(fault.startswith(field) for fault, field in zip(found, fields, strict=True)), found
 
 
-def test_what_is_merged_into_another_message_may_lack_fields() -> None:
+def test_a_partial_message_may_omit_required_fields() -> None:
     assert (
         list(violations(proto.from_json(VIRTUAL_HOST, {"retryPolicy": {"retryOn": "5xx"}}), partial=True))
         == []

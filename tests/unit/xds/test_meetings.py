@@ -108,7 +108,9 @@ def check_end(wire: Wire, refused: tuple[str, ...] = ()) -> None:
 
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["request", "change", "close"])
-def test_the_patience_for_a_first_request(event: str, offset: float) -> None:
+def test_stream_stays_consistent_when_events_race_with_the_first_request_timeout(
+    event: str, offset: float
+) -> None:
     async def work() -> None:
         wire = Wire(world(), FakeEnvoy("default.dp-1"))
         happen: dict[str, Callable[[], None]] = {
@@ -130,7 +132,9 @@ def test_the_patience_for_a_first_request(event: str, offset: float) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["ack", "nack", "request", "change", "close"])
-def test_the_time_that_a_route_waits_for_its_cluster(event: str, offset: float) -> None:
+def test_stream_converges_when_events_race_with_the_cluster_warming_timeout(
+    event: str, offset: float
+) -> None:
     async def work() -> None:
         wire = await connected()
         refused = ("b",) if event == "nack" else ()
@@ -162,7 +166,7 @@ def test_the_time_that_a_route_waits_for_its_cluster(event: str, offset: float) 
 
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["request", "change", "close"])
-def test_the_time_that_a_removal_waits_for_who_comes_back(event: str, offset: float) -> None:
+def test_stream_converges_when_events_race_with_the_resume_timeout(event: str, offset: float) -> None:
     async def work() -> None:
         old = await connected()
         old.close()
@@ -190,7 +194,7 @@ def test_the_time_that_a_removal_waits_for_who_comes_back(event: str, offset: fl
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["request", "change", "close", "another"])
-def test_the_time_until_the_gate_opens(event: str, offset: float) -> None:
+def test_streams_converge_when_events_race_with_rate_limited_admission(event: str, offset: float) -> None:
     async def work() -> None:
         loop = asyncio.get_running_loop()
         gate = RateLimiter(rate=1, burst=1, clock=loop.time)

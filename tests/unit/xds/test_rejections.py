@@ -57,7 +57,7 @@ def test_a_rejected_change_that_is_taken_back_is_sent_all_the_same() -> None:
     )
 
 
-def test_innocents_of_a_rejected_response_that_change_back_meanwhile_are_sent_again() -> None:
+def test_a_valid_resource_reverted_during_a_nacked_response_is_resent() -> None:
     """Envoy applied in@2 although the response was rejected: in@1 must replace it."""
     assert (
         warm()
@@ -89,7 +89,7 @@ def test_a_rejection_blocks_nothing_else() -> None:
     )
 
 
-def test_a_rejection_that_blames_nobody_is_tracked_down_by_halves() -> None:
+def test_a_nack_that_names_no_resource_is_bisected() -> None:
     assert (
         warm()
         >> Put(LDS, "w@1 x@1 y@bad z@1")

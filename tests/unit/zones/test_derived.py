@@ -43,7 +43,7 @@ def comparable(mesh: str, found: Json) -> Json:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mesh", [mesh for mesh in documents.MESHES if mesh != EGRESS])
-def test_clients_reach_the_same_in_the_same_way(zones: Zones, mesh: str) -> None:
+def test_client_destinations_equal_those_under_kuma(zones: Zones, mesh: str) -> None:
     ours = destinations(zones.config(VIEWER, "web", mesh))
     expected = dict(KUMA["clients"][mesh])
     for name, reached in expected.items():
@@ -71,7 +71,7 @@ def test_zone_proxies_know_all_server_names_of_kumas(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mesh", documents.MESHES)
-def test_what_clients_of_one_zone_ask_for_the_ingresses_of_the_other_know(zones: Zones, mesh: str) -> None:
+def test_remote_ingress_matches_every_sni_that_clients_send(zones: Zones, mesh: str) -> None:
     """Also those of a Kuma of the other line, which has the other form of server names only."""
     known = server_names(zones.config("east", "ingress-1", proxy_type="ingress"))
     if mesh == "addressed":

@@ -102,7 +102,7 @@ def assert_only_for_east(zones: Zones, kind: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ELEMENTS)
-def test_a_policy_of_global_or_of_the_caller(kind: str) -> None:
+def test_a_global_or_caller_zone_policy_applies_to_the_remote_service(kind: str) -> None:
     assert_only_for_east(linked([policy(kind, BY_LABELS)]), kind)
     assert_only_for_east(linked(west=[policy(kind, BY_LABELS)]), kind)
 
@@ -110,7 +110,7 @@ def test_a_policy_of_global_or_of_the_caller(kind: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["cart", "cart_demo_svc_80"])
 @pytest.mark.parametrize("kind", sorted(ELEMENTS.keys() - {"MeshAccessLog"}))
-def test_a_policy_of_the_producer(kind: str, name: str) -> None:
+def test_a_producer_policy_applies_to_callers_in_other_zones(kind: str, name: str) -> None:
     assert_only_for_east(linked(east=[of_producer(policy(kind, BY_NAME | {"name": name}))]), kind)
 
 
@@ -123,7 +123,7 @@ def passed_on_unchanged(document: Json) -> Zones:
 
 
 @pytest.mark.slow
-def test_the_calling_zone_confines_what_its_global_has_not() -> None:
+def test_calling_zone_confines_a_producer_policy_that_global_forwarded_unchanged() -> None:
     zones = passed_on_unchanged(policy("MeshTimeout", BY_NAME | {"name": "cart_demo_svc_80"}))
     assert_only_for_east(zones, "MeshTimeout")
     clusters = passed_on_unchanged(policy("MeshTimeout", BY_NAME)).config("west", "web", MESH)["Cluster"]
@@ -157,7 +157,7 @@ def test_a_backend_by_labels_is_not_taken_by_another_zone_while_the_own_has_one(
 
 
 @pytest.mark.slow
-def test_explanations_agree() -> None:
+def test_explain_attributes_a_policy_only_to_the_remote_service_that_it_targets() -> None:
     view = linked([policy("MeshTimeout", BY_LABELS)]).zones["west"].cluster.view
     web, dataplane = node("web", mesh=MESH), view.get("Dataplane", MESH, "web")
     assert dataplane is not None

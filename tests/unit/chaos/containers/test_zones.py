@@ -22,7 +22,7 @@ from raftmesh.demo.traffic import Tally
         pytest.param([503, None, None, None], False, False, id="refused-slowly"),
     ],
 )
-async def test_verdict(
+async def test_served_and_refused_checks_follow_the_request_statuses(
     monkeypatch: pytest.MonkeyPatch, statuses: list[int | None], served: bool, refused: bool
 ) -> None:
     """statuses: of the request that ends in each poll interval of virtual time; None if none ends."""

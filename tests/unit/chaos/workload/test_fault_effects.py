@@ -25,6 +25,6 @@ async def test_a_condition_may_be_awaited() -> None:
 
 
 @pytest.mark.slow
-async def test_what_does_not_bite_is_an_error_that_says_so() -> None:
+async def test_a_fault_without_effect_raises_ineffective() -> None:
     with pytest.raises(Ineffective, match="another replica leads"):
         await noticed("another replica leads", lambda: False, within_s=0.15)

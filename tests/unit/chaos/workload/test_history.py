@@ -35,7 +35,7 @@ def seen(*commits: Commit) -> list[Commit]:
     return [told for each in commits if (told := told_by_log(each))]
 
 
-def test_the_log_and_the_watch_tell_the_same_event_alike() -> None:
+def test_log_and_watch_yield_equal_events() -> None:
     written = commit(7, "v1", None)
     body = {"index": 7, "events": [event_body(each) for each in written.events]}
     told = told_by_log(written)
@@ -69,5 +69,5 @@ def test_another_value_and_a_missing_commit_are_divergence() -> None:
         check_logs_agree({"r1": commits, "r2": commits[:1]})
 
 
-def test_a_run_whose_log_nobody_has_is_not_found_right() -> None:
+def test_a_run_without_any_replica_log_is_a_violation() -> None:
     assert [type(each) for each in judge(History(), {})] == [Unforeseen]

@@ -33,7 +33,7 @@ def read(value: str | None, called: float, returned: float, client: str = "r") -
         [write("a", 0, 1), write("b", 2, None), read("a", 3, 4), read("a", 5, 6)],
     ],
 )
-def test_what_has_an_order_is_accepted(history: list[Operation]) -> None:
+def test_a_linearizable_history_is_accepted(history: list[Operation]) -> None:
     assert is_linearizable(history)
 
 
@@ -51,7 +51,7 @@ def test_what_has_an_order_is_accepted(history: list[Operation]) -> None:
         [read("a", 0, 1), write("a", 2, None)],
     ],
 )
-def test_what_has_none_is_refused_with_the_evidence(history: list[Operation]) -> None:
+def test_a_non_linearizable_history_is_rejected_with_its_key(history: list[Operation]) -> None:
     with pytest.raises(Linearizable, match="'k'"):
         check(history)
 

@@ -32,7 +32,7 @@ def test_a_link_that_was_cut_sends_what_was_missed_and_compares_nothing() -> Non
     assert world.comparisons == 2  # the first contact, in both directions
 
 
-def test_what_a_restored_global_lacks_is_kept_until_the_operator_allows_its_deletion() -> None:
+def test_resources_missing_from_a_restored_global_are_kept_until_deletion_is_confirmed() -> None:
     directed.run(directed.restored_global)
 
 

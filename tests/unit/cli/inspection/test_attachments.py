@@ -15,7 +15,7 @@ INBOUND = attachment("inbound", "10.0.0.1:80:8080", "web")
 OUTBOUND = attachment("outbound", "127.0.0.1:10001", "db")
 
 
-def test_a_sidecar_is_told_with_each_place() -> None:
+def test_a_sidecar_is_listed_with_each_attachment() -> None:
     page = {
         "items": [
             {
@@ -34,7 +34,7 @@ def test_a_sidecar_is_told_with_each_place() -> None:
     )
 
 
-def test_a_gateway_is_told_by_listener_host_and_route() -> None:
+def test_a_gateway_is_listed_by_listener_host_and_route() -> None:
     route = {"route": "r", "destinations": [{"kuma.io/service": "web"}, {"kuma.io/service": "db"}]}
     listener = {"port": 80, "protocol": "HTTP", "hosts": [{"hostName": "*.example", "routes": [route]}]}
     item = {"dataplane": {"name": "edge-1"}, "gateway": {"name": "edge"}, "listeners": [listener]}

@@ -19,7 +19,7 @@ def test_tags_filter_a_list() -> None:
 NOW = datetime(2026, 1, 2, tzinfo=UTC)
 
 
-def test_counters_and_refusals() -> None:
+def test_status_shows_xds_counters_and_rejected_resources() -> None:
     text = status_text({"subscriptions": [subscription(status={"rejections": [REFUSED]})]}, NOW)
     lines = text.splitlines()
     assert lines[0] == "connected to cp-1, since 2025-12-31T00:00:00Z; counted 1d ago"
@@ -41,5 +41,5 @@ def test_counters_and_refusals() -> None:
         ),
     ],
 )
-def test_who_is_not_connected(insight: dict[str, Any], told: str) -> None:
+def test_status_says_when_a_proxy_is_not_connected(insight: dict[str, Any], told: str) -> None:
     assert status_text(insight, NOW).startswith(told)

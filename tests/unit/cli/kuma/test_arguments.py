@@ -31,7 +31,7 @@ from raftmesh.cli.kuma.arguments import Refused, translate
         ("install transparent-proxy --config-file a,b", "install transparent-proxy --config=a --config=b"),
     ],
 )
-def test_translation(given: str, meant: str) -> None:
+def test_kuma_command_lines_are_translated_to_raftmesh_arguments(given: str, meant: str) -> None:
     assert translate(given.split(), {}) == (meant.split(), [])
 
 

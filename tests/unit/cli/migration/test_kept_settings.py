@@ -24,7 +24,7 @@ CONFIG: dict[str, Any] = {
 }
 
 
-def test_what_the_user_had_is_kept_and_defaults_are_omitted() -> None:
+def test_kuma_settings_are_carried_over_and_defaults_omitted() -> None:
     kept = kept_settings(CONFIG, "2.14.3")
     assert kept == {
         "store": {"unsafeDelete": True},

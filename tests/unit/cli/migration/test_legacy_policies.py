@@ -207,7 +207,7 @@ def test_a_permission_allows_nobody_where_kuma_ignores_it(newer: Json, services:
     assert [each["spec"]["targetRef"]["tags"][SERVICE] for each in found] == services
 
 
-def test_what_a_newer_policy_overrides_in_kuma_does_not_come_into_force() -> None:
+def test_legacy_fields_overridden_by_a_newer_policy_are_not_translated() -> None:
     limits = {"targetRef": {"kind": "Mesh"}, "default": {"connectionLimits": {"maxRetries": 3}}}
     result = translated(
         between("CircuitBreaker"), old("MeshCircuitBreaker", "initial", spec={"to": [limits]})
@@ -275,14 +275,14 @@ REWRITE = {"match": {"path": {"prefix": "/a"}}, "modify": {"path": {"rewritePref
         ),
     ],
 )
-def test_what_cannot_be_expressed_is_told(resources: list[Json], text: str) -> None:
+def test_untranslatable_settings_are_reported(resources: list[Json], text: str) -> None:
     result = translated(*resources)
     assert text in said(result)
     assert {errors_of(each) for each in result.documents if "spec" in each} == {""}
 
 
 @pytest.mark.parametrize(("client", "is_told"), [("db", True), ("edge", False), ("*", False)])
-def test_a_gateway_that_gains_access_to_an_external_service_is_told(client: str, is_told: bool) -> None:
+def test_new_gateway_access_to_an_external_service_is_reported(client: str, is_told: bool) -> None:
     rule = {"matches": GATEWAY_RULE["matches"], "backends": [{"destination": {SERVICE: "bank"}}]}
     route = old("MeshGatewayRoute", selectors=match("edge"), conf={"http": {"rules": [rule]}})
     result = translate([MESH, GATEWAY], [bank(), route, between("TrafficPermission", client, "bank")])

@@ -14,7 +14,7 @@ from tests.support.cli.arguments import parse_flags
 
 
 @pytest.mark.parametrize(("mode", "warned"), [(0o600, False), (0o640, True), (0o644, True)])
-def test_a_token_that_others_can_read_is_told(
+def test_a_token_file_readable_by_others_causes_a_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, mode: int, warned: bool
 ) -> None:
     token = tmp_path / "token"
@@ -29,7 +29,7 @@ def test_a_token_that_others_can_read_is_told(
 @pytest.mark.parametrize(
     ("given", "asked", "seconds"), [([], False, 30.0), (["--drain-time", "5s"], True, 5.0)]
 )
-def test_only_who_asks_for_it_waits_for_connections_after_ctrl_c(
+def test_options_record_whether_the_drain_time_was_set_explicitly(
     given: list[str], asked: bool, seconds: float
 ) -> None:
     arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1", *given]

@@ -24,7 +24,7 @@ def test_many_documents_of_a_directory_in_order(tmp_path: Path) -> None:
         ("a: " + "[" * 64, "at most 64 levels"),
     ],
 )
-def test_what_cannot_be_read_is_named(tmp_path: Path, text: str, said: str) -> None:
+def test_an_unparsable_file_is_rejected_with_the_reason(tmp_path: Path, text: str, said: str) -> None:
     path = tmp_path / "x.yaml"
     path.write_text(text)
     with pytest.raises(CommandError, match=said):

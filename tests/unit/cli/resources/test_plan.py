@@ -17,7 +17,7 @@ def planned(**fields: Any) -> Plan:
     return decode_response({"index": 1, "results": [], **fields}, Plan)
 
 
-def test_of_what_follows_by_itself_the_first_are_named() -> None:
+def test_list_of_implied_changes_is_truncated() -> None:
     implied = [deleted(f"s{n}", implied=True) for n in range(IMPLIED_SHOWN_MAX + 5)]
     lines = list(results_lines([deleted("a"), *implied, deleted("z")]))
     assert lines[:2] == [
@@ -30,7 +30,7 @@ def test_of_what_follows_by_itself_the_first_are_named() -> None:
     assert len(few) == IMPLIED_SHOWN_MAX and not few[-1].startswith("and")
 
 
-def test_proxies_are_told_with_their_resources_and_how_many_are_not_named() -> None:
+def test_affected_proxies_are_listed_with_resources_and_omitted_counts() -> None:
     cluster = {
         "type": "type.googleapis.com/envoy.config.cluster.v3.Cluster",
         "name": "backend",

@@ -37,7 +37,9 @@ def result(effect: Effect = Effect.FAILS_FAST, data: Data = Data.PASSED, *, reco
         ([Run(0, 10, "no result", has_timed_out=True), Run(10, 0.1, "exit status 22")], Effect.HANGS),
     ],
 )
-def test_effects(disturbed: list[Run], effect: Effect) -> None:
+def test_effect_of_a_fault_is_classified_against_the_baseline_runs(
+    disturbed: list[Run], effect: Effect
+) -> None:
     assert classify(runs(0.1, 0.1, 2.0), disturbed) is effect
 
 
@@ -64,6 +66,6 @@ def test_only_a_worse_result_than_the_accepted_one_fails(
     assert judge(now, accepted.get("kill:db"), Effect.HANGS)[0] is status
 
 
-def test_an_update_keeps_what_was_not_tested() -> None:
+def test_accepting_results_keeps_entries_of_untested_scenarios() -> None:
     earlier = dict.fromkeys(("kill:db", "kill:web"), Accepted(Effect.SLOWER, True, Data.PASSED))
     assert accept([Result("kill:db", error="the fault did not last")], earlier) == earlier

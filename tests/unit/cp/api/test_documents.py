@@ -20,13 +20,13 @@ def resource(name: str, version: int = 1) -> Resource:
     return replace(stored({"type": "Zone", "name": name}), version=version, modified_ms=version)
 
 
-def test_a_text_is_made_once_per_version() -> None:
+def test_a_resource_is_serialized_once_per_version() -> None:
     documents, first, second = Documents(), resource("a", 1), resource("a", 2)
     assert documents.of(first) is documents.of(first)
     assert orjson.loads(documents.of(second)) == to_document(second) != to_document(first)
 
 
-def test_the_oldest_texts_are_dropped() -> None:
+def test_cache_evicts_the_oldest_documents_beyond_its_byte_limit() -> None:
     size = len(Documents().of(resource("a")))
     documents, zones = Documents(bytes_max=3 * size), [resource(name) for name in "abcde"]
     texts = [documents.of(zone) for zone in zones]
@@ -36,7 +36,7 @@ def test_the_oldest_texts_are_dropped() -> None:
     assert tiny.of(zones[0]) == texts[0]
 
 
-def test_a_page_is_a_list_of_them() -> None:
+def test_a_page_has_the_total_the_items_and_the_next_link() -> None:
     zones = [resource("a"), resource("b")]
     for following in (None, 'http://x/?offset=1&q="'):
         body = Documents().page(7, zones, following).body
@@ -52,7 +52,7 @@ def event(index: int, name: str) -> Event:
     return Event(index, 1, 1, "jane", f"r{index}#0", "", "n1", Op.PUT, Key("Zone", "", name), value, 0, 1)
 
 
-def test_watchers_of_the_same_share_a_message() -> None:
+def test_watchers_with_the_same_selection_share_an_encoded_message() -> None:
     messages, told = Messages(), commit(5, "a", "b")
     both = messages.of_commit(told, (0, 1), None)
     assert messages.of_commit(told, (0, 1), None) is both

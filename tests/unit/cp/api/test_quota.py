@@ -41,7 +41,7 @@ def test_some_streams_remain_for_others() -> None:
         ("", "", True),
     ],
 )
-def test_addresses_of_one_client(one: str, other: str, same: bool) -> None:
+def test_addresses_of_the_same_client_share_a_quota(one: str, other: str, same: bool) -> None:
     quota = Quota(100, "watches")
     with ExitStack() as stack:
         taken(quota, stack, one)

@@ -37,7 +37,9 @@ def view_with(*tokens: IssuedToken) -> View:
         ),
     ],
 )
-def test_only_a_copy_is_reported(renewals: list[tuple[int, int, str]], is_copied: bool) -> None:
+def test_a_token_is_reported_as_copied_only_if_its_renewals_show_a_copy(
+    renewals: list[tuple[int, int, str]], is_copied: bool
+) -> None:
     token = TOKEN
     for renewal in renewals:
         token = renew(token, *renewal)

@@ -31,7 +31,7 @@ ADMINS_ARE_ALL = {"KUMA_ACCESS_STATIC_ADMIN_RESOURCES_GROUPS": "mesh-system:auth
         ({"KUMA_ACCESS_TYPE": "rbac"}, logging.WARNING, "every user with a token may write everything"),
     ],
 )
-def test_the_log_says_what_is_open(environ: dict[str, str], level: int, said: str) -> None:
+def test_open_access_is_summarized_in_one_log_line(environ: dict[str, str], level: int, said: str) -> None:
     everybody = binding("default", "", "admin") | {
         "subjects": [{"type": "Group", "name": "mesh-system:authenticated"}]
     }
@@ -41,7 +41,7 @@ def test_the_log_says_what_is_open(environ: dict[str, str], level: int, said: st
     assert said in summary(found) and "\n" not in summary(found)
 
 
-def test_nothing_is_said_of_what_is_closed() -> None:
+def test_disabled_access_paths_are_not_reported() -> None:
     closed = {
         "RAFTMESH_ACCESS_TYPE": "rbac",
         "RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "false",

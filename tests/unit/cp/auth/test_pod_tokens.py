@@ -129,7 +129,7 @@ def test_only_the_api_server_can_admit_an_unknown_key_or_audience() -> None:
     run(scenario())
 
 
-def test_a_pod_costs_one_review_and_strangers_a_bounded_number() -> None:
+def test_token_reviews_are_one_per_pod_and_rate_limited_for_unverified_tokens() -> None:
     async def scenario() -> None:
         world, own = World(), of_pod()
         await BootstrapAdmission(world.admission).admit(WEB, own)

@@ -58,7 +58,7 @@ def test_elliptic_curves_are_keys_too() -> None:
     ],
     ids=["large", "huge", "damaged half", "damaged inverse", "other", "none"],
 )
-def test_what_is_refused(given, reason: str | None) -> None:  # type: ignore[no-untyped-def]
+def test_invalid_private_keys_are_rejected_with_the_reason(given, reason: str | None) -> None:  # type: ignore[no-untyped-def]
     with pytest.raises(ValueError, match=reason):
         load_private_key(given())
 

@@ -117,7 +117,7 @@ async def admitted(claims: Json, proxy: str) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("claims", "admits"), [pytest.param(c, a, id=name) for name, c, a in TOKENS])
-async def test_a_token_admits_what_the_table_says(claims: Json, admits: set[str]) -> None:
+async def test_token_claims_decide_which_proxies_are_admitted(claims: Json, admits: set[str]) -> None:
     """All keys are the same here, so that the claims alone decide, as with keys that a user configured."""
     assert {proxy for proxy in PROXIES if await admitted(claims, proxy)} == admits
 

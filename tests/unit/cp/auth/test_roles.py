@@ -97,18 +97,18 @@ def test_roles_are_given_by_name_and_by_group() -> None:
         ({"access": ["UPDATE", "DELETE"]}, False),
     ],
 )
-def test_what_a_rule_covers(rule: Json, allowed: bool) -> None:
+def test_a_rule_allows_only_writes_within_its_scope(rule: Json, allowed: bool) -> None:
     assert created(rules({"access": WRITES} | rule), permission(MESH, MESH)) == allowed
 
 
-def test_a_rule_of_a_mesh_is_not_for_what_belongs_to_none() -> None:
+def test_a_mesh_scoped_rule_does_not_cover_global_resources() -> None:
     mesh = decode({"type": "Mesh", "name": "demo"})
     assert not created(rules({"access": WRITES, "mesh": "demo"}), mesh)
     assert not created(rules({"access": WRITES, "mesh": "*"}), mesh)
     assert created(rules({"access": WRITES, "types": ["Mesh"], "names": ["demo"]}), mesh)
 
 
-def test_a_change_needs_the_right_to_both_sides() -> None:
+def test_an_update_needs_permission_for_the_old_and_the_new_resource() -> None:
     mine = rules({"access": ["UPDATE"], "when": [{"targetRef": service("backend")}]})
     ours, theirs = permission(service("backend"), MESH), permission(service("web"), MESH)
     assert roles.may_write(mine, Edit(ours, ours))
@@ -153,7 +153,7 @@ def test_every_entry_has_to_be_allowed() -> None:
     assert not created(from_web, permission(MESH, service("web"), service("api")))
 
 
-def test_two_halves_of_a_right_are_not_one() -> None:
+def test_two_qualifiers_do_not_combine_into_a_wider_permission() -> None:
     """One qualifier allows the destination, another the source: nobody gave the right to both."""
     top, a, b = service("top"), service("a"), service("b")
     halves = rules(
@@ -171,7 +171,7 @@ def test_two_halves_of_a_right_are_not_one() -> None:
     assert not created(halves, timeout(top, [a, b], [a, b]))
 
 
-def test_rules_of_a_policy_name_no_source() -> None:
+def test_a_from_qualifier_does_not_cover_a_policy_with_rules() -> None:
     policy = permission(
         MESH, rules=[{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://"}}]}}]
     )
@@ -179,7 +179,7 @@ def test_rules_of_a_policy_name_no_source() -> None:
     assert not created(rules({"access": WRITES, "when": [{"from": {"targetRef": MESH}}]}), policy)
 
 
-def test_a_qualifier_of_what_the_kind_does_not_have() -> None:
+def test_a_qualifier_on_a_field_that_the_kind_lacks_grants_nothing() -> None:
     trace = decode({"type": "MeshTrace", "mesh": "default", "name": "t", "spec": {"targetRef": MESH}})
     mesh = decode({"type": "Mesh", "name": "m"})
     for qualifier in (
@@ -218,7 +218,7 @@ def test_wildcards_are_those_of_a_shell(pattern: str, text: str) -> None:
 # --- tokens, secrets, looks ---------------------------------------------------------------
 
 
-def test_tokens() -> None:
+def test_token_generation_is_limited_by_mesh_and_tags() -> None:
     plain = rules({"access": ["GENERATE_DATAPLANE_TOKEN"], "mesh": "demo", "types": ["Mesh"]})
     assert roles.may_generate(plain, "GENERATE_DATAPLANE_TOKEN", "demo")
     assert not roles.may_generate(plain, "GENERATE_DATAPLANE_TOKEN", "default")
@@ -248,7 +248,7 @@ def test_secrets_are_seen_by_those_who_write_them() -> None:
     assert not roles.may_read_secret(rules({"access": ["GENERATE_USER_TOKEN"]}), kind, key)
 
 
-def test_looks() -> None:
+def test_view_access_is_limited_by_action_and_proxy_name() -> None:
     stats = rules({"access": ["VIEW_STATS"], "mesh": "default", "names": ["web-1"]})
     dataplane = KINDS["Dataplane"]
     assert roles.may_view(stats, "VIEW_STATS", dataplane, ResourceKey("Dataplane", "default", "web-1"))
@@ -355,7 +355,7 @@ def test_a_rule_with_any_limit_makes_no_administrator(limit: Json) -> None:
         ("x", "b", False),
     ],
 )
-def test_the_halves_of_different_pairs_cannot_be_combined(
+def test_to_and_from_of_different_qualifiers_cannot_be_combined(
     destination: str, source: str, expected: bool
 ) -> None:
     pairs = [{"to": "a", "from": "b"}, {"to": "c", "from": "d"}, {"to": "x"}, {"from": "y"}]

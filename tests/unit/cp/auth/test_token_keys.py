@@ -60,7 +60,7 @@ def test_keys_of_the_log_can_be_switched_off() -> None:
         (PublicKey(kid="a", key_file="/absent"), "/absent: No such file"),
     ],
 )
-def test_keys_that_are_none(key: PublicKey, reason: str) -> None:
+def test_invalid_configured_public_keys_are_rejected(key: PublicKey, reason: str) -> None:
     with pytest.raises(Unusable, match=reason):
         verifier(Validator(public_keys=(key,)), "v")
 

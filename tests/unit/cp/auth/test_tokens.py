@@ -30,7 +30,7 @@ from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL
 from mesh.view import View
 
 
-def test_a_public_key_is_read_from_both_halves() -> None:
+def test_public_key_is_derived_from_a_private_key_pem() -> None:
     pem = new_key()
     assert read_public_key(pem).key_size == 2048
 
@@ -76,7 +76,7 @@ def test_the_highest_serial_signs_and_each_one_verifies() -> None:
         verify(view(key_document(USER_KEYS, PEM, 3)), USER_KEYS, token, NOW)
 
 
-def test_what_proves_nothing() -> None:
+def test_invalid_and_revoked_tokens_fail_verification() -> None:
     reader = view(key_document(USER_KEYS, PEM))
     token = issue(reader, USER_KEYS, user_claims("a", []), NOW, 60)
     jti = verify(reader, USER_KEYS, token, NOW)["jti"]

@@ -19,7 +19,7 @@ VIEW = view_of([KEY])
 TOKEN = issue(VIEW, ZONE, ZoneJoin("cp", 7200).claims("east"), NOW_S, 60)
 
 
-def test_it_is_exchanged_for_a_token_of_its_zone() -> None:
+def test_a_join_token_is_exchanged_for_a_zone_token() -> None:
     token, _ = issue_zone_token(VIEW, verify_zone_join(VIEW, TOKEN, "cp", NOW_S), "east", NOW_S)
     claims = verify(VIEW, ZONE, token, NOW_S + 7000)
     assert (claims["Zone"], claims["Scope"]) == ("east", ["cp"])
@@ -27,12 +27,12 @@ def test_it_is_exchanged_for_a_token_of_its_zone() -> None:
         verify_zone_join(VIEW, token, "cp", NOW_S)
 
 
-def test_it_expires() -> None:
+def test_a_join_token_expires() -> None:
     with pytest.raises(InvalidToken, match="expired"):
         verify_zone_join(VIEW, TOKEN, "cp", NOW_S + 100)
 
 
-def test_it_has_no_other_purpose() -> None:
+def test_a_join_token_is_invalid_as_a_zone_token_or_for_another_scope() -> None:
     with pytest.raises(InvalidToken, match="this is a join token"):
         verify(VIEW, ZONE, TOKEN, NOW_S)
     with pytest.raises(InvalidToken, match="scope cp, not ingress"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cp.net.address_limit import PerAddress
 
 
-def test_an_address_gets_back_what_it_closed() -> None:
+def test_closing_a_connection_frees_a_slot_for_its_address() -> None:
     connections = PerAddress(1, "a.setting")
     assert [connections.open(address) for address in ("a", "a", "b")] == [True, False, True]
     connections.close("a")

@@ -14,7 +14,7 @@ from mesh.limits import YAML_VALUES_MAX
 pytestmark = pytest.mark.slow
 
 
-async def test_a_long_text_is_parsed_beside_the_loop() -> None:
+async def test_parsing_a_large_body_does_not_block_the_event_loop() -> None:
     turns = 0
 
     async def others() -> None:

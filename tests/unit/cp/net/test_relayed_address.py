@@ -21,12 +21,12 @@ def as_told(name: bytes) -> str:
         ("fe80::1%eth0", "fe80::1"),
     ],
 )
-def test_the_address_comes_through(client: str, expected: str) -> None:
+def test_client_address_round_trips_through_the_relay_socket_name(client: str, expected: str) -> None:
     assert client_of(as_told(socket_name(client))) == expected
 
 
 @pytest.mark.parametrize("peer", ["", "unix:", "ipv4:10.0.0.7:5000", "unix-abstract:other|10.0.0.7|1|1"])
-def test_of_others_nothing_is_known(peer: str) -> None:
+def test_a_peer_that_is_not_relayed_has_no_client_address(peer: str) -> None:
     assert client_of(peer) == ""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cp.net.slow_clients import Deadlines
 
 
-def test_whose_time_is_over() -> None:
+def test_take_overdue_returns_each_expired_deadline_once() -> None:
     deadlines: Deadlines[str] = Deadlines(10.0)
     deadlines.begin("a", 0.0)
     deadlines.begin("b", 5.0)

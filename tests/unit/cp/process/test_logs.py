@@ -15,7 +15,7 @@ def record_of(error: Exception) -> logging.LogRecord:
         return logging.LogRecord("aiohttp.server", logging.ERROR, "f", 1, "Error", (), sys.exc_info())
 
 
-def test_bytes_that_are_not_http_are_one_line() -> None:
+def test_invalid_http_is_logged_as_one_line_without_a_traceback() -> None:
     record = record_of(BadStatusLine("\x00" * 1000))
     assert InvalidHttpFilter().filter(record)
     assert record.exc_info is None
@@ -24,7 +24,7 @@ def test_bytes_that_are_not_http_are_one_line() -> None:
     assert len(record.getMessage()) < 500
 
 
-def test_what_was_sent_is_not_told() -> None:
+def test_malformed_header_contents_are_not_logged() -> None:
     """A header that is malformed may still be somebody's token."""
     record = record_of(
         BadHttpMessage("Invalid header value char:\n\n  b'Authorization: Bearer eyJhbGci\\xff'")

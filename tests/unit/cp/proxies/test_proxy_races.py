@@ -169,38 +169,40 @@ def times() -> list[float]:
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event.__name__)
-def test_an_event_may_meet_any_timer(event: Event, times: list[float], pytestconfig: pytest.Config) -> None:
+def test_lifecycle_invariants_hold_when_an_event_races_with_a_timer(
+    event: Event, times: list[float], pytestconfig: pytest.Config
+) -> None:
     meetings = MEETINGS_EACH * pytestconfig.option.effort
     for at in random.Random(event.__name__).sample(times, min(len(times), meetings)):
         run(story(event, at))
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event.__name__)
-def test_a_proxy_that_stays_is_there_whatever_happens(event: Event) -> None:
+def test_a_connected_proxy_stays_registered_after_any_event(event: Event) -> None:
     for at in (0.003, 0.012, 3.0):
         run(story(event, at, leaves=False))
 
 
 @pytest.mark.parametrize("event", [kill_and_restart, stop_and_restart], ids=lambda event: event.__name__)
-def test_a_proxy_that_dies_with_its_replica_goes_although_the_replica_is_back_at_once(event: Event) -> None:
+def test_a_proxy_that_dies_with_its_replica_is_deleted_despite_a_quick_replica_restart(event: Event) -> None:
     """Nobody else was connected to it, whose return could tell that proxies can return."""
     for at in (LIFE_S - 0.001, LIFE_S, LIFE_S + 0.001):
         run(story(event, at, accepts=True))
 
 
 @pytest.mark.parametrize("event", [rewrite, rewrite_as_it_is, replace], ids=lambda event: event.__name__)
-def test_what_an_operator_writes_while_the_proxy_is_removed_stays(event: Event, times: list[float]) -> None:
+def test_an_operator_write_racing_with_deregistration_is_kept(event: Event, times: list[float]) -> None:
     for at in times:
         if REMOVED_S <= at < REMOVED_S + 0.1:
             run(story(event, at))
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    if metafunc.function is test_anything_may_happen:
+    if metafunc.function is test_lifecycle_invariants_hold_under_random_events:
         metafunc.parametrize("seed", range(SEEDS * metafunc.config.option.effort))
 
 
-def test_anything_may_happen(seed: int) -> None:
+def test_lifecycle_invariants_hold_under_random_events(seed: int) -> None:
     run(anything(seed))
 
 

@@ -277,7 +277,7 @@ def test_a_new_proxy_waits_while_all_instances_of_its_service_or_most_services_a
     assert waits("web", held, dataplane("stock"), insight("stock", held="differs"))
 
 
-def test_a_lying_service_holds_up_no_other() -> None:
+def test_held_proxies_of_one_service_do_not_delay_new_proxies_of_another() -> None:
     assert not waits("web", *(insight(f"backend-{n}", held="differs") for n in (1, 2, 3)))
 
 

@@ -71,12 +71,12 @@ def found(*documents: Document, to: Document | None = None, keep_mtls: bool = Fa
         (secret(CERTIFICATE, intermediate(with_root=False).certificate), "lacks its root"),
     ],
 )
-def test_in_the_mesh(document: Document, text: str) -> None:
+def test_incompatible_mesh_resources_block_identity_migration(document: Document, text: str) -> None:
     (only,) = found(document)
     assert text in only
 
 
-def test_the_remedies() -> None:
+def test_suggested_remedies_clear_the_blockers() -> None:
     assert not found(permission(OLD), permission(NEW, name="new"))
     assert not found(OUTSIDE, mesh(**MTLS, routing={"zoneEgress": True}), keep_mtls=True)
 
@@ -89,7 +89,7 @@ def test_the_remedies() -> None:
         (identity(provider={"type": "Spire", "spire": {}}), "needs the provider Bundled"),
     ],
 )
-def test_in_the_identity(to: Document, text: str) -> None:
+def test_an_unsuitable_target_identity_blocks_migration(to: Document, text: str) -> None:
     assert text in found(sidecar("api", labelled=False), to=to)[-1]
 
 
@@ -113,7 +113,7 @@ def test_in_the_identity(to: Document, text: str) -> None:
         ),
     ],
 )
-def test_in_the_new_authority(documents: list[Document], ca: NewCA, text: str) -> None:
+def test_an_unsuitable_new_ca_blocks_rotation(documents: list[Document], ca: NewCA, text: str) -> None:
     with pytest.raises(Problem, match=text):
         rotation(state_of(*documents), "", ca, time.time())
 

@@ -70,7 +70,9 @@ def insight(*tokens: str, mesh: str = "default", **stream: Any) -> Document:
         ([insight(mesh="other")], {}, ""),
     ],
 )
-def test_who_is_waited_for(documents: list[Document], options: Document, reason: str) -> None:
+def test_a_step_advances_only_when_nothing_is_left_to_wait_for(
+    documents: list[Document], options: Document, reason: str
+) -> None:
     state = at_step(ISSUE, *documents)
     run = run_of(state, ISSUE, **options)
     decision = decide(state, ISSUE, run)

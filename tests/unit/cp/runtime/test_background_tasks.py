@@ -39,7 +39,7 @@ class Work:
     [OSError("no memory"), ValueError("a bug"), Ended("signal 9"), None, asyncio.CancelledError()],
     ids=["OSError", "bug", "ended", "returned", "what it waited for was cancelled"],
 )
-def test_whatever_ends_a_task_it_begins_anew_and_is_counted(
+def test_a_failed_task_is_restarted_with_backoff_and_counted(
     failure: BaseException | None, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -85,7 +85,7 @@ def test_pauses_grow_up_to_a_limit_and_shrink_after_a_healthy_run() -> None:
     run(main())
 
 
-def test_what_runs_once_is_told_when_it_fails(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failed_one_shot_task_is_logged_and_not_restarted(caplog: pytest.LogCaptureFixture) -> None:
     async def main() -> None:
         failures: list[str] = []
         tasks, work = BackgroundTasks(failures.append), Work(OSError("no memory"))

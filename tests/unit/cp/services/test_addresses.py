@@ -35,7 +35,7 @@ def test_a_taken_address_is_not_given_twice() -> None:
     assert addresses.claim(DB, taken) == taken
 
 
-def test_two_names_that_point_to_the_same_place() -> None:
+def test_a_virtual_ip_collision_picks_another_address() -> None:
     addresses = Addresses(Ipam())
     first = addresses.claim(WEB, None)
     squatter = Addresses(Ipam())

@@ -86,7 +86,7 @@ async def world() -> AsyncIterator[World]:
 
 
 @pytest.mark.slow
-async def test_a_service_appears(world: World) -> None:
+async def test_a_mesh_service_is_generated_for_a_new_dataplane(world: World) -> None:
     await world.put(resource(MESH), resource(dataplane("web-1", 8080)))
     found = await world.until("MeshService", "web")
     assert found.status.dataplane_proxies.total == 1
@@ -112,7 +112,7 @@ def test_only_a_leader_writes() -> None:
 
 
 @pytest.mark.slow
-async def test_what_could_not_be_written_is_written_later(world: World) -> None:
+async def test_failed_writes_are_retried(world: World) -> None:
     world.store.refusals = 2
     await world.put(resource(MESH), resource(dataplane("web-1", 8080)))
     await world.until("MeshService", "web")
@@ -120,7 +120,7 @@ async def test_what_could_not_be_written_is_written_later(world: World) -> None:
 
 
 @pytest.mark.slow
-async def test_who_is_overtaken_takes_what_the_other_wrote(world: World) -> None:
+async def test_a_concurrently_created_mesh_service_is_not_overwritten(world: World) -> None:
     own = {"type": "MeshService", "mesh": "default", "name": "web"}
     by_hand = resource(own | {"spec": {"ports": [{"port": 1, "targetPort": 1}], "selector": {}}})
     world.store.faster = [transaction_of(by_hand)]
@@ -157,7 +157,7 @@ async def test_an_ingress_still_belongs_to_its_proxy_when_its_services_change(wo
 @pytest.mark.slow
 @pytest.mark.parametrize("offset_s", MEETINGS)
 @pytest.mark.parametrize("event", ["a proxy comes", "another replica leads for a moment", "a snapshot comes"])
-def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:
+def test_a_retry_racing_with_an_event_converges(event: str, offset_s: float) -> None:
     async def main() -> None:
         world = World()
         tasks = BackgroundTasks()

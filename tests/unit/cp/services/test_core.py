@@ -143,7 +143,7 @@ def test_clients_are_told_the_spiffe_ids_that_its_proxies_have() -> None:
     assert spiffe_id["value"].startswith("spiffe://default.") and spiffe_id["value"].endswith("/workload/w")
 
 
-def test_it_rests_and_a_new_leader_finds_nothing_to_do() -> None:
+def test_generators_converge_and_a_new_leader_writes_nothing() -> None:
     world = World(MESH, GENERATOR, dataplane("web-1", 8080))
     assert world.settle() == 2, "the service, then its status"
     assert world.settle() == 0
@@ -224,7 +224,7 @@ def test_tags_do_not_displace_the_workload_that_owns_a_service() -> None:
     assert "dataplaneTags" in world.document("MeshService", "api")["spec"]["selector"]
 
 
-def test_the_first_dataplane_says_which_ports() -> None:
+def test_the_first_dataplane_by_name_decides_the_service_ports() -> None:
     world = World(MESH, dataplane("web-2", 9090), dataplane("web-1", 8080))
     world.settle()
     assert [port["port"] for port in world.document("MeshService", "web")["spec"]["ports"]] == [8080]
@@ -233,7 +233,7 @@ def test_the_first_dataplane_says_which_ports() -> None:
     assert [port["port"] for port in world.document("MeshService", "web")["spec"]["ports"]] == [9090]
 
 
-def test_what_somebody_wrote_by_hand_keeps_what_it_says() -> None:
+def test_a_user_written_mesh_service_is_neither_overwritten_nor_deleted() -> None:
     spec = {
         "selector": {"dataplaneTags": {"kuma.io/service": "web"}},
         "ports": [{"port": 1, "targetPort": 8080}],
@@ -343,7 +343,7 @@ def test_clients_may_use_tls_once_all_proxies_have_certificates() -> None:
     assert status(world) == {"status": "NotReady"}
 
 
-def test_host_names_and_who_gets_one_that_two_want() -> None:
+def test_a_hostname_collision_is_reported_in_the_service_status() -> None:
     both = GENERATOR | {"spec": GENERATOR["spec"] | {"template": "one.mesh.local"}}  # type: ignore[operator]
     world = World(MESH, both, dataplane("web-1", 8080), dataplane("db-1", 5432, service="db"))
     world.settle()
@@ -359,7 +359,7 @@ def test_host_names_and_who_gets_one_that_two_want() -> None:
     assert [each["hostname"] for each in web["addresses"]] == ["web.svc.mesh.local"]
 
 
-def test_a_template_that_fails_is_told() -> None:
+def test_a_hostname_template_error_is_reported_in_the_service_status() -> None:
     wrong = GENERATOR | {"spec": GENERATOR["spec"] | {"template": '{{ label "nobody" }}.local'}}  # type: ignore[operator]
     world = World(MESH, wrong, dataplane("web-1", 8080))
     world.settle()
@@ -527,7 +527,7 @@ def test_the_successor_of_an_unreachable_proxy_decides_protocols_and_names_but_t
 
 
 @pytest.mark.slow
-def test_an_event_costs_what_it_touches() -> None:
+def test_an_event_recomputes_only_the_affected_service() -> None:
     services = [dataplane(f"s{n}-1", 8080, service=f"s{n}") for n in range(50)]
     world = World(MESH, GENERATOR, *services)
     world.settle()

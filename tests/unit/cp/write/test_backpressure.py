@@ -25,7 +25,7 @@ def entered(pressure: Backpressure, writes: int) -> ExitStack:
     return stack
 
 
-def test_many_that_are_young_are_taken() -> None:
+def test_writes_are_admitted_while_many_are_pending_but_none_is_old() -> None:
     clock = Clock()
     pressure = Backpressure(clock)
     clock.now += WRITES_WAIT_S_MAX
@@ -33,7 +33,7 @@ def test_many_that_are_young_are_taken() -> None:
         assert len(pressure) == 20 * WRITES_FEW + 1
 
 
-def test_few_may_be_old() -> None:
+def test_writes_are_admitted_while_few_are_pending_however_old() -> None:
     clock = Clock()
     pressure = Backpressure(clock)
     with entered(pressure, WRITES_FEW - 1):
@@ -42,7 +42,7 @@ def test_few_may_be_old() -> None:
             assert len(pressure) == WRITES_FEW
 
 
-def test_many_and_the_oldest_waits_for_too_long() -> None:
+def test_writes_are_rejected_when_many_are_pending_and_the_oldest_is_overdue() -> None:
     clock = Clock()
     pressure = Backpressure(clock)
     old = entered(pressure, 1)
@@ -59,7 +59,7 @@ def test_many_and_the_oldest_waits_for_too_long() -> None:
     young.close()
 
 
-def test_one_that_fails_is_over_too() -> None:
+def test_a_failed_write_is_no_longer_counted_as_pending() -> None:
     pressure = Backpressure(Clock())
     with pytest.raises(ValueError, match="why"), pressure.pending_write():
         raise ValueError("why")

@@ -47,12 +47,12 @@ def short(found: tuple[ProxyChange, ...]) -> dict[str, set[tuple[str, str, str]]
 OF_A_TIMEOUT = {("Cluster", "backend", "change"), ("Listener", "outbound:127.0.0.1:10001", "change")}
 
 
-def test_a_policy_changes_the_cluster_of_whom_it_targets() -> None:
+def test_a_policy_affects_only_the_proxies_that_it_targets() -> None:
     view = view_of(WORLD)
     assert short(impact(view, put(timeout(7)))) == {"web": OF_A_TIMEOUT}
 
 
-def test_an_endpoint_that_comes_and_a_proxy_that_goes() -> None:
+def test_adding_or_removing_a_dataplane_affects_it_and_its_clients() -> None:
     view = view_of(WORLD)
     more = dataplane("backend-2", 9002, service="backend")
     found = impact(view, put(more))
@@ -63,7 +63,7 @@ def test_an_endpoint_that_comes_and_a_proxy_that_goes() -> None:
     assert [(each.key.name, each.op) for each in gone] == [("backend", "remove"), ("web", "change")]
 
 
-def test_what_is_written_again_as_it_was_changes_nothing() -> None:
+def test_an_unchanged_or_unmatched_policy_affects_no_proxy() -> None:
     view = view_of([*WORLD, timeout(7)])
     assert impact(view, put(timeout(7))) == ()
     for_none = {"kind": "Dataplane", "labels": {"team": "none"}}
@@ -73,7 +73,7 @@ def test_what_is_written_again_as_it_was_changes_nothing() -> None:
     )
 
 
-def test_a_derivation_is_caught_up_and_asked_again() -> None:
+def test_impact_reflects_commits_after_catching_up() -> None:
     view = view_of(WORLD)
     derivation = Derivation(view, Config())
     assert short(derivation.impact([put(timeout(7))], {"default"}).proxies)
@@ -90,7 +90,7 @@ def test_proxies_beyond_the_limit_are_counted() -> None:
     assert Derivation(view, Config(), proxies_max=2).impact([put(timeout(1))], {"default"}).left_out == 1
 
 
-def test_a_kind_of_all_meshes_concerns_all() -> None:
+def test_a_global_scoped_resource_affects_all_meshes() -> None:
     view = view_of(WORLD)
     assert meshes_of(view, [ResourceKey("HostnameGenerator", "", "h")]) == {"default", "other"}
     assert meshes_of(view, [ResourceKey("Mesh", "", "default")]) == {"default"}
@@ -137,7 +137,7 @@ def documents(chance: random.Random) -> list[Any]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
-def test_it_equals_the_difference_of_two_full_derivations(seed: int) -> None:
+def test_impact_equals_the_diff_of_two_full_builds(seed: int) -> None:
     chance = random.Random(seed)
     view = view_of(WORLD)
     derivation = Derivation(view, Config())

@@ -73,7 +73,9 @@ BY_TAGS = policy("MeshTrafficPermission", **{"from": [{"targetRef": ALL, "defaul
         ("events", "3.0.0", permission(allow=[prefix("/a/")]), ""),
     ],
 )
-def test_a_write_warns(protocol: str, version: str, document: Json, warning: str) -> None:
+def test_a_write_warns_if_kuma_zones_cannot_apply_it_as_written(
+    protocol: str, version: str, document: Json, warning: str
+) -> None:
     link = msgspec.json.encode(LinkStatus("z", protocol=protocol, peer_version=version)).decode()
     stored = [
         {"type": "Mesh", "name": "m"},

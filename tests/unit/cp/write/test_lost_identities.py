@@ -58,7 +58,9 @@ def test_plain_text_has_to_be_allowed(stored: list[Document], operation: Operati
         ([mesh(), API], mesh(), []),
     ],
 )
-def test_others_are_only_listed(stored: list[Document], document: Document, listed: list[object]) -> None:
+def test_plan_lists_the_proxies_that_would_lose_their_identity(
+    stored: list[Document], document: Document, listed: list[object]
+) -> None:
     assert [
         (each.proxy.name, each.gap.is_plain) for each in planned(stored, PutOp(document)).unidentified
     ] == listed
@@ -81,7 +83,7 @@ def test_the_secrets_of_identities_are_protected() -> None:
     assert "is reserved" in refusal([mesh()], PutOp(secret("identity-transition", b"other")))
 
 
-def test_advice() -> None:
+def test_writes_warn_of_a_direct_identity_switch_and_an_invalid_ca_bundle() -> None:
     assert "migrate-identity" in warned(planned([mesh(**MTLS), API], PutOp(identity())))
     empty = b"-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
     assert "caBundles[0].pem.value: is not a certificate" in warned(

@@ -35,7 +35,7 @@ def fields(cert: Any, key: Any, **mtls: Any) -> set[str]:
         ({"file": "ca.pem"}, text(b"x")),
     ],
 )
-def test_what_may_sign(cert: Any, key: Any) -> None:
+def test_a_valid_ca_pair_is_accepted(cert: Any, key: Any) -> None:
     assert fields(cert, key) == set()
 
 
@@ -53,6 +53,8 @@ def test_what_may_sign(cert: Any, key: Any) -> None:
         ({"inline": "%"}, {"secret": "key"}, {"cert", "key"}),
     ],
 )
-def test_what_may_not(cert: Any, key: Any, named: set[str]) -> None:
+def test_an_invalid_ca_pair_is_rejected_unless_validation_is_skipped(
+    cert: Any, key: Any, named: set[str]
+) -> None:
     assert fields(cert, key) == {f"{BACKEND}.{part}" for part in named}
     assert fields(cert, key, skipValidation=True) == set()

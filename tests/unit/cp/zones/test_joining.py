@@ -95,7 +95,7 @@ def test_services_of_several_zones_become_those_of_global_with_their_addresses()
     assert compare([kept], [document]) == compare([], [])
 
 
-def test_the_operator_decides_about_what_differs() -> None:
+def test_resources_that_differ_from_global_are_listed_with_their_effect() -> None:
     zone, there = [mesh(mtls=MTLS), secret(KEY, "AA==")], [mesh(), secret(KEY, "AQ==")]
     found = compare(zone, there)
     assert found.missing == ()
@@ -120,7 +120,7 @@ def test_the_operator_decides_about_what_differs() -> None:
         ),
     ],
 )
-def test_faults_of_global(index: Any, config: Any, insight: Any, named: str) -> None:
+def test_an_unsuitable_global_yields_join_errors(index: Any, config: Any, insight: Any, named: str) -> None:
     faults = join_errors(index, config, "east", insight)
     assert bool(faults) == bool(named) and all(named in fault for fault in faults)
 

@@ -12,7 +12,9 @@ from dp.errors import BadInput
 KEY, CHUNKS = bytes(32), [b"private key", b"listener"]
 
 
-def test_it_needs_the_secret_and_the_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_decryption_needs_the_same_secret_and_machine_id(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def key(machine: str, secret: str) -> bytes:
         encrypted_file.MACHINE_ID.write_text(machine)
         return host_key(create_secret(tmp_path / secret))

@@ -25,7 +25,7 @@ def test_a_response_counts_when_envoy_has_accepted_it(resources: Resources) -> N
 
 
 @pytest.mark.parametrize(("error", "a"), [("Error adding/updating listener(s) b: no", "2"), ("", "1")])
-def test_what_envoy_rejected_is_not_kept(resources: Resources, error: str, a: str) -> None:
+def test_resources_rejected_by_envoy_are_not_cached(resources: Resources, error: str, a: str) -> None:
     mirror = Mirror(resources)
     mirror.response(response(LISTENER, a="2", b="2"))
     mirror.request(request(LISTENER, response_nonce="1", error_detail={"code": 13, "message": error}))
@@ -33,7 +33,7 @@ def test_what_envoy_rejected_is_not_kept(resources: Resources, error: str, a: st
     assert versions_in(resources) == {"a": a, "b": "1", "own": "1"}
 
 
-def test_only_what_the_runner_lacks_is_asked_for_again(resources: Resources) -> None:
+def test_only_resources_missing_from_the_cache_are_requested_again(resources: Resources) -> None:
     sent = Mirror(resources).request(
         request(LISTENER, initial_resource_versions={"a": "1", "b": "2", "c": "1"})
     )
@@ -44,7 +44,7 @@ def test_only_what_the_runner_lacks_is_asked_for_again(resources: Resources) -> 
     }
 
 
-def test_what_only_a_former_envoy_had_goes_once_the_control_plane_has_answered(resources: Resources) -> None:
+def test_stale_cache_entries_are_pruned_after_the_first_control_plane_response(resources: Resources) -> None:
     mirror = Mirror(resources)
     mirror.request(request(LISTENER))
     mirror.prune()

@@ -73,7 +73,7 @@ def test_a_new_envoy_waits_three_seconds_for_a_control_plane() -> None:
     assert received(RpcError("UNAVAILABLE", ""), 0) == [(0, "cached")]
 
 
-def test_a_slow_control_plane_is_heard_in_the_end() -> None:
+def test_a_slow_control_plane_eventually_replaces_the_cached_configuration() -> None:
     assert received(NEW, 10) == [(3, "cached"), (13, "new")]
     assert received(NEW, 10, needs=2) == [(3, "cached"), (43, "new")]
     assert received(NEW, 10, cached=False) == [(10, "new")]

@@ -79,7 +79,7 @@ def logged(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 @pytest.mark.slow
-def test_it_is_renewed_at_half_its_life_across_restarts_with_a_wrong_clock(tmp_path: Path) -> None:
+def test_token_is_renewed_at_half_its_lifetime_despite_restarts_and_clock_skew(tmp_path: Path) -> None:
     async def work() -> None:
         host = Host(tmp_path)
         given = host.give()
@@ -138,7 +138,7 @@ def test_a_replaced_file_wins_and_a_mistake_can_be_undone(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("reason", ["Kuma", "enableIssuer"])
-def test_what_cannot_be_renewed_is_said_once_at_the_start(
+def test_a_non_renewable_token_is_logged_once_at_startup(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, reason: str
 ) -> None:
     async def work() -> None:

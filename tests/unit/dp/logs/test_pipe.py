@@ -19,7 +19,7 @@ from dp.logs.pipe import Entry, Lines, entry_of
         (b"neither", None),
     ],
 )
-def test_entries_of_either_policy(line: bytes, expected: Entry | None) -> None:
+def test_both_access_log_line_formats_are_parsed(line: bytes, expected: Entry | None) -> None:
     assert entry_of(line) == expected
 
 

@@ -3,7 +3,7 @@
 from dp.otel.environment import PREFIX, inventory, resource_attributes, variables_in
 
 
-def test_no_value_leaves_the_runner() -> None:
+def test_inventory_and_warnings_disclose_no_variable_values() -> None:
     given = {"HEADERS": "key=secret", "LOGS_TIMEOUT": "5", "LOGS_HEADERS": "secret", "COLOUR": "secret"}
     variables, warnings = variables_in({PREFIX + name: value for name, value in given.items()})
     assert warnings == [

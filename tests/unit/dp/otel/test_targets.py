@@ -27,7 +27,7 @@ def backend(*reasons: str, endpoint: str = "mesh:4317", **more: Any) -> Backend:
         (backend(env_policy=EnvPolicy(precedence="ExplicitFirst")), Target("mesh", 4317, headers=KEY)),
     ],
 )
-def test_the_backend_says_what_the_host_may_change(given: Backend, expected: Target) -> None:
+def test_backend_settings_limit_environment_overrides(given: Backend, expected: Target) -> None:
     assert target_of(given, "logs", VARIABLES) == expected
 
 

@@ -46,7 +46,7 @@ def test_the_settings_name_a_uid_and_are_not_retried() -> None:
         (outbound(excludePortsForUIDs=["tcp:80:root"]), "is not a user ID"),
     ],
 )
-def test_anything_else_is_refused(change: dict[str, Any], named: str) -> None:
+def test_invalid_pod_settings_are_rejected(change: dict[str, Any], named: str) -> None:
     with pytest.raises(BadInput, match=named):
         read_pod_settings(json.dumps(merged(VALID, change)))
 

@@ -46,7 +46,7 @@ def rules(uid: int = UID, **facts: Any) -> Installed:
         (replace(FLAG, dns_port=0), PORTS, rules(), 2, 0),
     ],
 )
-def test_what_the_control_plane_is_told(
+def test_bootstrap_request_has_the_resolved_redirect_and_dns_ports(
     given: Options,
     networking: Any,
     installed: Installed | None,

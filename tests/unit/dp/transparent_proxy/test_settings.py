@@ -37,7 +37,7 @@ def test_later_sources_win() -> None:
         ({"ipFamilyMode": "ipv6"}, "ipFamilyMode"),
     ],
 )
-def test_what_is_wrong_is_named(document: dict[str, Any], message: str) -> None:
+def test_invalid_settings_are_rejected_with_the_reason(document: dict[str, Any], message: str) -> None:
     with pytest.raises(BadInput, match=message):
         merge_settings([document])
 
@@ -76,7 +76,7 @@ def test_users_of_directories_have_large_ids() -> None:
 
 
 @pytest.mark.parametrize(("connection", "ports"), [("", [22]), ("10.0.0.9 50000 10.0.0.1 2222", [22, 2222])])
-def test_the_operators_way_in_stays_open(connection: str, ports: list[int]) -> None:
+def test_ssh_ports_are_excluded_from_redirection(connection: str, ports: list[int]) -> None:
     found = with_open_ssh(merge_settings([]), ssh_ports(connection)).redirect.inbound.exclude_ports
     assert set(found) >= set(ports)
 

@@ -67,7 +67,7 @@ def test_an_invalid_copy_is_refused_and_the_stored_one_kept() -> None:
     assert result.refused[0].name == "A_b"
 
 
-def test_what_is_stored_of_an_unreadable_copy_is_kept() -> None:
+def test_stored_version_is_kept_if_the_received_one_is_unreadable() -> None:
     stored = view(MESH, timeout("a"), timeout("b"))
     sent = Message("MeshTimeout", [timeout("a")], is_complete=True, unreadable=[timeout("b").key])
     assert ReceivedCopies(FromZone("east", any_name=True)).reconcile(stored, sent).changes == ()
@@ -110,7 +110,7 @@ def test_deletions_that_look_like_a_loss(
     assert is_suspicious(kind, present, deleted, received) is expected
 
 
-def test_what_was_held_stays_held_on_the_next_connection() -> None:
+def test_held_deletions_stay_held_after_a_reconnect() -> None:
     """By now the peer has a new resource, so that not all are missing."""
     stored = view(MESH, timeout("a"), timeout("b"), timeout("new"))
     copies = ReceivedCopies(FromZone("east", any_name=True), held=("MeshTimeout",))

@@ -81,7 +81,7 @@ def test_a_comparison_finds_exactly_what_differs(resources: dict[int, str]) -> N
 
 
 @pytest.mark.slow
-def test_equal_sets_cost_sixteen_sums_and_one_difference_a_few_more() -> None:
+def test_comparing_nearly_equal_sets_exchanges_few_hashes() -> None:
     many = [as_copy(timeout(f"t{number}")) for number in range(2_000)]
     assert compare(many, many) == (set(), set(), PARTS)
     changed = [*many[1:], as_copy(timeout("t0", "9s"))]

@@ -171,7 +171,7 @@ async def test_a_mesh_that_was_created_again_gets_what_the_zone_has_in_it() -> N
             one.live.history = History(one.live.view)
 
 
-async def test_what_exceeded_the_budget_arrives_when_it_is_raised() -> None:
+async def test_resources_over_the_zone_budget_sync_once_it_is_raised() -> None:
     """No event brings it again, so the next connection compares."""
     async with cluster("east") as zone, cluster("global") as one, served(one) as channel:
         await one.write(MESH)

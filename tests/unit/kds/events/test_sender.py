@@ -9,7 +9,7 @@ from kds.rules.receiver import Receiver
 from tests.support.kds.events.clusters import MESH, cluster, dataplane, timeout
 
 
-async def test_what_concerns_no_zone_is_passed_over_if_nothing_else_waits() -> None:
+async def test_irrelevant_commits_are_skipped_unless_others_are_queued() -> None:
     async with cluster("global") as one:
         sender = Sender(one.live, ToZone(Receiver(name="west", is_kuma=False)), "log", to_global=False)
 

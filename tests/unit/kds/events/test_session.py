@@ -237,7 +237,7 @@ def test_only_one_replica_applies_the_events() -> None:
     receiving(notices)
 
 
-def test_a_process_that_did_not_run_blames_nobody() -> None:
+def test_a_local_process_pause_does_not_time_out_the_peer() -> None:
     """After the machine slept, messages of the peer wait to be read."""
 
     async def work() -> None:

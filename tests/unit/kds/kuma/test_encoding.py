@@ -142,7 +142,9 @@ def test_both_forms_of_a_mesh_are_read() -> None:
         ("ZoneIngress", {}, "spec"),
     ],
 )
-def test_what_cannot_be_decoded_is_named(kind: str, change: dict[str, bytes], named: str) -> None:
+def test_decode_errors_name_the_kind_resource_and_reason(
+    kind: str, change: dict[str, bytes], named: str
+) -> None:
     (entry,) = sent(mesh())
     for field, value in change.items():
         setattr(entry.resource, field, value)

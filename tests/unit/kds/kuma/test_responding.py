@@ -63,7 +63,7 @@ def test_changes_are_merged_while_a_response_is_unanswered() -> None:
     assert side.receive("MeshTimeout", "1") == ["MeshTimeout a c -b"]
 
 
-def test_what_was_changed_back_meanwhile_is_not_sent() -> None:
+def test_a_change_reverted_before_the_ack_is_not_sent() -> None:
     side = Global(MESH, A)
     side.receive("MeshTimeout")
     side.put(changed("a"))

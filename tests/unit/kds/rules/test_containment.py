@@ -207,7 +207,9 @@ def test_the_bytes_are_limited_also_for_a_resource_that_grows(protocol: str) -> 
         ("Dataplane", {"mesh": "absent"}, "that Global does not have"),
     ],
 )
-def test_a_tenth_of_the_budget(protocol: str, kind: str, more: dict[str, Any], reason: str) -> None:
+def test_some_kinds_are_limited_to_a_tenth_of_the_zone_budget(
+    protocol: str, kind: str, more: dict[str, Any], reason: str
+) -> None:
     east = of_zone(protocol, permitted(max_resources=20))
     reasons = [east.send(copy(kind, f"n{number}", **more)) for number in range(3)]
     assert [reason in each for each in reasons] == [False, False, True]

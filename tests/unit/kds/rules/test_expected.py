@@ -179,7 +179,7 @@ def story() -> None:
     assert names(clusters, "west", "MeshService") == ["west/only-west", "west/web"]
 
 
-def test_the_story_holds() -> None:
+def test_a_scripted_sync_scenario_gives_the_expected_stores() -> None:
     story()
 
 

@@ -50,7 +50,9 @@ def behind() -> LinkHold:
         (record("rotate-ca"), False),
     ],
 )
-def test_a_new_write_flows_unless_it_builds_on_what_was_lost(sent: Resource, flows: bool) -> None:
+def test_a_new_write_is_held_only_if_it_builds_on_changes_lost_in_a_restore(
+    sent: Resource, flows: bool
+) -> None:
     hold = behind()
     assert (hold.admit(sent, VIEW.get(*sent.key), VIEW, Age()) is sent) is flows
     assert bool(hold.summary()) is not flows

@@ -58,7 +58,9 @@ def secret(labels: dict[str, str], data: str = "YQ==", kind: str = "Secret") -> 
         ),
     ],
 )
-def test_about_whose_resources_a_sender_decides(rules: IncomingRules, stored: Resource, owned: bool) -> None:
+def test_a_sender_owns_only_the_resources_that_came_from_it(
+    rules: IncomingRules, stored: Resource, owned: bool
+) -> None:
     assert rules.owns(stored) is owned
     assert [each.key for each in rules.owned(stored.kind, View.of([stored]))] == [stored.key] * owned
 
@@ -173,7 +175,7 @@ _SETTINGS = {
         ((), None, {"compatibility": "3.0"}, {"compatibility": "3.0"}),
     ],
 )
-def test_a_mesh_keeps_its_line(
+def test_a_synced_mesh_keeps_its_kuma_compatibility_version(
     version: tuple[int, ...], had: dict[str, Any] | None, sent: dict[str, Any], stored: dict[str, Any]
 ) -> None:
     """Kuma does not have that field, and a Mesh of 3.0 has no settings: the zone keeps its own."""

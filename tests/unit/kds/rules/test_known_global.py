@@ -117,7 +117,7 @@ def test_a_mesh_is_deleted_with_everything_in_it_unless_a_proxy_joins_first() ->
     assert AbsentScope(Scope("Dataplane", "default")) in unit.preconditions
 
 
-def test_what_the_lists_lack_of_a_mesh_with_proxies_is_held_with_the_mesh() -> None:
+def test_deletions_in_a_mesh_with_proxies_are_held_with_the_mesh_deletion() -> None:
     other = resource("Mesh", "other")
     kept = replace(TIMEOUT, mesh="other")
     view, copies = View.of([MESH, TIMEOUT, DATAPLANE, other, kept]), ReceivedCopies(FromGlobal())

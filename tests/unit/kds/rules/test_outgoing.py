@@ -58,7 +58,7 @@ EMPTY = View.empty()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS.values(), ids=lambda kind: kind.name)
-def test_directions(kind: Kind) -> None:
+def test_each_kind_has_the_expected_sync_directions(kind: Kind) -> None:
     expected = POLICY_KDS if kind.is_policy else DIRECTIONS.get(kind.name, Kds.NONE)
     assert kind.kds & (G2Z | Z2G | SHARED) == expected
 
@@ -115,7 +115,7 @@ OFF = {"kuma.io/kds-sync": "disabled"}
         (ToGlobal("east"), resource("GlobalSecret"), False),
     ],
 )
-def test_what_travels(rules: OutgoingRules, source: Resource, travels: bool) -> None:
+def test_only_eligible_resources_are_synced(rules: OutgoingRules, source: Resource, travels: bool) -> None:
     assert isinstance(rules.convert(source, EMPTY), Resource) is travels
 
 

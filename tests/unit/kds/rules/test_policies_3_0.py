@@ -97,7 +97,7 @@ def balanced(config: Json) -> Json:
         ),
     ],
 )
-def test_equal_forms(kind: str, spec: Json, expected: Json) -> None:
+def test_policies_are_rewritten_to_their_kuma_3_0_equivalent(kind: str, spec: Json, expected: Json) -> None:
     assert rewritten_policy(policy(kind, spec)) == policy(kind, expected)
 
 
@@ -138,7 +138,7 @@ ACROSS = {"localityAwareness": {"crossZone": {"failover": [{"to": {"type": "Any"
         ),
     ],
 )
-def test_without_an_equal_form(kind: str, spec: Json, named: str) -> None:
+def test_a_policy_without_a_kuma_3_0_equivalent_is_withheld(kind: str, spec: Json, named: str) -> None:
     withheld = rewritten_policy(policy(kind, spec))
     assert isinstance(withheld, Withheld)
     assert named in withheld.reason

@@ -115,7 +115,9 @@ NOT_CONFINED = [
 
 
 @pytest.mark.parametrize(("source", "reason"), NOT_CONFINED)
-def test_what_could_affect_more_is_withheld_and_ignored_if_it_arrives(source: Resource, reason: str) -> None:
+def test_an_unconfined_producer_policy_is_withheld_and_ignored_if_received(
+    source: Resource, reason: str
+) -> None:
     withheld = WEST.convert(source, VIEW)
     assert isinstance(withheld, Withheld) and reason in withheld.reason
     from_kuma = item_of(replace(source, labels={**source.labels, "kuma.io/origin": "global"}))

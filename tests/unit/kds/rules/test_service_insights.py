@@ -48,7 +48,7 @@ def test_the_insight_is_that_of_kuma() -> None:
 @pytest.mark.parametrize(
     "receiver", [kuma_3_0("east"), Receiver(name="east", is_kuma=False)], ids=["Kuma 3.0", "raftmesh"]
 )
-def test_others_get_none(receiver: Receiver) -> None:
+def test_receivers_that_need_no_service_insight_get_none(receiver: Receiver) -> None:
     assert all_copies(ToZone(receiver), "ServiceInsight", View.of([MESH, proxy("a", "web")])) == ((), (), ())
 
 
@@ -69,14 +69,14 @@ def test_meshes_with_only_mesh_services_have_none(mode: str) -> None:
         (decode({"type": "Secret", "name": "s"}), 0),
     ],
 )
-def test_it_is_sent_when_it_changes(change: Resource, sent: int) -> None:
+def test_service_insight_is_sent_only_when_it_changes(change: Resource, sent: int) -> None:
     before = View.of([MESH, proxy("a", "web"), insight("a")])
     after, changes = before.with_changes(2, [(change.key, change)])
     copies = changed_copies(EAST, before, after, changes).copies
     assert sum(copy.kind == "ServiceInsight" for copy in copies) == sent
 
 
-def test_it_goes_with_the_last_service() -> None:
+def test_service_insight_is_removed_with_the_last_service() -> None:
     only = proxy("a", "web")
     before = View.of([MESH, only])
     after, changes = before.with_changes(2, [(only.key, None)])
@@ -91,7 +91,7 @@ def test_it_goes_with_the_last_service() -> None:
     )
 )
 @settings(deadline=None)
-def test_it_is_derived_from_the_previous_one(steps: list[tuple[str, str, bool]]) -> None:
+def test_incremental_service_insight_equals_a_full_computation(steps: list[tuple[str, str, bool]]) -> None:
     """The result is that of a computation from all proxies."""
     view = View.of([MESH, proxy("a", "web")])
     for name, service, online in steps:

@@ -23,7 +23,7 @@ FIELDS: dict[str, Json] = {
 }
 
 
-def test_all_kinds_that_name_a_service() -> None:
+def test_service_references_are_extracted_from_every_watched_kind() -> None:
     for watch in WATCHES:
         kind = watch.kind.kind
         assert kept_by(watch, {"metadata": {"name": "a"}, **FIELDS[kind]}) == (
@@ -43,7 +43,9 @@ def test_all_kinds_that_name_a_service() -> None:
         ([unmeshed_pod(labels={"kuma.io/sidecar-injection": "disabled"})], "STRICT", []),
     ],
 )
-def test_findings(pods: list[Json], mode: str, severities: list[str]) -> None:
+def test_api_server_calls_to_meshed_services_are_reported_by_mtls_mode(
+    pods: list[Json], mode: str, severities: list[str]
+) -> None:
     mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin", "mode": mode}]}
     context = Context(settings(), zone_of([], [mesh(mtls=mtls)]).view, Meta("shop"), lambda: "")
     calls = [Call(Ref("shop", "web"), 80, "APIService a"), Call(Ref("bank", "web"), 81, "APIService b")]

@@ -261,7 +261,7 @@ def test_a_mistake_is_refused_with_its_remedy(given: Json, message: str) -> None
         ),
     ],
 )
-def test_what_may_not_work_is_admitted_with_a_warning(given: Json, warning: str) -> None:
+def test_a_risky_pod_is_injected_with_a_warning(given: Json, warning: str) -> None:
     result = injected(given)
     assert "kuma-sidecar" in result.names
     assert [warning in each for each in result.warnings] == [True]

@@ -13,7 +13,7 @@ from tests.support.kube.injection import Json, injected, pod
 PATCHED = pod(annotations={"kuma.io/container-patches": "mine"})
 
 
-def test_those_of_the_settings_come_first() -> None:
+def test_default_patches_apply_before_those_of_the_pod() -> None:
     def limit(value: str) -> Json:
         return {"op": "replace", "path": "/resources/limits/memory", "value": f'"{value}"'}
 
@@ -89,7 +89,7 @@ def test_all_errors_of_a_patch_are_named() -> None:
         ("/volumeMounts", '["x"]', "/volumeMounts/0: must be an object"),
     ],
 )
-def test_what_the_api_server_would_drop_or_not_decode_is_named(path: str, value: str, message: str) -> None:
+def test_unknown_or_mistyped_patch_fields_are_reported(path: str, value: str, message: str) -> None:
     patch = {"initPatch": [{"op": "add", "path": path, "value": value}]}
     (mistake,) = mistakes_of({"spec": patch})
     assert mistake.startswith(f"spec.initPatch[0]: {message}")

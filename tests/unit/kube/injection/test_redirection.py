@@ -71,7 +71,7 @@ def test_a_pod_that_pod_security_will_refuse_gets_a_warning(settings: Json, anno
         (pod(annotations={"traffic.kuma.io/exclude-outbound-ports-for-uids": "1," * 200 + "1:7"}), "ForUIDs"),
     ],
 )
-def test_what_the_agent_cannot_do_is_refused_at_admission(given: Json, named: str) -> None:
+def test_a_pod_that_the_node_agent_cannot_redirect_is_rejected_at_admission(given: Json, named: str) -> None:
     patches = {
         "flag": {"initPatch": [{"op": "add", "path": "/args/-", "value": '"--wait=9"'}]},
         "bare": {"initPatch": [{"op": "remove", "path": "/env"}]},

@@ -33,7 +33,9 @@ LABEL = "kuma.io/sidecar-injection"
         ("unserved", "enabled", pod(), "runtime.kubernetes.namespaces"),
     ],
 )
-def test_who_gets_one(namespace: str, of_namespace: str | None, given: Json, outcome: bool | str) -> None:
+def test_pod_and_namespace_decide_whether_a_sidecar_is_injected(
+    namespace: str, of_namespace: str | None, given: Json, outcome: bool | str
+) -> None:
     """outcome: whether it gets one; a part of the warning if it expects one in vain."""
     labels = {LABEL: of_namespace} if of_namespace else {}
     result = injected(given, labels, namespace=namespace, settings={"namespaces": ["shop"]})

@@ -183,7 +183,9 @@ def test_a_headless_service_says_that_strict_mtls_does_not_cover_such_pods(
 
 
 @pytest.mark.parametrize(("others", "is_plain"), [((), True), ((pod("web-1"),), False)])
-def test_so_does_a_service_known_by_tags_until_it_has_a_sidecar(others: tuple[Json], is_plain: bool) -> None:
+def test_a_tagged_service_reports_plain_text_until_it_has_a_sidecar(
+    others: tuple[Json], is_plain: bool
+) -> None:
     found = zone(*WEB, *others, mode="Disabled")
     assert bool(of_client(found, CLUSTER)) != is_plain, "without a cluster, calls take the passthrough"
     (event,) = found.events["web"]
@@ -191,7 +193,9 @@ def test_so_does_a_service_known_by_tags_until_it_has_a_sidecar(others: tuple[Js
 
 
 @pytest.mark.parametrize(("objects", "count"), [(WEB, 0), ((service(),), 1)])
-def test_such_pods_are_instances_of_the_backend_of_a_route(objects: tuple[Json, ...], count: int) -> None:
+def test_pods_without_a_sidecar_count_as_route_backend_instances(
+    objects: tuple[Json, ...], count: int
+) -> None:
     web = {"kind": "MeshService", "name": "web.shop"}
     rules = [{"default": {"backendRefs": [web | {"port": 80}]}}]
     route = policy("MeshTCPRoute", "all", to=[{"targetRef": web, "rules": rules}])

@@ -80,7 +80,7 @@ def http_version(cluster: Json) -> str:
 
 
 @pytest.mark.parametrize("mode", ["Exclusive", "Disabled"])
-def test_without_mtls_they_are_endpoints_and_get_the_applications_http_version(mode: str) -> None:
+def test_without_mtls_unmeshed_pods_are_endpoints_and_keep_the_http_version(mode: str) -> None:
     cluster, endpoints = of_web(zone_of(MIXED, [mesh(meshServices={"mode": mode})]))
     assert endpoints == {"10.244.0.2": False, "10.244.0.3": True}
     assert http_version(cluster) == "httpProtocolOptions"
@@ -98,7 +98,7 @@ def test_without_mtls_they_are_endpoints_and_get_the_applications_http_version(m
         ([tls("Permissive"), ALLOW_ALL | {"labels": {BINDING: "true"}}], False),
     ],
 )
-def test_with_mtls_they_are_endpoints_if_they_would_accept_plain_text(
+def test_with_mtls_unmeshed_pods_are_endpoints_only_if_plain_text_is_allowed(
     policies: Any, is_reached: bool
 ) -> None:
     zone = zone_of(MIXED, [exclusive(mtls=MTLS), *policies])
@@ -185,7 +185,7 @@ def test_with_mtls_a_pod_has_listeners_for_the_pods_of_its_namespace() -> None:
 
 
 @pytest.mark.parametrize("mode", ["Exclusive", "Disabled"])
-def test_it_has_none_for_an_excluded_port_or_the_port_of_a_headless_service(mode: str) -> None:
+def test_no_direct_pod_listener_exists_for_an_excluded_or_headless_port(mode: str) -> None:
     documents = [mesh(meshServices={"mode": mode}, mtls=MTLS)]
     excluding = pod(annotations={"traffic.kuma.io/exclude-inbound-ports": "8080"})
     zone = zone_of([namespace(), CALLER, service(), excluding], documents)
@@ -241,7 +241,7 @@ def test_a_declared_port_gets_an_event_if_strict_mtls_closes_it(
     assert zone_of([namespace(), service(), *objects], documents).reasons("web-1") == reasons
 
 
-async def test_the_replicas_of_a_workload_share_that_event() -> None:
+async def test_closed_port_event_is_emitted_once_per_workload() -> None:
     owners = {"web-1": "web", "web-2": "web", "web-3": "canary"}
     pods = [
         with_port(pod(name, f"10.244.0.{name[-1]}", ownerReferences=[{"kind": "StatefulSet", "name": owner}]))

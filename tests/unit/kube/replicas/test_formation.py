@@ -79,7 +79,9 @@ def test_a_new_cluster_outdates_the_data_of_the_old_one() -> None:
         ("new", record(MEMBER, EMPTY, MEMBER).recovered("cp-2", 100), Start.DISCARD),
     ],
 )
-def test_what_becomes_of_intact_data(cluster: str, known: Record, start: Start) -> None:
+def test_start_mode_with_existing_data_depends_on_the_cluster_record(
+    cluster: str, known: Record, start: Start
+) -> None:
     assert start_with_data("cp-0", cluster, known) is start
 
 
@@ -119,7 +121,7 @@ def test_a_replica_stops_once_the_others_can_spare_it() -> None:
     assert not why_needed(PODS[:1], status("cp-2", "leader", "follower", "removed"), ["cp-0", "cp-1"])
 
 
-def test_a_replica_does_not_wait_in_vain() -> None:
+def test_a_replica_may_stop_if_waiting_cannot_protect_the_quorum() -> None:
     assert not why_needed([], status("cp-2", "leader", "follower", "follower"), [])
     assert not why_needed(PODS, status("cp-2", "unknown", "unknown", "follower", has_quorum=False), [])
     assert not why_needed(PODS[:1], status("cp-0", "leader"), [])

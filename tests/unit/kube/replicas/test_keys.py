@@ -20,7 +20,7 @@ CA = Resource("Secret", "shop", "shop.ca-builtin-key-ca-1", {"kuma.io/origin": "
 @pytest.mark.parametrize(
     "resource", [CA, Resource("GlobalSecret", "", "Odd_name", spec=SecretSpec("")), CLUSTER_ID.resource("id")]
 )
-def test_a_mirror_gives_the_resource_back(resource: Resource) -> None:
+def test_a_resource_round_trips_through_its_kubernetes_secret(resource: Resource) -> None:
     assert resource_of(mirror_of(resource, "system", names_for(resource.key)[-1])) == resource
 
 

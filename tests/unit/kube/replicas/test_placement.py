@@ -18,5 +18,5 @@ from kube.replicas.placement import place_of_majority
         ("a", "x", ""),
     ],
 )
-def test_the_place_of_a_majority(nodes: str, zones: str, place: str) -> None:
+def test_node_or_zone_that_holds_a_majority_of_replicas_is_found(nodes: str, zones: str, place: str) -> None:
     assert place_of_majority(nodes.split(","), zones.split(",")) == place

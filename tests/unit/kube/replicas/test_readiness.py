@@ -29,7 +29,9 @@ class Replica:
         return not self.ready_pods
 
 
-async def test_it_enters_only_an_empty_service(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_replica_without_a_quorum_is_ready_only_if_no_other_pod_is(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(readiness, "QUORUM_WAIT_S", 0.0)
     replica: Any = Replica()
     why_not = readiness.Readiness(replica, replica).why_not_serving

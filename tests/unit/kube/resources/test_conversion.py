@@ -97,7 +97,7 @@ def test_name_and_labels_come_from_the_place_of_an_object() -> None:
         (custom("MeshTLS", "strict", "shop", rules=[{"default": {"mode": "Strict"}}]), "workload-owner"),
     ],
 )
-def test_roles(obj: Json, role: str) -> None:
+def test_policy_role_label_is_computed_from_the_object(obj: Json, role: str) -> None:
     result = admitted(obj)
     assert (result.message, result.resource and result.resource.labels[ROLE]) == ("", role)
 
@@ -147,7 +147,9 @@ PATCH = {"cluster": {"operation": "Add", "value": "name: a\nconnectTimeout: soon
         (provided_ca("default"), {}, "Invalid", 'Secret "cert" does not exist'),
     ],
 )
-def test_verdicts(obj: Json, environ: dict[str, str], reason: str, message: str) -> None:
+def test_objects_are_accepted_or_rejected_with_the_expected_reason(
+    obj: Json, environ: dict[str, str], reason: str, message: str
+) -> None:
     result = admitted(obj, **environ)
     assert (result.reason, result.resource is not None) == (reason, reason == "Accepted"), result.message
     assert message in result.message
@@ -297,7 +299,9 @@ COPY = {"kuma.io/origin": "global"}
         (timeout(SYSTEM, ALL, labels={"kuma.io/origin": "zone"}), GLOBAL, True),
     ],
 )
-def test_what_kuma_has_left(obj: Json, environ: dict[str, str], is_left: bool) -> None:
+def test_objects_left_behind_by_kuma_are_recognized(
+    obj: Json, environ: dict[str, str], is_left: bool
+) -> None:
     assert is_left_by_kuma(obj, config_of(**environ), MESHES) == is_left
 
 

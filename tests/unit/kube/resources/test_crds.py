@@ -19,7 +19,7 @@ def schemas(schema: dict[str, Any]) -> Iterator[dict[str, Any]]:
         yield from schemas(each)
 
 
-def test_every_policy_has_one_and_no_kind_that_lives_in_the_log() -> None:
+def test_policies_have_crds_and_log_only_kinds_do_not() -> None:
     assert SPECS.keys() >= {*POLICY_KINDS, "Mesh", "ContainerPatch"}
     assert not SPECS.keys() & {"Dataplane", "ZoneIngress", "DataplaneInsight", "Secret", "Config"}
 

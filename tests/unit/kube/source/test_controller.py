@@ -229,7 +229,7 @@ async def test_a_new_log_gets_policies_before_pods_whatever_is_listed_first() ->
 
 
 @virtual_time
-async def test_only_what_has_read_a_changed_object_is_translated_again() -> None:
+async def test_only_dependents_of_a_changed_object_are_translated_again() -> None:
     async with running() as world:
         await world.start(pods=(pod("in-a"), pod("in-b", "b")))
         TRANSLATED.clear()
@@ -248,7 +248,7 @@ async def test_a_new_leader_writes_nothing() -> None:
 
 
 @virtual_time
-async def test_what_was_deleted_between_two_leaders_goes_but_not_what_cannot_be_listed() -> None:
+async def test_a_new_leader_applies_missed_deletions_except_in_unlistable_namespaces() -> None:
     async with running() as world:
         await world.start((policy("p"), policy("q")), (pod("in-a"), pod("in-b", "b")))
         await world.write(resource(pod("vm").document))
@@ -276,7 +276,7 @@ async def test_a_pod_keeps_its_dataplane_while_an_input_is_not_listed_or_the_pod
 @pytest.mark.parametrize("has_new_leader", [False, True])
 @pytest.mark.parametrize("is_confirmed", [False, True])
 @virtual_time
-async def test_what_a_restore_has_lost_is_held(has_new_leader: bool, is_confirmed: bool) -> None:
+async def test_deletions_caused_by_an_etcd_restore_are_held(has_new_leader: bool, is_confirmed: bool) -> None:
     async with running() as world:
         await world.start((policy("old"),), (pod("web"),))
         backup = world.cluster.position

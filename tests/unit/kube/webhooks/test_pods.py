@@ -21,7 +21,7 @@ async def get(kind: ApiKind, namespace: str, name: str) -> Json | None:
 
 
 @pytest.mark.parametrize(("mesh", "code"), [("new", 200), ("absent", 422)])
-async def test_a_mesh_counts_before_it_is_in_the_view(
+async def test_injector_finds_a_mesh_in_kubernetes_before_it_is_synced(
     mesh: str, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pods, "control_plane_ca", lambda config: "PEM")

@@ -33,7 +33,7 @@ def test_a_document_that_is_not_a_resource_is_refused_as_a_whole() -> None:
     assert admitted.resource is None and "Nothing" in admitted.refusal
 
 
-def test_faults_are_those_of_the_first_step_that_finds_any() -> None:
+def test_errors_come_from_the_first_failing_validation_step() -> None:
     structure = dataplane(networking={"address": 1, "inbound": 2}, labels={"kuma.io/zone": "west"})
     labels = dataplane(networking={"address": "", "inbound": []}, labels={"kuma.io/zone": "west"})
     meaning = dataplane(networking={"address": "", "admin": {"port": 99999}})
@@ -52,7 +52,7 @@ def test_a_workload_label_is_refused_like_a_malformed_request() -> None:
     assert admitted.step == "request" and "kuma.io/workload" in admitted.refusal
 
 
-def test_what_is_stored_limits_a_change() -> None:
+def test_an_update_cannot_change_immutable_labels_or_the_status() -> None:
     """Labels of the origin are immutable, and the status stays as the control plane wrote it."""
     name = "kuma.io/display-name"
     service = {"type": "MeshService", "name": "web", "spec": {"ports": [{"port": 80}], "selector": {}}}
@@ -66,7 +66,7 @@ def test_what_is_stored_limits_a_change() -> None:
     assert [fault.field for fault in renamed.faults] == [f'labels["{name}"]']
 
 
-def test_warnings_are_for_what_is_accepted() -> None:
+def test_an_accepted_policy_with_a_deprecated_target_gets_a_warning() -> None:
     route = {"targetRef": {"kind": "MeshSubset", "tags": {"a": "b"}}}
     to = [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s"}}]
     warnings = planner_warnings({"type": "MeshTimeout", "name": "t", "spec": route | {"to": to}}, EAST)

@@ -19,7 +19,9 @@ INGRESS: dict[str, Any] = {
 
 
 @pytest.mark.parametrize(("given", "instances"), [([], [2]), ([WEB | {"instances": 3}], [3])])
-def test_a_document_without_services_keeps_them(given: list[Any], instances: list[int]) -> None:
+def test_an_ingress_update_without_available_services_keeps_the_stored_ones(
+    given: list[Any], instances: list[int]
+) -> None:
     stored = view_of([INGRESS | {"availableServices": [WEB]}])
     admitted = admit_document(INGRESS | {"availableServices": given}, ControlPlane(mode="zone"), stored)
     assert admitted.resource is not None

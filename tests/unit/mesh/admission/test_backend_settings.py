@@ -31,7 +31,7 @@ def stored(section: str, kind: str, conf: Any) -> Any:
         ({"tls": {"mode": 1}, "path": "/m"}, COMPLETE | {"path": "/m", "tls": {"mode": "providedTLS"}}),
     ],
 )
-def test_prometheus(conf: Any, expected: Any) -> None:
+def test_prometheus_backend_settings_are_normalized(conf: Any, expected: Any) -> None:
     assert stored("metrics", "prometheus", conf) == expected
 
 
@@ -41,6 +41,6 @@ def test_a_key_is_stored_under_the_name_by_which_it_is_hidden() -> None:
     assert stored("mtls", "provided", conf) == expected
 
 
-def test_other_backends_keep_what_they_have() -> None:
+def test_logging_and_tracing_backend_settings_are_stored_unchanged() -> None:
     assert stored("logging", "tcp", {"address": "a:1", "own": 1}) == {"address": "a:1", "own": 1}
     assert stored("tracing", "zipkin", {"url": "http://a:1/"}) == {"url": "http://a:1/"}

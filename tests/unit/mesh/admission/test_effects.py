@@ -32,7 +32,7 @@ def told(document: dict[str, Any], view: View | None = None) -> list[str]:
     return [each.partition(": ")[0] for each in warnings if "has no effect" in each]
 
 
-def test_each_place_is_named() -> None:
+def test_fields_without_effect_are_reported_with_their_paths() -> None:
     assert told(gateway("edge", HTTP, HTTPS)) == ["conf.listeners[1].tls.options"]
     assert told(mesh(logging={"defaultBackend": ""})) == ["logging"]
     assert told(mesh()) == []

@@ -28,7 +28,7 @@ def test_a_new_inbound_waits_for_its_probe(sent: dict[str, Any]) -> None:
     assert states(written) == [("NotReady", False), ("Ready", None)]
 
 
-def test_what_the_probe_found_stays() -> None:
+def test_an_update_keeps_the_probed_state_of_an_inbound() -> None:
     stored = dataplane(PROBED | {"health": {"ready": True}})
     written = with_probed_states(dataplane(PROBED, PROBED | {"port": 81}), stored)
     assert states(written) == [("Ready", True), ("NotReady", False)]
@@ -56,7 +56,9 @@ def test_an_ignored_inbound_stays_ignored() -> None:
         ({"port": 80, "state": "NotReady"}, []),
     ],
 )
-def test_a_state_that_is_set_in_vain_is_named(inbound: dict[str, Any], paths: list[str]) -> None:
+def test_an_inbound_state_overridden_by_its_probe_gets_a_warning(
+    inbound: dict[str, Any], paths: list[str]
+) -> None:
     sent = dataplane(inbound)
     found = states_without_effect(sent, with_probed_states(sent, None), are_probed=True)
     assert [each.partition(": ")[0] for each in found] == paths

@@ -76,7 +76,7 @@ def test_the_initial_timeout_yields_to_that_of_a_user(
     )
 
 
-def test_it_yields_only_on_the_route_that_has_a_timeout() -> None:
+def test_default_per_try_timeout_is_dropped_only_on_routes_with_a_timeout() -> None:
     sidecar = new_mesh(
         route("reports", prefix("/reports")), timeout("0s", {"kind": "MeshHTTPRoute", "name": "reports"})
     )

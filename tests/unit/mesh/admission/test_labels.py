@@ -65,7 +65,7 @@ def answer_to(document: dict[str, Any], mode: labels.Mode) -> str:
     return "HTTP/1.1 400 Bad Request\n\n" + json.dumps(body, indent=1)
 
 
-def test_a_zone_stamps_what_it_may_write() -> None:
+def test_a_zone_adds_mesh_origin_zone_and_env_labels() -> None:
     computed, errors = in_zone(resource(EXTERNAL, {"team": "a"}))
     assert errors == []
     assert computed == {
@@ -90,7 +90,7 @@ def test_global_stamps_its_origin() -> None:
     }
 
 
-def test_what_is_labelled_global_is_not_located() -> None:
+def test_a_resource_with_global_origin_gets_no_zone_label() -> None:
     computed, errors = in_zone(resource(EXTERNAL, {"kuma.io/origin": "global"}))
     assert errors == []
     assert "kuma.io/zone" not in computed
@@ -114,7 +114,7 @@ def test_labels_that_decide_the_names_in_zones_stay_on_global() -> None:
     assert labels.inherit_labels(resource(EXTERNAL, {"team": "b"}), stored, GLOBAL) == {**kept, "team": "b"}
 
 
-def test_labels_may_be_added_to_what_had_none() -> None:
+def test_computed_labels_may_be_added_to_an_unlabelled_resource() -> None:
     assert in_zone(resource(EXTERNAL), resource(EXTERNAL))[1] == []
 
 

@@ -29,7 +29,7 @@ def test_zone_of_a_zone_proxy() -> None:
     assert with_zone(other, "z").spec.zone == "other"
 
 
-def test_everything_else_stays() -> None:
+def test_resources_without_a_place_for_the_zone_are_unchanged() -> None:
     mesh = decode({"type": "Mesh", "name": "m"})
     assert with_zone(mesh, "z") is mesh
     empty = decode({"type": "Dataplane", "name": "dp"})

@@ -25,7 +25,7 @@ from tests.support.mesh.analysis.documents import (
 )
 
 
-def test_troubles_come_by_urgency_with_the_words_of_envoy() -> None:
+def test_problems_are_sorted_by_urgency_and_quote_the_envoy_error() -> None:
     mesh = topology(
         *(proxy("fine", a="Ready"), insight("fine")),
         *(proxy("rejects", a="Ready"), insight("rejects", status=REJECTED)),
@@ -51,7 +51,7 @@ def test_a_certificate_is_near_its_end_once_its_renewal_is_overdue(minutes: int,
     assert [each.code for each in diagnose_topology(mesh, now_s)] == codes
 
 
-def test_a_proxy_that_no_identity_selects_is_a_trouble() -> None:
+def test_a_proxy_that_no_identity_selects_is_a_problem() -> None:
     labels = {"kuma.io/workload": "a"}
     provider = {
         "type": "Bundled",

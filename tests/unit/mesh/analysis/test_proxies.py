@@ -20,7 +20,7 @@ from tests.support.mesh.analysis.documents import NOON, REJECTED, Json, insight,
         ([proxy("p", a="Ready"), insight("p", status=REJECTED, disconnectTime=NOON)], "offline"),
     ],
 )
-def test_status(documents: list[Json], status: str) -> None:
+def test_proxy_status_is_computed_from_its_dataplane_and_insight(documents: list[Json], status: str) -> None:
     assert [each.status for each in topology(*documents).proxies.values()] == [status]
 
 

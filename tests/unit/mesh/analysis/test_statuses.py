@@ -203,7 +203,7 @@ def test_a_policy_for_one_destination_loses_to_the_default_only_if_it_is_called_
         [gateway("edge"), EDGE, by_tag("edge")],
     ],
 )
-def test_what_is_expected_is_no_warning(documents: list[Json]) -> None:
+def test_intended_configurations_get_no_warning(documents: list[Json]) -> None:
     assert warnings_in(world(*documents)) == ""
 
 

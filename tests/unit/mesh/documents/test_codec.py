@@ -49,7 +49,7 @@ def missing(sent: Any, kept: Any, path: str = "", absent: list[Any] = ABSENT) ->
 @pytest.mark.slow
 @QUICK
 @given(strategies.documents)
-def test_what_decodes_comes_back_as_it_was_sent(document: dict[str, Any]) -> None:
+def test_documents_round_trip_through_decode_and_encode(document: dict[str, Any]) -> None:
     resource = decode(document)
     written = to_document(resource)
     absent = ABSENT if KINDS[resource.kind].wrapped else ABSENT + ZERO
@@ -84,7 +84,7 @@ def test_the_text_of_a_resource_is_that_of_its_document(document: dict[str, Any]
     assert json.loads(to_json(resource)) == to_document(resource)
 
 
-def test_fields_of_flat_kinds_are_none_of_the_head() -> None:
+def test_spec_fields_of_flat_kinds_do_not_collide_with_metadata_fields() -> None:
     """Their text is joined to that of the head, and no member may be there twice."""
     head = {
         "type",
@@ -118,7 +118,9 @@ def test_kubernetes_manifests_mean_the_same(document: dict[str, Any]) -> None:
 @pytest.mark.slow
 @QUICK
 @given(strategies.documents, st.data())
-def test_faults_are_told_never_raised_otherwise(document: dict[str, Any], data: st.DataObject) -> None:
+def test_corrupted_documents_cause_only_validation_errors(
+    document: dict[str, Any], data: st.DataObject
+) -> None:
     spoiled = spoil(document, data)
     try:
         resource = decode(spoiled)
@@ -148,7 +150,7 @@ def spoil(value: Any, data: st.DataObject) -> Any:
 @pytest.mark.slow
 @QUICK
 @given(strategies.JSON)
-def test_any_json_is_answered(document: Any) -> None:
+def test_arbitrary_json_decodes_or_raises_a_client_error(document: Any) -> None:
     try:
         decode(document)
     except (Invalid, BadRequest) as error:
@@ -200,7 +202,7 @@ def test_mesh_of_a_document_without_one_is_default() -> None:
         ({"type": "Mesh", "name": "\ud800"}, "cannot be represented as JSON"),
     ],
 )
-def test_what_is_no_resource_is_refused(document: Any, text: str) -> None:
+def test_a_document_that_is_not_a_resource_is_rejected(document: Any, text: str) -> None:
     with pytest.raises(Undecodable, match=text):
         decode(document)
 
@@ -253,7 +255,7 @@ def test_unknown_fields_are_dropped_and_can_be_named() -> None:
     assert to_document(decode(document))["networking"] == {"inbound": [{}]}
 
 
-def test_head_of_a_document() -> None:
+def test_metadata_fields_have_the_expected_order_and_format() -> None:
     labels = {"kuma.io/zone": "z", "kuma.io/display-name": "shown", "a": "b"}
     resource = Resource("MeshTrust", "m", "t", labels, decode(trust()).spec, None, 3, 1531843516995, 0)
     document = to_document(resource)

@@ -6,7 +6,7 @@ from mesh.documents.codec import decode, to_kubernetes
 from mesh.resource import Resource, ResourceKey
 
 
-def test_kubernetes_manifests_of_people() -> None:
+def test_hand_written_manifests_are_decoded() -> None:
     manifest = {
         "apiVersion": "kuma.io/v1alpha1",
         "kind": "MeshTimeout",
@@ -53,7 +53,7 @@ def test_the_mesh_of_an_old_kind_stands_beside_its_spec() -> None:
     assert decode(manifest).key == ResourceKey("Dataplane", "m", "dp")
 
 
-def test_what_only_concerns_vms_is_left_out() -> None:
+def test_universal_only_labels_are_omitted_from_manifests() -> None:
     """As a Kuma 2.14.3 on VMs answers."""
     computed = {
         "kuma.io/env": "universal",

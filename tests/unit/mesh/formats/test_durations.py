@@ -52,7 +52,7 @@ def test_go_durations(text: str, ns: int) -> None:
 @pytest.mark.parametrize(
     "text", ["", "5", "s", ".", ".s", "1 s", " 1s", "1s ", "1s\n", "1d", "1x", "1s2", "--1s", "1m-1s", "1e3s", "٣s"]
 )  # fmt: skip
-def test_what_is_no_go_duration(text: str) -> None:
+def test_invalid_go_durations_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid duration"):
         parse_ns(text)
 
@@ -67,7 +67,7 @@ def test_out_of_range(text: str) -> None:
 
 @pytest.mark.slow
 @given(st.text(max_size=20) | st.from_regex(r"[-+0-9.hmsnuµ]{0,12}", fullmatch=True))
-def test_the_form_in_schemas_is_the_parsers(text: str) -> None:
+def test_schema_pattern_agrees_with_the_parser(text: str) -> None:
     try:
         parse_ns(text)
         taken = True
@@ -131,7 +131,7 @@ def test_long_durations(text: str, ms: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "5", "1.5d", "1d1w", "-1d", "300y"])
-def test_what_is_no_long_duration(text: str) -> None:
+def test_invalid_long_durations_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid duration"):
         parse_long_ms(text)
 

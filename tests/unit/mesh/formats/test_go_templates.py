@@ -69,13 +69,13 @@ def test_rendering(text: str, rendered: str) -> None:
         ('{{ "\\ud800" }}', "template: :1: invalid syntax: \\ud800"),
     ],
 )
-def test_what_cannot_be_parsed(text: str, message: str) -> None:
+def test_syntax_errors_raise_template_error(text: str, message: str) -> None:
     with pytest.raises(TemplateError) as caught:
         parse(text)
     assert str(caught.value) == message
 
 
-def test_what_is_not_there() -> None:
+def test_an_unknown_field_or_label_is_named_in_the_error() -> None:
     with pytest.raises(TemplateError, match=r"\.Mesh; .* \.Name, \.Zone"):
         parse("{{ .Mesh }}").render(FIELDS, LABELS)
     with pytest.raises(TemplateError, match='label "x" is not set'):
@@ -99,7 +99,7 @@ def test_what_is_not_there() -> None:
         "{{ " + "(" * 50 + "1" + ")" * 50 + "}}",
     ],
 )
-def test_what_cannot_be_rendered(text: str) -> None:
+def test_rendering_failures_raise_template_error(text: str) -> None:
     with pytest.raises(TemplateError):
         parse(text).render(FIELDS, LABELS)
 
@@ -128,7 +128,7 @@ TOKENS = (
 
 @pytest.mark.slow
 @given(st.text('{}. -`"abcN\n', max_size=20) | st.lists(st.sampled_from(TOKENS), max_size=25).map("".join))
-def test_nothing_else_is_raised(text: str) -> None:
+def test_arbitrary_templates_raise_only_template_error(text: str) -> None:
     try:
         parse(text).render(FIELDS, LABELS)
     except TemplateError as error:

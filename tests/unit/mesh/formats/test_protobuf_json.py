@@ -70,7 +70,7 @@ def test_another_spelling_is_the_same_document(spelling: str) -> None:
 @pytest.mark.parametrize(
     "port", ["", "8o", "08", "1.5", "0x10", 80.5, True, {}, 2**32, str(2**32), "-1", "9" * 5000]
 )
-def test_what_is_no_number_of_the_type_is_refused_with_its_field(port: Any) -> None:
+def test_an_invalid_number_is_rejected_with_its_field(port: Any) -> None:
     for networking in ({"port": port}, {"port": 1, "admin": {"port": port}}):
         with pytest.raises(Invalid) as refused:
             decode(ZONE_EGRESS | {"networking": networking})

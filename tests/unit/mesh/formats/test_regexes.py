@@ -24,14 +24,14 @@ from mesh.work import Meter, run_metered
         "[à-₀]",
     ],
 )
-def test_what_is_taken(pattern: str) -> None:
+def test_valid_patterns_are_accepted(pattern: str) -> None:
     assert pattern_error(pattern) == ""
 
 
 @pytest.mark.parametrize(
     "pattern", ["[a", "*", "(", "(?=a)", "(?<!a)", r"(a)\1", "a++", "a{1001}", r"\u0041", "a" * 9_000]
 )
-def test_what_is_refused(pattern: str) -> None:
+def test_invalid_patterns_are_rejected(pattern: str) -> None:
     assert pattern_error(pattern)
 
 

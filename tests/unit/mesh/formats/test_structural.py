@@ -80,14 +80,16 @@ GOOD: dict[str, Any] = {"parts": [{"name": "a"}]}
         ({"flag": "true"}, "flag", 'in body must be of type boolean: "string"'),
     ],
 )
-def test_one_fault(changes: dict[str, Any], field: str, reason: str) -> None:
+def test_an_invalid_field_yields_one_error_with_its_path(
+    changes: dict[str, Any], field: str, reason: str
+) -> None:
     assert structural.validation_errors(Whole, {**GOOD, **changes}, "") == [FieldError(field, reason)]
     assert structural.validation_errors(Whole, {**GOOD, **changes}, "spec")[0].field == f"spec.{field}"
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert({**GOOD, **changes}, Whole)
 
 
-def test_good_values_have_none() -> None:
+def test_valid_values_yield_no_errors() -> None:
     value = {
         **GOOD,
         "mode": None,
@@ -121,7 +123,7 @@ def test_reports_of_msgspec_become_field_errors() -> None:
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
 @given(strategies.documents)
-def test_what_decodes_has_no_faults(document: dict[str, Any]) -> None:
+def test_decodable_documents_yield_no_errors(document: dict[str, Any]) -> None:
     from mesh.registry import KINDS
 
     kind = KINDS[document["type"]]

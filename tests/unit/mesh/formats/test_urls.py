@@ -19,7 +19,7 @@ from mesh.formats.urls import Url, parse, parse_request
         ("//x/y", Url(path="//x/y")),
     ],
 )
-def test_parts(text: str, url: Url) -> None:
+def test_a_url_is_split_into_its_components(text: str, url: Url) -> None:
     assert parse_request(text) == url
 
 
@@ -40,7 +40,7 @@ def test_parts(text: str, url: Url) -> None:
         "/\n",
     ],
 )
-def test_what_is_refused(text: str) -> None:
+def test_invalid_urls_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         parse_request(text)
 

@@ -103,14 +103,14 @@ def test_scalars(text: str, value: Any) -> None:
         ("a: 1\n---\nb: 1\n", "expected one document, found more"),
     ],
 )
-def test_what_is_refused_is_named_with_its_line(text: str, reason: str) -> None:
+def test_invalid_yaml_is_rejected_with_its_line(text: str, reason: str) -> None:
     with pytest.raises(YamlError, match=reason):
         for document in load_all(text):
             assert document is not None
         load(text)
 
 
-def test_depth() -> None:
+def test_nesting_depth_is_limited() -> None:
     deepest = "[" * DOCUMENT_DEPTH_MAX + "1" + "]" * DOCUMENT_DEPTH_MAX
     assert load(deepest)
     with pytest.raises(YamlError, match=f"at most {DOCUMENT_DEPTH_MAX} levels"):
@@ -119,7 +119,7 @@ def test_depth() -> None:
         load(f"a: &a {deepest[1:-1]}\nb: [*a]\n")
 
 
-def test_aliases_count_for_what_they_stand_for() -> None:
+def test_alias_expansion_counts_towards_the_value_limit() -> None:
     """Each line stands for ten times the one before it, as lists and as merged mappings."""
     lists = "l0: &l0 [1, 2]\n" + "".join(
         f"l{n}: &l{n} [{', '.join([f'*l{n - 1}'] * 10)}]\n" for n in range(1, 9)

@@ -53,7 +53,9 @@ def test_bad_patterns(field: str, value: str) -> None:
         (Kds.WRITABLE_ON_GLOBAL | Kds.WRITABLE_ON_ZONE, True, True),
     ],
 )
-def test_where_a_kind_is_written(kds: Kds, on_global: bool, on_zone: bool) -> None:
+def test_kds_flags_decide_whether_global_or_zones_may_write_a_kind(
+    kds: Kds, on_global: bool, on_zone: bool
+) -> None:
     kind = Kind(name="Sample", scope="mesh", path="samples", spec_type=Sample, kds=kds)
     assert (kind.writable_on_global, kind.writable_on_zone) == (on_global, on_zone)
     assert not list(kind.warn(None))  # type: ignore[arg-type]

@@ -34,7 +34,7 @@ def test_passthrough_is_on_unless_switched_off(networking: Any, passthrough: boo
     assert spec(**fields).passthrough is passthrough
 
 
-def test_modes() -> None:
+def test_mesh_services_and_zone_egress_are_off_unless_configured() -> None:
     assert spec().mesh_services_mode == "Disabled"
     assert spec(meshServices={"mode": "Exclusive"}).mesh_services_mode == "Exclusive"
     assert not spec().zone_egress

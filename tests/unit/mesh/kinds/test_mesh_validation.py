@@ -48,7 +48,7 @@ RULES = "constraints.dataplaneProxy.requirements.0.tags"
 USED = "name is already used for another backend"
 
 
-def test_a_good_one() -> None:
+def test_a_valid_mesh_is_accepted() -> None:
     assert faults(GOOD) == []
 
 
@@ -143,11 +143,11 @@ def test_a_good_one() -> None:
         ((RULES, {"a": "!@#$"}), f'{REQUIREMENT}["a"]', f'{TAG_VALUE} or be "*"'),
     ],
 )
-def test_one_fault(edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_field_yields_one_error(edit: Edit, field: str, reason: str) -> None:
     assert faults(edited(GOOD, edit)) == only(field, reason)
 
 
-def test_one_backend_of_a_name() -> None:
+def test_duplicate_backend_names_are_rejected() -> None:
     twice = edited(GOOD, ("mtls.backends.1", {"name": "backend-1", "type": "builtin"}))
     assert faults(twice) == [
         ("mtls.backends", "cannot have more than 1 backends"),
@@ -170,7 +170,7 @@ def test_a_provided_authority_needs_certificate_and_key() -> None:
         ("provided", {"cert": {"inline": "c" * 100_000}, "key": {"secret": "k"}}, "cert.inline"),
     ],
 )
-def test_keys_that_others_would_wait_for_are_refused(kind: str, conf: dict[str, Any], field: str) -> None:
+def test_oversized_ca_keys_are_rejected(kind: str, conf: dict[str, Any], field: str) -> None:
     mesh = edited(GOOD, ("mtls.backends.0.type", kind), ("mtls.backends.0.conf", conf))
     ((found, reason),) = faults(mesh)
     assert (found, "at most" in reason) == (f"mtls.backends[0].conf.{field}", True)

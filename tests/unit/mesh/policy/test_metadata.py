@@ -30,21 +30,21 @@ def test_the_zone_of_the_identity_need_not_be_the_author() -> None:
 @pytest.mark.parametrize(
     ("label", "origin"), [("global", Origin.GLOBAL), ("zone", Origin.ZONE), ("x", Origin.UNKNOWN)]
 )
-def test_origins(label: str, origin: Origin) -> None:
+def test_origin_is_read_from_its_label(label: str, origin: Origin) -> None:
     assert _meta(origin=label).origin is origin
 
 
-def test_roles() -> None:
+def test_policy_role_is_read_from_its_label_and_defaults_to_system() -> None:
     assert _meta().role is Role.SYSTEM
     assert _meta(policy_role="workload-owner").role is Role.WORKLOAD_OWNER
 
 
-def test_shadow() -> None:
+def test_effect_label_marks_a_shadow_policy() -> None:
     assert _meta(effect="shadow").shadow
     assert not _meta().shadow
 
 
-def test_sections() -> None:
+def test_with_section_replaces_the_section_of_a_kri() -> None:
     identifier = kri("MeshService", "default", "east", "shop", "db", "http")
     assert identifier == "kri_msvc_default_east_shop_db_http"
     assert with_section(identifier, "") == "kri_msvc_default_east_shop_db_"

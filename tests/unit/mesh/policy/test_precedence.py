@@ -47,17 +47,17 @@ def test_whole_policies_from_the_least_to_the_most_important() -> None:
     assert _names(sort_policies(shuffled)) == _names(ordered)
 
 
-def test_what_global_wrote_yields_to_what_is_unlabelled_and_that_to_zones() -> None:
+def test_zone_policies_override_unlabelled_ones_which_override_global_ones() -> None:
     policies = [_named("a", origin="zone"), _named("b"), _named("c", origin="global")]
     assert _names(sort_policies(policies)) == ["c", "b", "a"]
 
 
-def test_the_name_that_counts_is_the_authors() -> None:
+def test_policies_are_ordered_by_display_name() -> None:
     policies = [_named("zz-hash", display_name="a"), _named("aa-hash", display_name="b")]
     assert _names(sort_policies(policies)) == ["aa-hash", "zz-hash"]
 
 
-def test_destinations_beat_names_and_yield_to_roles() -> None:
+def test_outbound_entries_are_ordered_by_role_then_target_then_name() -> None:
     service = {"kind": "MeshService", "name": "s"}
     sectioned = {**service, "sectionName": "http"}
     spec = {"to": [{"targetRef": ref, "default": {"idleTimeout": "1s"}} for ref in (sectioned, service)]}

@@ -44,7 +44,7 @@ def test_among_equals_the_first_by_name_wins() -> None:
     assert chosen(proxy, identity("b", {"app": "web"}), identity("a", {"team": "a"})) == "a"
 
 
-def test_what_selects_nothing_is_nobody_s_identity() -> None:
+def test_an_identity_without_a_matching_selector_is_not_chosen() -> None:
     assert chosen(dataplane(app="web"), identity("a")) == ""
     assert chosen(dataplane(app="web"), identity("a", {"app": "db"})) == ""
 

@@ -93,7 +93,7 @@ def test_without_a_choice_all_destinations_are_reachable() -> None:
     ]
 
 
-def test_outbounds_that_name_a_destination_are_the_choice() -> None:
+def test_outbounds_with_backend_refs_limit_the_destinations() -> None:
     ref = {"kind": "MeshService", "name": "web", "port": 81}
     proxy = dataplane(outbound=[{"port": 9000, "backendRef": ref}, {"port": 9001, "tags": SERVICE}])
     web = service("web", {"port": 80}, {"port": 81})
@@ -108,7 +108,7 @@ def test_an_outbound_may_choose_by_labels() -> None:
     ]
 
 
-def test_reachable_backends_are_the_choice_even_when_nothing_is_there() -> None:
+def test_reachable_backends_limit_the_destinations_even_if_empty() -> None:
     def reaching(*refs: dict[str, Any]) -> Resource:
         return dataplane(transparentProxying={"reachableBackends": {"refs": list(refs)}})
 

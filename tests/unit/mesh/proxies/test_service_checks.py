@@ -63,6 +63,6 @@ def test_the_state_of_an_inbound(
     assert with_results(networking(inbound), services, envoy).inbound[0].state == state
 
 
-def test_nothing_new_is_the_same_object() -> None:
+def test_unchanged_probe_results_return_the_same_object() -> None:
     before = networking(PROBED | {"health": {"ready": True}}, {"port": 81})
     assert with_results(before, {"localhost:8080": True}, True) is before

@@ -16,7 +16,7 @@ def test_a_burst_then_the_rate() -> None:
     assert not bucket.take(0.1)
 
 
-def test_what_is_not_used_is_kept_up_to_the_burst() -> None:
+def test_unused_tokens_accumulate_up_to_the_burst() -> None:
     bucket = TokenBucket(rate=10, burst=2)
     assert bucket.take(0.0)
     assert [bucket.take(100.0) for _ in range(3)] == [True, True, False]

@@ -61,7 +61,9 @@ def compare(before: Sample, after: Counted) -> str:
         (counted(900, ms={}), counted(300, ms={}), "ok"),
     ],
 )
-def test_one_call(before: Counted, after: Counted, finding: str) -> None:
+def test_one_service_edge_is_classified_against_its_baseline(
+    before: Counted, after: Counted, finding: str
+) -> None:
     assert compare(before.sample, after) == finding
 
 
@@ -81,7 +83,7 @@ def test_a_busy_call_does_not_hide_a_rare_one() -> None:
     assert verdict.message == "calls from web to db: 100.0% of 8 failed, against 0.0% of 30 (a reason)"
 
 
-def test_no_calls_are_no_success() -> None:
+def test_too_few_calls_give_an_inconclusive_verdict() -> None:
     for after in ({}, {BACKEND: counted(4)}):
         verdict = compare_calls({}, after, {})
         assert not verdict.is_harmless and not verdict.is_harmful

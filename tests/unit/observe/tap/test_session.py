@@ -49,7 +49,7 @@ def test_a_proxy_that_does_not_acknowledge_is_named() -> None:
     assert "the requests of old are missing" in session.received({"east": Batch()}, 6.0)[1].warnings[0]
 
 
-def test_a_zone_speaks_only_of_what_was_polled() -> None:
+def test_zone_results_outside_the_tap_filter_are_dropped() -> None:
     poll = Poll("id", "default", "web", {"web": 1.0}, Filter(status_min=500))
     lies = Batch(requests=[request("other", 500), request("web"), request("web", 503)], tapped={"other"})
     merged = merge(poll, [lies])

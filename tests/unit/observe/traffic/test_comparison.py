@@ -80,7 +80,9 @@ def test_extreme_counts_give_a_probability() -> None:
         (sample(0), sample(300), Result.WORSE),
     ],
 )
-def test_now_against_before(now: Sample, before: Sample, result: Result) -> None:
+def test_current_traffic_is_classified_against_its_baseline(
+    now: Sample, before: Sample, result: Result
+) -> None:
     assert compare_with_baseline(now, before).result is result
 
 
@@ -88,7 +90,7 @@ def test_a_trivial_difference_is_no_harm_however_significant() -> None:
     assert compare_proportions(Proportion(3e6, 1e9), Proportion(1e6, 1e9)).is_no_worse
 
 
-def test_an_instance_against_its_siblings() -> None:
+def test_an_instance_is_compared_with_its_peers() -> None:
     assert compare_with_peers(sample(40, 20), [sample(400), sample(400)]).failures.is_worse
     assert compare_with_peers(sample(40), [sample(400), sample(400)]).result is Result.NO_WORSE
     assert compare_with_peers(sample(40, 40), []).result is Result.INCONCLUSIVE
@@ -127,7 +129,7 @@ def test_repeated_looks_rarely_raise_a_false_alarm(share: float) -> None:
 
 
 @pytest.mark.parametrize(("usual_share", "share"), [(0, 0.08), (0.05, 0.2), (0.3, 0.55)])
-def test_power(usual_share: float, share: float) -> None:
+def test_a_real_rise_in_errors_is_detected_in_95_percent_of_runs(usual_share: float, share: float) -> None:
     assert count_alarms(usual_share, share, 100) >= 95
 
 

@@ -62,7 +62,7 @@ def busy(*more: Json) -> Zone:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
-def test_changes(case: str) -> None:
+def test_calls_that_a_change_would_break_are_predicted(case: str) -> None:
     written, ended = CASES[case]
     assert busy().ended_by(*written) == ended
 

@@ -140,7 +140,7 @@ def test_percentiles_come_from_the_buckets_of_all_reports() -> None:
 
 
 @pytest.mark.slow
-def test_what_is_silent_lost_or_capped_is_named() -> None:
+def test_missing_lost_and_capped_reports_are_listed_as_coverage_gaps() -> None:
     zone = Zone()
     zone.count(web=report_of(), job=report_of(), db=report_of())
     zone.count(web=report_of())

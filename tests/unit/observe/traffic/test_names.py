@@ -39,5 +39,7 @@ MORE = (
         ("ads_cluster", "", None),
     ],
 )
-def test_clusters(cluster: str, locality: str, target: Target | None) -> None:
+def test_envoy_cluster_names_map_to_their_destinations(
+    cluster: str, locality: str, target: Target | None
+) -> None:
     assert Names(Zone(*MORE).view, "east").target("default", cluster, locality) == target

@@ -127,7 +127,7 @@ def test_a_peer_behind_the_compacted_log_gets_heartbeats_and_no_entries() -> Non
     assert [message["type"] for _, message in owner.sent] == ["heartbeat"]
 
 
-def test_a_peer_that_is_owed_a_lot_gets_the_next_portion_when_it_has_acknowledged_one() -> None:
+def test_a_lagging_peer_gets_the_next_chunk_only_after_an_ack() -> None:
     """The clock stands still here, as a loop's does within one pass."""
     core, owner, owed = a_leader_that_owes(20)
     got = sent_entries(core, owner)
@@ -140,9 +140,7 @@ def test_a_peer_that_is_owed_a_lot_gets_the_next_portion_when_it_has_acknowledge
     assert got[-len(owed) :] == owed
 
 
-def test_a_peer_that_has_a_portion_to_acknowledge_is_told_that_the_leader_is_alive_and_what_is_committed() -> (
-    None
-):
+def test_a_peer_with_an_unacked_chunk_still_gets_heartbeats_with_the_commit_index() -> None:
     core, owner, _ = a_leader_that_owes(20)
     last = sent_entries(core, owner)[-1]
     core.append(b"more")
@@ -160,14 +158,14 @@ def test_a_peer_that_has_a_portion_to_acknowledge_is_told_that_the_leader_is_ali
     ]
 
 
-def test_a_portion_that_was_lost_is_sent_again() -> None:
+def test_a_lost_chunk_is_resent() -> None:
     core, owner, _ = a_leader_that_owes(20)
     chunk = sent_entries(core, owner)
     core.acknowledged("B", acknowledgement(chunk[0]) | {"reset": True, "success": False}, 1.0)
     assert sent_entries(core, owner) == chunk
 
 
-def test_a_portion_counts_for_its_term() -> None:
+def test_an_unacked_chunk_does_not_block_replication_in_a_new_term() -> None:
     core, owner, _ = a_leader_that_owes(20)
     sent_entries(core, owner)
     core.adopt_term("B", 2)

@@ -9,7 +9,7 @@ import pytest
 from raftstore.consensus.core_clock import Running, now
 
 
-def test_the_innermost_clock_counts() -> None:
+def test_nested_clocks_use_the_innermost_one() -> None:
     outer, inner = Running(lambda: 1.0), Running(lambda: 2.0)
     with outer:
         assert now() == 1.0

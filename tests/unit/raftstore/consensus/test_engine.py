@@ -46,7 +46,7 @@ def test_the_audited_version_is_installed() -> None:
 
 
 @pytest.mark.parametrize("private", MODULE_NAMES + OVERRIDDEN + ATTRIBUTES, ids=id_of)
-def test_each_private_name_stands_on_its_line(private: PrivateName) -> None:
+def test_each_private_pysyncobj_name_is_at_its_audited_line(private: PrivateName) -> None:
     assert private.name in SOURCE[private.line - 1], moved(private)
 
 

@@ -29,7 +29,9 @@ def test_a_change_names_the_whole_membership_before_and_after() -> None:
         ("add", "n" * 300, ABC, "is not a node id"),
     ],
 )
-def test_a_change_that_is_none_is_refused(op: str, node: str, voters: frozenset[str], reason: str) -> None:
+def test_an_invalid_membership_change_is_rejected(
+    op: str, node: str, voters: frozenset[str], reason: str
+) -> None:
     with pytest.raises(ValueError, match=reason):
         Change.of(op, node, voters)
 
@@ -63,7 +65,7 @@ def test_no_bytes_make_decoding_raise_anything_else(data: bytes) -> None:
         assert is_payload(entry_types.MEMBERSHIP + data, 1000)
 
 
-def test_payloads() -> None:
+def test_payload_type_and_size_are_validated() -> None:
     assert is_payload(entry_types.REGULAR + b"x", 10) and is_payload(entry_types.NO_OP, 10)
     assert not is_payload(b"", 10)
     assert not is_payload(entry_types.REGULAR + b"x" * 10, 10)

@@ -85,7 +85,7 @@ def test_a_proposal_of_a_former_leader_becomes_unknown_after_an_election_timeout
     assert results == [ProposeResult(Fate.UNKNOWN, 3, 1)]
 
 
-def test_a_leader_again_knows_nothing_of_proposals_that_were_cut_meanwhile() -> None:
+def test_a_reelected_leader_reports_truncated_proposals_as_unknown() -> None:
     lone, results = leader(), list[ProposeResult]()
     for command in (b"kept", b"cut"):
         lone.node.propose(command, results.append)
@@ -119,7 +119,7 @@ def test_a_callback_may_propose_again() -> None:
 # --- state -------------------------------------------------------------------------------
 
 
-def test_role_changes_are_told() -> None:
+def test_role_changes_invoke_the_callback() -> None:
     lone, roles = LoneNode(), list[tuple[str, str | None, int]]()
     lone.node.on_role = lambda role, leader, term: roles.append((role, leader, term))
     lone.become_leader()
@@ -168,7 +168,7 @@ def test_a_change_is_in_effect_at_once_and_told_when_committed() -> None:
     assert results[0].fate is Fate.APPLIED
 
 
-def test_changes_that_must_not_be() -> None:
+def test_invalid_membership_changes_are_rejected_with_the_reason() -> None:
     lone, results = leader(), list[ProposeResult]()
     lone.node.remove_member("A", results.append)
     lone.node.add_member("B", results.append)
@@ -187,7 +187,7 @@ def test_changes_that_must_not_be() -> None:
     assert results[-1].reason == "no entry of this term is committed yet; retry"
 
 
-def test_a_change_that_is_cut_is_undone() -> None:
+def test_a_truncated_membership_change_is_reverted() -> None:
     lone = leader()
     lone.node.add_member("D", lambda result: None)
     lone.append("C", term=2, after=(2, 1), entries=[(NO_OP, 3, 2)])
@@ -237,7 +237,7 @@ def test_leadership_goes_to_a_peer_that_is_caught_up() -> None:
     assert lone.out("timeout_now") == []
 
 
-def test_a_transfer_that_leads_nowhere_ends() -> None:
+def test_an_unfinished_leadership_transfer_times_out() -> None:
     lone = leader()
     lone.node.transfer_leadership("C")
     assert lone.node.transferring == "C"
@@ -247,7 +247,7 @@ def test_a_transfer_that_leads_nowhere_ends() -> None:
     assert lone.node.transferring is None and lone.node.is_leader
 
 
-def test_transfers_that_must_not_be() -> None:
+def test_invalid_leadership_transfers_are_rejected_with_the_reason() -> None:
     lone = leader()
     assert lone.node.transfer_leadership("A") == "A is not another voter; the voters are A, B, C"
     assert lone.node.transfer_leadership("Z") == "Z is not another voter; the voters are A, B, C"
@@ -346,7 +346,7 @@ def test_a_leader_with_a_full_disk_hands_over_and_refuses_writes() -> None:
     assert len(results) == 1
 
 
-def test_who_cannot_write_does_not_stand_for_election() -> None:
+def test_a_node_with_a_full_disk_starts_no_election() -> None:
     lone = LoneNode()
     lone.node.pause_writes("the disk is full")
     lone.node.election_deadline = 0.0
@@ -354,7 +354,7 @@ def test_who_cannot_write_does_not_stand_for_election() -> None:
     assert lone.out() == []
 
 
-def test_a_vote_leaves_when_it_is_durable_and_not_before() -> None:
+def test_a_vote_reply_is_sent_only_after_the_hard_state_is_durable() -> None:
     lone = LoneNode()
     lone.wait(5)
     lone.wal.note_hard_state(7, "B")  # as a shell does that writes it in a thread

@@ -12,7 +12,7 @@ from raftstore.errors import StoreError, Unavailable
 from tests.support.raftstore.virtual_replica import Clock
 
 
-def test_a_procedure_goes_on_when_what_it_awaits_is_there() -> None:
+def test_a_procedure_resumes_after_a_sleep_and_a_blocking_call() -> None:
     clock, did = Clock(), []
 
     async def steps() -> int:
@@ -26,7 +26,7 @@ def test_a_procedure_goes_on_when_what_it_awaits_is_there() -> None:
 
 
 @pytest.mark.parametrize("timer_first", [True, False])
-def test_of_a_timer_and_an_answer_in_one_iteration_the_first_counts(timer_first: bool) -> None:
+def test_the_first_of_a_simultaneous_timeout_and_result_settles_a_promise(timer_first: bool) -> None:
     clock, answer = Clock(), Promise[str]()
     late = partial(answer.settle, Unavailable("late"))
     for happens in (late, partial(answer.settle, "there"))[:: 1 if timer_first else -1]:
@@ -43,7 +43,7 @@ def test_of_a_timer_and_an_answer_in_one_iteration_the_first_counts(timer_first:
     assert clock.failures == []
 
 
-def test_a_stopped_procedure_cleans_up_at_once_and_tells_nobody() -> None:
+def test_a_stopped_procedure_cleans_up_immediately_without_its_callback() -> None:
     clock, told, did = Clock(), [], []
 
     async def steps() -> None:
@@ -89,7 +89,7 @@ def test_a_signal_wakes_all_who_wait_and_none_who_come_later() -> None:
     assert woken == ["a", "b"]
 
 
-def test_an_unexpected_error_is_the_replicas_and_a_known_one_the_callers() -> None:
+def test_store_errors_go_to_the_caller_and_unexpected_ones_fail_the_replica() -> None:
     clock, told = Clock(), []
 
     async def steps(error: Exception) -> None:

@@ -38,7 +38,7 @@ def filled(count: int, *, bytes_max: int = 10**6, count_max: int = 10) -> tuple[
     return log, shelf
 
 
-def test_only_the_newest_stay_in_memory() -> None:
+def test_only_the_newest_entries_stay_in_memory() -> None:
     log, shelf = filled(50)
     log.evict(durable_lsn=50, committed_index=50)
     assert len(log) == 50 and log.in_memory == 7
@@ -47,13 +47,13 @@ def test_only_the_newest_stay_in_memory() -> None:
     assert log.entry(3) == (b"\x00command 4", 4, 1)
 
 
-def test_bytes_count_too() -> None:
+def test_eviction_honours_the_byte_limit() -> None:
     log, _ = filled(50, bytes_max=100, count_max=1000)
     log.evict(50, 50)
     assert 1 <= log.in_memory <= 8
 
 
-def test_what_is_not_durable_or_not_committed_stays() -> None:
+def test_unsynced_or_uncommitted_entries_are_not_evicted() -> None:
     log, _ = filled(50)
     log.evict(durable_lsn=20, committed_index=50)
     assert log.in_memory == 30
@@ -75,7 +75,7 @@ def test_terms_sizes_and_kinds_need_no_disk() -> None:
     assert list(log.positions(b"\x02", 30)) == [39, 49] and shelf.reads == 0
 
 
-def test_the_first_is_read_once_however_often_it_is_asked_for() -> None:
+def test_the_first_entry_is_cached_after_one_disk_read() -> None:
     log, shelf = filled(50)
     log.evict(50, 50)
     for _ in range(5):
@@ -85,7 +85,7 @@ def test_the_first_is_read_once_however_often_it_is_asked_for() -> None:
     assert log.entry(0)[1] == 11 and log.first_index == 11
 
 
-def test_whoever_lags_reads_on_from_what_was_loaded() -> None:
+def test_sequential_reads_of_evicted_entries_share_disk_reads() -> None:
     log, shelf = filled(50)
     log.evict(50, 50)
     for at in range(40):
@@ -94,7 +94,7 @@ def test_whoever_lags_reads_on_from_what_was_loaded() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_it_is_the_plain_list_that_it_stands_for(seed: int) -> None:
+def test_log_behaves_like_a_list_under_random_operations(seed: int) -> None:
     rng, shelf, plain = random.Random(seed), Shelf(), []
     log = LogEntries(shelf, bytes_max=200, count_max=12)
     index = lsn = 0

@@ -53,13 +53,13 @@ def test_a_record_of_another_segment_is_damage_until_it_is_sealed_anew() -> None
 
 @pytest.mark.slow
 @given(st.integers(0, 2**63), st.integers(0, 2**63), st.binary(max_size=50), st.integers(0, 5))
-def test_records_come_back(index: int, term: int, command: bytes, offset: int) -> None:
+def test_records_round_trip(index: int, term: int, command: bytes, offset: int) -> None:
     data = bytes(offset) + encode_record(Type.ENTRY, (index, term, command), SEEDS)
     raw = decode_record(data, offset, SEEDS)
     assert raw.fields() == (index, term, command) and raw.end == len(data) and raw.kind is Type.ENTRY
 
 
-def test_headers_come_back() -> None:
+def test_segment_headers_round_trip() -> None:
     header = Header("cluster", "knoten-ü", 12, 3456)
     data = encode_header(header)
     assert decode_header(data + b"more", "x") == (header, len(data))
@@ -69,7 +69,7 @@ def test_headers_come_back() -> None:
         encode_header(Header("c" * 600, "n" * 600, 1, 1))
 
 
-def test_what_is_not_a_record_is_damage() -> None:
+def test_a_malformed_record_raises_damage_with_the_reason() -> None:
     good = encode_record(Type.COMMIT, (9,), SEEDS)
     for bad, reason in [
         (good[:8], "head is incomplete"),
@@ -88,7 +88,7 @@ def test_an_entry_beyond_the_limit_is_not_written() -> None:
         encode_record(Type.ENTRY, (1, 1, bytes(WAL_RECORD_BYTES_MAX)), SEEDS)
 
 
-def test_a_later_epoch_is_found_behind_anything() -> None:
+def test_a_later_sync_record_is_found_after_garbage() -> None:
     junk = b"\x00garbage\xf5raftlog"  # holds the mark, but is no record
     data = junk + encode_sync(5, 0, SEEDS) + junk + encode_sync(6, 0, SEEDS)
     assert later_epoch(data, 0, 5, SEEDS) == len(data) - SYNC_RECORD_BYTES

@@ -56,7 +56,7 @@ class Written:
         self.wal.add(b"\x00command", self.wal.last_index + 1, 1)
 
 
-async def test_what_gathers_during_a_sync_shares_the_next() -> None:
+async def test_writes_during_an_fsync_share_the_next_one() -> None:
     written = Written(GatedDisk())
     written.disk.gate.clear()
     written.add()
@@ -93,7 +93,7 @@ async def test_a_full_disk_is_waited_for_and_nothing_is_lost() -> None:
 
 
 @pytest.mark.slow
-async def test_a_write_that_does_not_return_is_trouble_until_it_does() -> None:
+async def test_a_stalled_disk_write_is_reported_until_it_completes() -> None:
     written = Written(GatedDisk())
     written.disk.gate.clear()
     written.add()
@@ -143,7 +143,7 @@ async def test_a_disk_that_fails_is_reported_once_and_acknowledges_nothing() -> 
     assert isinstance(written.failures[0], DiskFailed) and written.durable == []
 
 
-async def test_closing_writes_what_waits() -> None:
+async def test_close_flushes_pending_writes() -> None:
     written = Written(GatedDisk())
     written.disk.gate.clear()
     written.add()

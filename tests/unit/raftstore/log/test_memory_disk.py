@@ -83,7 +83,7 @@ def test_a_full_disk_takes_what_fits() -> None:
     assert disk.read("a") == b"123"
 
 
-def test_flip() -> None:
+def test_flip_inverts_one_bit() -> None:
     disk = MemoryDisk()
     disk.append("a", b"\x00\x00")
     disk.flip("a", 1, 3)

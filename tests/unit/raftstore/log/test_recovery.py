@@ -111,7 +111,7 @@ def test_every_prefix_of_a_whole_log_opens() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
-def test_random_work_cut_at_every_byte_is_the_work_up_to_there(seed: int) -> None:
+def test_a_log_truncated_at_any_byte_recovers_a_prefix_of_its_operations(seed: int) -> None:
     """Entries, cuts, clears and votes, each durable before the next: a prefix of the bytes is a prefix of them."""
     rng, disk = random.Random(seed), MemoryDisk()
     wal = open_wal(disk)

@@ -338,7 +338,7 @@ def test_a_segment_that_was_being_wiped_is_removed_by_the_next_start() -> None:
     assert not [name for name in disk.list() if name.endswith(WIPING)] and wal.last_index == 20
 
 
-def test_what_is_left_of_an_earlier_life_is_never_read() -> None:
+def test_stale_records_in_a_recycled_segment_fail_their_checksum() -> None:
     """Even if the zeros never reached the platter: the checksums of another segment do not hold."""
     disk = MemoryDisk()
     wal = recycled(disk)

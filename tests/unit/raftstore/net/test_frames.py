@@ -81,7 +81,7 @@ def raw(body: bytes) -> FrameDecoder:
         (b"\xdd\xff\xff\xff\xff", "not msgpack"),
     ],
 )
-def test_what_is_refused(body: bytes, why: str) -> None:
+def test_malformed_frames_raise_frame_error(body: bytes, why: str) -> None:
     with pytest.raises(FrameError, match=why):
         raw(body).next()
 

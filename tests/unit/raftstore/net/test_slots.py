@@ -7,7 +7,7 @@ import pytest
 from raftstore.net.slots import Slots, network_of
 
 
-def test_the_oldest_of_an_address_makes_room_for_its_newest() -> None:
+def test_per_address_limit_evicts_the_oldest_connection_of_that_address() -> None:
     slots: Slots[int] = Slots(total=10, per_address=2)
     assert [slots.add(n, "10.0.0.1") for n in range(4)] == [None, None, 0, 1]
     assert slots.add(9, "10.0.0.2") is None
@@ -16,7 +16,7 @@ def test_the_oldest_of_an_address_makes_room_for_its_newest() -> None:
     assert len(slots) == 3
 
 
-def test_when_all_are_taken_the_address_with_the_most_pays() -> None:
+def test_total_limit_evicts_from_the_address_with_the_most_connections() -> None:
     slots: Slots[str] = Slots(total=4, per_address=3)
     for name in ("a1", "b1", "b2", "c1"):
         slots.add(name, name[0])
@@ -33,7 +33,7 @@ def test_members_lose_their_slots_last() -> None:
     assert slots.add("m4", "m", members=["m"]) == "m1", "and the newest of them still gets one"
 
 
-def test_who_has_no_slot_may_be_released() -> None:
+def test_releasing_an_unknown_slot_does_nothing() -> None:
     slots: Slots[int] = Slots(1, 1)
     slots.release(7)
     assert len(slots) == 0

@@ -60,13 +60,13 @@ def flip(path: Path, offset: int) -> None:
     path.write_bytes(bytes(content))
 
 
-def test_whole_data_is_described(data: Path) -> None:
+def test_verify_describes_an_intact_data_directory(data: Path) -> None:
     found = verify(data)
     assert (found.node_id, found.cluster_id, found.recovering) == ("n1", "c1", False)
     assert (found.log.last_index, found.log.term, found.log.vote, found.snapshots) == (6, 4, "n2", ())
 
 
-def test_who_has_more_is_told_by_the_last_entry_not_by_elections(data: Path) -> None:
+def test_verify_reports_the_last_entry_term_and_not_the_election_term(data: Path) -> None:
     """It voted in term 4, whose leader's entries it never got: one that has them holds more."""
     assert verify(data).log.term == 4 and verify(data).last == (3, 6)
     state = State(index=9, term=3)
@@ -112,7 +112,7 @@ def test_a_gap_between_snapshot_and_log_is_found(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["nothing", "file"])
-def test_what_is_no_data_directory(tmp_path: Path, name: str) -> None:
+def test_verify_rejects_a_path_that_is_not_a_data_directory(tmp_path: Path, name: str) -> None:
     (tmp_path / "file").mkdir()
     with pytest.raises(WrongDataDir, match="not a data directory"):
         verify(tmp_path / name)
@@ -121,7 +121,7 @@ def test_what_is_no_data_directory(tmp_path: Path, name: str) -> None:
 # --- rebuilding from the peers ----------------------------------------------------------------
 
 
-def test_whole_data_stays_where_it_is(data: Path) -> None:
+def test_rebuild_leaves_intact_data_untouched(data: Path) -> None:
     before = segment(data).read_bytes()
     assert "intact" in prepare_rebuild(data, **IDS)
     assert segment(data).read_bytes() == before and not list(data.glob("set-aside*"))
@@ -139,7 +139,7 @@ def test_corrupt_data_is_kept_aside_and_the_replica_silenced(data: Path) -> None
     assert meta is not None and meta.recovering
 
 
-def test_an_empty_disk_silences_too(tmp_path: Path) -> None:
+def test_rebuild_marks_an_empty_disk_as_recovering(tmp_path: Path) -> None:
     """It may have voted and acknowledged before it was lost."""
     assert "there is no data" in prepare_rebuild(tmp_path / "new", **IDS)
     meta = read_meta(tmp_path / "new")
@@ -211,7 +211,7 @@ def test_a_stale_log_that_a_snapshot_was_to_replace_is_not_counted(data: Path) -
     assert {record.key.name for record in snapshot.state.scan()} - {RECORD_KEY.name} == {"theirs"}
 
 
-def test_what_is_being_rebuilt_cannot_found_a_cluster(data: Path) -> None:
+def test_a_recovering_replica_cannot_start_a_new_cluster(data: Path) -> None:
     with DataDir.open(data, **IDS) as directory:
         directory.set_aside()
     with pytest.raises(WrongDataDir, match="is incomplete"):

@@ -56,7 +56,7 @@ def test_a_slow_peer_holds_up_itself_alone() -> None:
     assert [m["q"] for p, m in wire.sent if p == "slow"] == list(range(6))  # type: ignore[index]
 
 
-def test_what_waits_for_a_peer_that_left_is_dropped() -> None:
+def test_queued_messages_for_a_disconnected_peer_are_dropped() -> None:
     wire = Wire()
     outbound = Outbound(wire, 0.0, lambda: 0.0)
     outbound.put("a", append(1))
@@ -74,7 +74,7 @@ def reply(next_index: int, **fields: object) -> Message:
     return {**told, "reset": False, "success": True, **fields}
 
 
-def test_what_was_said_a_moment_ago_is_not_said_again() -> None:
+def test_recently_sent_duplicate_messages_are_suppressed() -> None:
     wire, now = Wire(), [0.0]
     outbound = Outbound(wire, 0.025, lambda: now[0])
 

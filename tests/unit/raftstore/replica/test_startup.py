@@ -27,7 +27,7 @@ async def test_a_new_directory_is_made_and_held(tmp_path: Path) -> None:
     await again.close()
 
 
-async def test_the_cluster_is_the_ones_that_the_ca_names(tmp_path: Path) -> None:
+async def test_cluster_id_comes_from_the_ca(tmp_path: Path) -> None:
     cluster = create_ca(tmp_path / "certs")
     issue(tmp_path / "certs", "n1")
     opened = await open_replica(config(tmp_path, tls_dir=str(tmp_path / "certs")))
@@ -37,7 +37,7 @@ async def test_the_cluster_is_the_ones_that_the_ca_names(tmp_path: Path) -> None
         await open_replica(config(tmp_path))
 
 
-async def test_what_is_missing_is_named(tmp_path: Path) -> None:
+async def test_startup_errors_name_the_missing_certificate_or_unusable_directory(tmp_path: Path) -> None:
     with pytest.raises(BadCertificate, match=r"n1\.pem"):
         await open_replica(config(tmp_path, tls_dir=str(tmp_path)))
     (tmp_path / "data").write_text("a file")
@@ -45,7 +45,7 @@ async def test_what_is_missing_is_named(tmp_path: Path) -> None:
         await open_replica(config(tmp_path))
 
 
-async def test_what_cannot_be_opened_is_let_go_of(tmp_path: Path) -> None:
+async def test_a_failed_start_leaks_no_file_descriptors(tmp_path: Path) -> None:
     await (await open_replica(config(tmp_path))).close()
     (tmp_path / "data" / "snapshots" / f"{7:020d}.snap").write_bytes(b"no snapshot")
     before = len(os.listdir("/proc/self/fd"))

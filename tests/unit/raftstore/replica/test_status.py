@@ -17,7 +17,7 @@ from raftstore.settings import StoreConfig
 from tests.support.raftstore.replicas import Replicas, put
 
 
-async def test_one_alone_leads_and_has_its_quorum(tmp_path: Path) -> None:
+async def test_a_single_replica_is_leader_with_a_quorum(tmp_path: Path) -> None:
     config = StoreConfig(node_id="n1", data_dir=str(tmp_path), listen="127.0.0.1:5683")
     store = await EmbeddedStore.open(config)
     outcome = await store.submit(put("a"))
@@ -31,7 +31,7 @@ async def test_one_alone_leads_and_has_its_quorum(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_leader_that_nobody_answers_says_so(tmp_path: Path) -> None:
+async def test_a_leader_without_replies_reports_unconfirmed_leadership(tmp_path: Path) -> None:
     """The links are up, so it is not that nobody can be reached."""
     three = Replicas(tmp_path, 3)
     await three.start()
@@ -55,7 +55,7 @@ async def test_a_leader_that_nobody_answers_says_so(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_who_is_removed_learns_it_and_says_so(tmp_path: Path) -> None:
+async def test_a_removed_replica_rejects_requests_with_its_removal_as_the_reason(tmp_path: Path) -> None:
     """Rather than that the others cannot be reached."""
     three = Replicas(tmp_path, 3)
     await three.start()

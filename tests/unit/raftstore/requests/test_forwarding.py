@@ -115,7 +115,7 @@ def test_a_refusal_is_followed_by_a_pause_and_a_new_epoch() -> None:
     assert second.seq == 1 and second.epoch > first.epoch
 
 
-def test_late_without_being_sent_is_unavailable_and_says_why() -> None:
+def test_a_write_that_times_out_unsent_fails_as_unavailable() -> None:
     sender, results = forwarder(), Results()
     sender.set_route(None, 0.0, "no quorum: only n3 of n1, n2, n3 is reachable")
     sender.submit(txn(1), 1.0, 0.0, results.of(1))
@@ -126,7 +126,7 @@ def test_late_without_being_sent_is_unavailable_and_says_why() -> None:
     assert isinstance(error, Unavailable) and "only n3" in error.reason
 
 
-def test_late_after_being_sent_is_an_unknown_outcome() -> None:
+def test_a_write_that_times_out_after_sending_has_an_unknown_outcome() -> None:
     sender, results = forwarder(), Results()
     sender.set_route("n1", 0.0)
     sender.submit(txn(1), 1.0, 0.0, results.of(1))
@@ -135,7 +135,7 @@ def test_late_after_being_sent_is_an_unknown_outcome() -> None:
     assert isinstance(results.got[1], UnknownOutcome) and results.got[1].retry
 
 
-def test_sent_but_refused_is_unavailable_again() -> None:
+def test_a_write_rejected_by_the_leader_fails_as_unavailable() -> None:
     sender, results = forwarder(), Results()
     sender.set_route("n1", 0.0)
     sender.submit(txn(1), 1.0, 0.0, results.of(1))
@@ -146,7 +146,7 @@ def test_sent_but_refused_is_unavailable_again() -> None:
     assert isinstance(error, Unavailable) and error.reason == "disk full" and error.leader == "n1"
 
 
-def test_refused_by_the_second_leader_only_stays_unknown() -> None:
+def test_outcome_stays_unknown_if_only_the_second_leader_rejects_a_write() -> None:
     """The first leader may still have it in its log."""
     sender, results = forwarder(), Results()
     sender.set_route("n1", 0.0)
@@ -183,7 +183,7 @@ def test_answers_for_a_former_process_of_the_same_name_are_not_believed() -> Non
     assert results.got == {}
 
 
-def test_too_much_is_refused_and_nothing_kept() -> None:
+def test_a_write_beyond_the_queue_limit_raises_overloaded() -> None:
     sender, results = forwarder(), Results()
     for n in range(limits.SUBMITS_WAITING_MAX):
         sender.submit(b"x", 5.0, 0.0, results.of(n))
@@ -242,7 +242,7 @@ class Leader:
         on_done(ProposeResult(fate, self.index, 1, applied, "the reason"))
 
 
-def test_what_waits_shares_one_entry_and_gets_its_own_outcome() -> None:
+def test_queued_writes_share_one_entry_and_get_separate_outcomes() -> None:
     leader = Leader()
     leader.intake.offer("n2", 5, 1, [txn(1), txn(2)])
     leader.intake.offer("n3", 8, 1, [txn(3)])
@@ -284,7 +284,7 @@ def test_after_a_refusal_the_rest_of_the_epoch_is_refused_too() -> None:
     ("fate", "verdict"),
     [(Fate.LOST, Verdict.REFUSED), (Fate.REFUSED, Verdict.REFUSED), (Fate.UNKNOWN, Verdict.UNKNOWN)],
 )
-def test_each_fate_is_told_as_it_is(fate: Fate, verdict: Verdict) -> None:
+def test_each_proposal_result_maps_to_its_response_verdict(fate: Fate, verdict: Verdict) -> None:
     leader = Leader()
     leader.intake.offer("n2", 5, 1, [txn(1)])
     leader.intake.flush()
@@ -310,7 +310,7 @@ def test_large_transactions_do_not_share_an_entry() -> None:
 @given(
     st.lists(st.sampled_from(["submit", "flush", "decide", "lose", "switch", "refuse", "allow"]), max_size=60)
 )
-def test_order_and_once_hold_under_any_turn_of_events(steps: list[str]) -> None:
+def test_writes_apply_once_and_in_order_under_random_faults(steps: list[str]) -> None:
     """One log, a leader that refuses and loses entries, a route that breaks: first effects stay in order."""
     leader, sender, results = Leader(), forwarder(), Results()
     now, submitted = 0.0, 0
@@ -354,7 +354,7 @@ def test_order_and_once_hold_under_any_turn_of_events(steps: list[str]) -> None:
     assert leader.machine.state.records.count == (1 if submitted else 0)
 
 
-def test_the_wire_forms_come_back_as_they_were() -> None:
+def test_requests_and_responses_round_trip_through_the_wire_format() -> None:
     assert request_from_wire(request_to_wire(Request("n1", 5, 2, [b"a", b"b"]))) == (5, 2, (b"a", b"b"))
     answers = [Answer(1, Verdict.APPLIED, Outcome(4, 0, 2)), Answer(2, Verdict.REFUSED, None, "why")]
     assert answers_from_wire(answers_to_wire(5, answers)) == (5, answers)

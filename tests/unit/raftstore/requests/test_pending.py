@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftstore.requests.pending import Answers, AppliedWaits
 
 
-def test_each_is_told_once_when_its_index_is_applied() -> None:
+def test_each_waiter_is_notified_once_when_its_index_is_applied() -> None:
     waits, told = AppliedWaits(), []
     for index in (5, 3, 4):
         waits.add(index, 10.0, lambda ok, index=index: told.append((index, ok)))
@@ -18,14 +18,14 @@ def test_each_is_told_once_when_its_index_is_applied() -> None:
     assert told == [(3, True), (4, True), (5, True)] and len(waits) == 0
 
 
-def test_what_is_applied_already_is_told_at_once() -> None:
+def test_waiting_for_an_applied_index_completes_immediately() -> None:
     waits, told = AppliedWaits(), []
     waits.applied(7)
     waits.add(7, 1.0, told.append)
     assert told == [True]
 
 
-def test_a_deadline_ends_the_waiting() -> None:
+def test_a_waiter_fails_at_its_deadline() -> None:
     waits, told = AppliedWaits(), []
     waits.add(5, 1.0, told.append)
     waits.tick(0.9)
@@ -35,7 +35,7 @@ def test_a_deadline_ends_the_waiting() -> None:
     assert told == [False]
 
 
-def test_an_answer_is_given_once_by_whoever_is_first() -> None:
+def test_a_request_completes_once_by_response_or_timeout() -> None:
     answers: Answers[str] = Answers()
     told: list[str] = []
     early, late = answers.add(2.0, told.append), answers.add(1.0, told.append)
@@ -49,7 +49,7 @@ def test_an_answer_is_given_once_by_whoever_is_first() -> None:
     assert told == ["known", "late"] and len(answers) == 0
 
 
-def test_why_it_is_late_is_asked_when_it_is() -> None:
+def test_timeout_result_is_computed_only_at_expiry() -> None:
     answers: Answers[int] = Answers()
     told: list[int] = []
     for _ in range(2):

@@ -58,7 +58,7 @@ def test_retries_from_before_the_backup_still_apply_once(file: Path) -> None:
     assert machine.apply(10, 3, encode_batch(6, [txn])).events == ()
 
 
-def test_who_watched_what_is_lost_begins_anew(file: Path, tmp_path: Path) -> None:
+def test_a_watch_from_before_a_restore_raises_compacted(file: Path, tmp_path: Path) -> None:
     """At the same index the new cluster has other events; a watcher that went on there would miss them."""
     restore(file, tmp_path / "n1", cluster_id="new", node_id="n1", voters=["n1"])
     found = load_latest(RealDisk(tmp_path / "n1" / "snapshots"))
@@ -67,7 +67,7 @@ def test_who_watched_what_is_lost_begins_anew(file: Path, tmp_path: Path) -> Non
         Feed(found.state).reader(after=12)
 
 
-def test_half_of_a_restore_keeps_silent(tmp_path: Path) -> None:
+def test_an_interrupted_restore_leaves_the_replica_marked_as_recovering(tmp_path: Path) -> None:
     """Started all the same, it would vote as a replica that holds nothing."""
     machine = StateMachine()
     machine.apply(9, 2, encode_batch(5, [Txn((Put(Key("Mesh", "", "large"), bytes(100_000)),))]))
@@ -84,7 +84,7 @@ def test_half_of_a_restore_keeps_silent(tmp_path: Path) -> None:
     assert meta is not None and meta.recovering
 
 
-def test_restore_refuses_what_would_do_harm(file: Path, tmp_path: Path) -> None:
+def test_restore_rejects_unsafe_ids_and_a_non_empty_directory(file: Path, tmp_path: Path) -> None:
     target = tmp_path / "n1"
     with pytest.raises(WrongDataDir, match="choose another cluster id"):
         restore(file, target, cluster_id="old", node_id="n1", voters=VOTERS)

@@ -17,7 +17,7 @@ def config(root: Path, **changed: object) -> StoreConfig:
     return StoreConfig(**{"node_id": "n1", "data_dir": str(root / "data"), **changed})  # type: ignore[arg-type]
 
 
-async def test_it_can_be_written_to_at_once_and_keeps_everything(tmp_path: Path) -> None:
+async def test_store_is_writable_after_open_and_persists_across_restarts(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     outcome = await store.submit(put("a", b"1"))
     assert await store.read_index() >= outcome.index

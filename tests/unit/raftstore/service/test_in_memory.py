@@ -19,7 +19,7 @@ def put(value: bytes = b"v", request_id: str = "") -> Txn:
     return Txn((Put(K, value),), request_id=request_id)
 
 
-async def test_it_is_a_store_and_writes_are_seen_in_state_and_feed() -> None:
+async def test_writes_appear_in_the_state_and_the_feed() -> None:
     store: Store = MemoryStore(clock_ms=lambda: 42)
     assert await store.submit(put()) == Outcome(1)
     assert await store.read_index() == 1
@@ -54,7 +54,7 @@ async def test_retries_apply_once() -> None:
     assert record is not None and record.value == b"2"
 
 
-async def test_refusing_and_limits() -> None:
+async def test_oversized_writes_and_injected_unavailability_raise() -> None:
     store = MemoryStore()
     with pytest.raises(TooLarge):
         await store.submit(put(bytes(VALUE_BYTES_MAX + 1)))

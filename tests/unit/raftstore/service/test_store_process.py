@@ -26,7 +26,7 @@ from raftstore.settings import BadConfig
         (KeyError("x"), Exit.BUG),
     ],
 )
-def test_each_reason_has_its_status(error: Exception, code: Exit) -> None:
+def test_each_error_maps_to_its_exit_code(error: Exception, code: Exit) -> None:
     assert exit_of(error) is code
 
 

@@ -39,7 +39,7 @@ def through_a_frame(value: object) -> object:
         Refused("not now"),
     ],
 )
-def test_an_error_arrives_as_what_it_was(error: StoreError) -> None:
+def test_errors_round_trip_with_their_type_and_fields(error: StoreError) -> None:
     wire = through_a_frame(error_to_wire(error))
     assert isinstance(wire, tuple)
     found = error_from_wire(*wire)
@@ -60,7 +60,7 @@ def test_a_status_arrives_as_it_was() -> None:
 @pytest.mark.parametrize(
     "wire", [None, (), (1,), ("n1", "c", "leader", "n1", 3, 10, 9, 10, True, ((1,),), "")]
 )
-def test_other_shapes_are_refused(wire: object) -> None:
+def test_malformed_statuses_and_errors_are_rejected(wire: object) -> None:
     with pytest.raises(ValueError, match="malformed"):
         status_from_wire(wire)
     with pytest.raises(ValueError, match="malformed"):

@@ -35,12 +35,12 @@ def quiet_core() -> Iterator[None]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_it_passes_with_the_production_build(path: Path) -> None:
+def test_each_regression_schedule_passes_with_the_production_build(path: Path) -> None:
     assert Replay(Recording.parse(path.read_text())).violation() is None
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_it_is_short_and_causes_its_violation_with_the_broken_build(path: Path) -> None:
+def test_each_regression_schedule_is_short_and_fails_its_broken_build(path: Path) -> None:
     where, what, *_ = path.read_text().splitlines()
     recording = Recording.parse(path.read_text())
     assert len(recording.lines) <= LINES_MAX

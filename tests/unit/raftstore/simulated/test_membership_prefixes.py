@@ -21,7 +21,7 @@ BACK_S = 0.7
 @pytest.mark.slow
 @pytest.mark.parametrize("crashed", ["leader", "new replica"])
 @pytest.mark.parametrize("change", ["add", "remove", "remove the leader", "replace"])
-def test_every_prefix_is_completed(change: str, crashed: str) -> None:
+def test_a_membership_change_completes_after_a_crash_at_any_step(change: str, crashed: str) -> None:
     for cut in CUTS:
         commands = Commands()
         commands.do(f"cluster a b c spare d seed {cut}")

@@ -38,7 +38,7 @@ class Members:
 
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.sets(st.integers(0, 30), max_size=9), st.booleans()), max_size=60))
-def test_it_is_the_sum_of_the_members_hashes(steps: list[tuple[set[int], bool]]) -> None:
+def test_digest_is_the_sum_of_the_member_hashes(steps: list[tuple[set[int], bool]]) -> None:
     members = Members()
     for toggled, asked in steps:
         members.toggle(toggled)
@@ -47,7 +47,7 @@ def test_it_is_the_sum_of_the_members_hashes(steps: list[tuple[set[int], bool]])
     assert members.value() == members.expected()
 
 
-def test_a_change_costs_nothing_until_somebody_asks_and_then_only_what_changed() -> None:
+def test_digest_is_computed_lazily_and_incrementally() -> None:
     members = Members()
     members.toggle(set(range(100)))
     assert members.hashed == 0
@@ -70,7 +70,7 @@ def test_after_many_changes_all_members_are_hashed_in_steps() -> None:
     assert members.value() == members.expected() and members.hashed == len(members.held)
 
 
-def test_what_is_noted_is_bounded_and_let_go_of_once_it_is_known() -> None:
+def test_pending_changes_are_bounded_and_freed_after_hashing() -> None:
     members = Members()
     for number in range(3 * NOTED_MAX):
         members.toggle({number})

@@ -110,7 +110,7 @@ def test_retention_by_age_and_by_bytes() -> None:
     assert heavy.feed.commits == 1
 
 
-def test_a_slow_reader_is_told_and_holds_nothing() -> None:
+def test_a_slow_reader_gets_compacted_and_retains_no_commits() -> None:
     writer = Writer(commits_max=5)
     slow = writer.feed.reader(0)
     writer.put(count=3)
@@ -140,7 +140,7 @@ def test_nothing_at_or_below_the_asked_index_is_given_while_waiting() -> None:
     assert indexes(drain(reader)) == [4]
 
 
-def test_a_jump_gives_readers_the_snapshot_in_their_stream() -> None:
+def test_an_installed_snapshot_is_streamed_to_existing_readers() -> None:
     writer = Writer()
     writer.put(count=5)
     behind, ahead = writer.feed.reader(1), writer.feed.reader(5)
@@ -155,7 +155,7 @@ def test_a_jump_gives_readers_the_snapshot_in_their_stream() -> None:
     assert indexes(drain(writer.feed.reader(100))) == indexes(drain(behind)) == [101]
 
 
-def test_a_reader_ahead_of_a_jump_omits_nothing_when_the_jump_is_released() -> None:
+def test_a_reader_ahead_of_an_installed_snapshot_skips_no_commit() -> None:
     writer = Writer(commits_max=3)
     resumes, too_slow = writer.feed.reader(12), writer.feed.reader(11)
     writer.feed.jump(10, writer.machine.state, 0)
@@ -249,7 +249,7 @@ async def test_subscribers_wake_when_something_is_published() -> None:
     assert indexes(await waiting) == [1]
 
 
-async def test_silence_is_broken_by_bookmarks() -> None:
+async def test_an_idle_subscription_gets_periodic_bookmarks() -> None:
     writer = Writer()
     writer.put()
     items = subscribe(writer.feed, 1, bookmark_s=0.001)
@@ -296,7 +296,7 @@ async def test_a_long_backlog_does_not_hold_the_loop() -> None:
 # --- the past -----------------------------------------------------------------------------
 
 
-def test_the_past_is_an_old_state_and_every_commit_since() -> None:
+def test_reading_from_oldest_yields_a_snapshot_and_all_later_commits() -> None:
     writer = Writer()
     writer.put("a", count=3)
     writer.feed.compact(2)
@@ -309,7 +309,7 @@ def test_the_past_is_an_old_state_and_every_commit_since() -> None:
     assert (indexes(rest), rest[-1]) == ([3, 4], Bookmark(5))
 
 
-def test_so_much_of_the_past_is_replayed_and_no_more() -> None:
+def test_replay_is_limited_to_replay_max_commits() -> None:
     writer = Writer(replay_max=2)
     writer.put("a", count=5)
     items = drain(writer.feed.reader(OLDEST))
@@ -317,7 +317,7 @@ def test_so_much_of_the_past_is_replayed_and_no_more() -> None:
     assert indexes(items) == [4, 5]
 
 
-def test_a_past_that_is_let_go_while_it_is_read_is_compacted() -> None:
+def test_compaction_during_a_replay_raises_compacted() -> None:
     writer = Writer(commits_max=3)
     writer.put("a", count=3)
     reader = writer.feed.reader(OLDEST)

@@ -113,7 +113,7 @@ def test_replicas_converge_whatever_garbage_is_in_the_log(entries: list[list[Txn
 
 @pytest.mark.slow
 @given(st.binary(max_size=80))
-def test_no_bytes_raise(data: bytes) -> None:
+def test_applying_arbitrary_bytes_never_raises(data: bytes) -> None:
     machine = StateMachine()
     assert machine.apply(1, 1, data).events == ()
     assert machine.state.index == 1
@@ -192,7 +192,7 @@ def test_requests_are_forgotten_by_log_time_even_when_a_clock_runs_backwards() -
     assert machine.state.requests.get("r0") is not None
 
 
-def test_a_request_is_as_young_as_the_log_s_time_says() -> None:
+def test_request_id_retention_uses_monotonic_log_time() -> None:
     machine = StateMachine()
     apply(machine, time_ms=10 * limits.REQUESTS_REMEMBERED_MS)
     apply(machine, Txn((), request_id="by a slow clock"), time_ms=5)
@@ -201,7 +201,7 @@ def test_a_request_is_as_young_as_the_log_s_time_says() -> None:
     assert machine.state.requests.get("by a slow clock") is not None
 
 
-def test_times_are_the_entry_s_and_creation_is_kept() -> None:
+def test_an_update_takes_the_entry_time_and_keeps_the_creation_time() -> None:
     machine = StateMachine()
     apply(machine, Txn((Put(A, b"1"),)), time_ms=100)
     event = apply(machine, Txn((Put(A, b"2"),), actor="ann", cause="why", via="n1"), time_ms=200).events[0]

@@ -42,12 +42,12 @@ def test_a_roster_survives_encoding() -> None:
 
 
 @pytest.mark.parametrize("value", [b"", b"[]", b'{"a": 1}', b'{"a": {"address": "x", "wanted": "king"}}'])
-def test_a_roster_that_is_none_is_corrupt(value: bytes) -> None:
+def test_a_malformed_membership_record_raises_corrupt(value: bytes) -> None:
     with pytest.raises(Corrupt, match="membership record"):
         decode(value)
 
 
-def test_a_new_replica_is_registered_as_what_it_shall_be() -> None:
+def test_a_new_replica_is_recorded_with_its_desired_role() -> None:
     assert added({}, ABC, "d", "d:1", OBSERVER) == record(d=OBSERVER)
     assert added({}, ABC, "d", "d:1", VOTER) == record(d=VOTER)
 
@@ -77,7 +77,7 @@ def test_one_change_at_a_time_unless_it_is_the_same_replica() -> None:
         (lambda: removed({}, "a", "a"), "only voter"),
     ],
 )  # fmt: skip
-def test_what_is_refused(change: object, why: str) -> None:
+def test_invalid_membership_changes_are_rejected(change: object, why: str) -> None:
     with pytest.raises(Refused, match=why):
         change()  # type: ignore[operator]
 
@@ -102,7 +102,7 @@ def test_a_replica_that_was_added_is_replaced_like_one_of_the_first(was: Wanted)
         replaced(record(d=was, f=VOTER), voters, "d", "e", "e:1")
 
 
-def test_marks_of_the_removed_make_room_at_the_limit() -> None:
+def test_tombstones_are_dropped_when_the_record_is_full() -> None:
     full = {str(n): Entry(str(n), REMOVED) for n in range(64)}
     assert set(added(full, ABC, "d", "d:1", VOTER)) == {"d"}
 
@@ -138,7 +138,7 @@ def test_nobody_is_removed_whom_the_quorum_needs() -> None:
     assert next_step(instead, {*ABC, "d"}, "a", {"b": 9, "d": 9}) == Step("remove", "b")
 
 
-def test_who_is_gone() -> None:
+def test_a_replica_is_gone_once_it_is_marked_removed_and_no_longer_votes() -> None:
     some = record(c=REMOVED, d=OBSERVER, e=REMOVED)
     assert [who for who in "abcdef" if is_gone(some, ABC, who)] == ["e"]
     alone = {ALL_OTHERS: Entry("", REMOVED), "d": Entry("d:1", OBSERVER)}
@@ -196,7 +196,7 @@ def test_from_every_prefix_of_a_change_the_next_leader_reaches_the_end(
             assert again[-1] == end
 
 
-def test_what_an_operator_takes_back_is_undone() -> None:
+def test_removing_a_replica_cancels_its_pending_addition() -> None:
     """Added, then removed before it caught up; removed and added again at another address."""
     under_way = added({}, ABC, "d", "d:1", VOTER)
     back = removed(under_way, ABC, "d")

@@ -60,7 +60,9 @@ def test_the_digest_depends_on_content_and_not_on_the_way_there(
 
 @pytest.mark.slow
 @given(changes, st.integers(1, 5))
-def test_an_edit_makes_what_single_changes_make(steps: list[tuple[Key, bytes | None]], every: int) -> None:
+def test_a_batch_edit_equals_the_same_single_changes(
+    steps: list[tuple[Key, bytes | None]], every: int
+) -> None:
     """Whole value and digest, wherever one entry ends and the next begins; and the base stays."""
     expected, model = fold(steps)
     base = records = Records()
@@ -77,7 +79,7 @@ def test_an_edit_makes_what_single_changes_make(steps: list[tuple[Key, bytes | N
     assert base == Records()
 
 
-def test_an_edit_goes_on_after_a_look_at_the_whole() -> None:
+def test_a_batch_edit_can_continue_after_done() -> None:
     edit, key = RecordsEdit(Records()), Key("Mesh", "", "a")
     edit.put(Record(key, b"1", 1, 0, 0))
     assert [record.key for record in edit.done().scan()] == [key]
@@ -85,7 +87,7 @@ def test_an_edit_goes_on_after_a_look_at_the_whole() -> None:
     assert edit.done() == Records()
 
 
-def test_an_edit_remembers_what_single_additions_remember() -> None:
+def test_a_batch_edit_of_request_ids_equals_single_additions() -> None:
     edit = RequestsEdit(remember(3))
     assert edit.get("r2") == Outcome(2) and edit.get("r3") is None
     edit.add("r3", Outcome(3), 30)

@@ -12,7 +12,7 @@ from tests.support.raftstore.state.snapshot import a_state
 
 
 @pytest.mark.slow
-def test_it_is_freed_bit_by_bit() -> None:
+def test_an_old_state_is_freed_incrementally() -> None:
     state = a_state(records=3 * STEP, requests=2 * STEP)
     record = next(state.scan())
     before = sys.getrefcount(record)
@@ -22,7 +22,7 @@ def test_it_is_freed_bit_by_bit() -> None:
     assert len(counts) > 2 * 5 and counts[-1] < before, "nothing but this test holds it"
 
 
-def test_what_shares_it_stays() -> None:
+def test_releasing_a_state_leaves_shared_data_intact() -> None:
     old = a_state(records=2 * STEP)
     machine = StateMachine(old)
     digest = old.digest()

@@ -69,7 +69,7 @@ def test_requests_are_remembered_and_forgotten_alike_after_a_restore() -> None:
 @pytest.mark.slow
 @settings(max_examples=40)
 @given(st.lists(txns, max_size=20))
-def test_any_state_survives(batch: list[Txn]) -> None:
+def test_any_state_round_trips_through_a_snapshot(batch: list[Txn]) -> None:
     machine = StateMachine()
     machine.apply(1, 1, encode_batch(7, batch))
     reader = SnapshotReader()
@@ -77,7 +77,7 @@ def test_any_state_survives(batch: list[Txn]) -> None:
     assert reader.finish().state.digest() == machine.state.digest()
 
 
-def test_it_may_stand_above_the_last_command_but_not_below() -> None:
+def test_snapshot_index_cannot_be_below_the_applied_index() -> None:
     assert header(STATE, 1300).index == 1300
     with pytest.raises(ValueError, match="index 1200"):
         header(STATE, 1199)
@@ -159,7 +159,7 @@ def test_content_must_agree_with_the_header(change: dict[str, Any], message: str
         reader.feed(b"".join(encode(replace(header(STATE), **change), STATE)))
 
 
-def test_an_announced_giant_is_refused_before_it_is_buffered() -> None:
+def test_an_oversized_chunk_length_is_rejected_before_buffering() -> None:
     reader = SnapshotReader()
     with pytest.raises(Corrupt, match="impossible chunk"):
         reader.feed(DATA[:7] + b"\xff\xff\xff\xff" + bytes(4) + b"\x01")
@@ -191,7 +191,7 @@ def test_the_machine_moves_on_while_a_snapshot_is_written() -> None:
     assert found is not None and found.state.digest() == STATE.digest() != machine.state.digest()
 
 
-def test_old_ones_are_pruned_and_half_written_ones_too() -> None:
+def test_prune_removes_old_and_partial_snapshots() -> None:
     disk = MemoryDisk()
     for index in (1200, 1300, 1400):
         save(disk, header(STATE, index), STATE)
@@ -200,7 +200,7 @@ def test_old_ones_are_pruned_and_half_written_ones_too() -> None:
     assert snapshot_names(disk) == disk.list() == [f"{n:020d}.snap" for n in (1300, 1400)]
 
 
-def test_one_that_is_being_written_survives_a_newer_one() -> None:
+def test_prune_spares_a_snapshot_that_is_being_written() -> None:
     """The leader's may be installed meanwhile: without its file the rest would be written to a new one."""
     disk = MemoryDisk()
     writing = save_in_slices(disk, header(STATE, 1300), STATE)
@@ -213,7 +213,7 @@ def test_one_that_is_being_written_survives_a_newer_one() -> None:
     assert load(disk, snapshot_name(1300)).state.digest() == STATE.digest()
 
 
-def test_a_full_disk_is_said_and_harms_nothing() -> None:
+def test_a_full_disk_raises_and_keeps_the_previous_snapshot() -> None:
     disk = MemoryDisk()
     save(disk, header(STATE), STATE)
     disk.capacity = disk.used() + 1000
@@ -243,7 +243,7 @@ def test_chunks_are_bounded_by_count_and_bytes() -> None:
     assert list(chunks([])) == []
 
 
-def test_a_snapshot_is_told_from_others_by_its_last_bytes() -> None:
+def test_a_snapshot_is_identified_by_its_trailer() -> None:
     other = b"".join(encode(header(STATE, 1201), STATE))
     assert identity(DATA[-TRAILER_BYTES_MAX:]) == identity(DATA[-40:]) != identity(other[-TRAILER_BYTES_MAX:])
     for tail in (b"", DATA[-TRAILER_BYTES_MAX:-1], b"x" * TRAILER_BYTES_MAX):
@@ -251,7 +251,7 @@ def test_a_snapshot_is_told_from_others_by_its_last_bytes() -> None:
             identity(tail)
 
 
-def test_a_part_is_believed_up_to_its_last_intact_chunk() -> None:
+def test_a_partial_snapshot_is_valid_up_to_its_last_intact_chunk() -> None:
     reader = SnapshotReader()
     reader.feed(DATA[: len(DATA) // 2])
     portions = [DATA[at : at + 1000] for at in range(0, len(DATA), 1000)]

@@ -72,7 +72,7 @@ def test_no_bookmark_takes_the_place_of_an_event(event: str, moment: str) -> Non
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_who_missed_a_commit_that_is_gone_is_told(moment: str) -> None:
+def test_a_subscriber_that_missed_a_compacted_commit_gets_compacted(moment: str) -> None:
     with pytest.raises(Compacted):
         run(watched(EVENTS["a commit that is compacted at once"], MOMENTS[moment]))
 

@@ -51,7 +51,7 @@ def test_a_result_is_computed_once_however_often_it_is_asked() -> None:
     assert engine.runs["test_incremental.total"] == 1
 
 
-def test_a_change_runs_what_read_it_and_nothing_else() -> None:
+def test_a_change_recomputes_only_its_dependents() -> None:
     engine = Engine(VIEW)
     for query in (total.query("g"), total.query("h")):
         engine.watch(query)
@@ -67,7 +67,7 @@ def test_a_change_runs_what_read_it_and_nothing_else() -> None:
     }
 
 
-def test_equal_output_stops_the_wave() -> None:
+def test_an_unchanged_result_stops_propagation() -> None:
     engine = Engine(VIEW)
     engine.watch(odd_names.query())
     engine.watch(parity.query("a"))
@@ -128,7 +128,7 @@ def test_the_same_failure_again_is_no_change() -> None:
     assert engine.advance(VIEW, changes) == set()
 
 
-def test_a_wave_can_be_sliced() -> None:
+def test_recomputation_can_run_in_steps() -> None:
     engine = Engine(VIEW)
     readers = [page.query(f"r{i}", "g") for i in range(10)]
     for query in readers:
@@ -142,7 +142,7 @@ def test_a_wave_can_be_sliced() -> None:
     assert seen == readers
 
 
-def test_an_urgent_question_is_answered_ahead_of_the_queue() -> None:
+def test_get_computes_its_result_ahead_of_the_queue() -> None:
     engine = Engine(VIEW)
     engine.watch(page.query("r", "g"))
     engine.watch(page.query("r", "h"))
@@ -156,7 +156,7 @@ def test_an_urgent_question_is_answered_ahead_of_the_queue() -> None:
     assert engine.step(100) == (page.query("r", "h"), page.query("r", "g"))
 
 
-def test_a_newer_view_joins_a_wave_and_the_latest_wins() -> None:
+def test_a_change_during_recomputation_is_merged_into_it() -> None:
     engine = Engine(VIEW)
     engine.watch(page.query("r", "g"))
     engine.step(1000)
@@ -170,7 +170,7 @@ def test_a_newer_view_joins_a_wave_and_the_latest_wins() -> None:
     assert engine.runs["test_incremental.page"] == 1
 
 
-def test_what_nobody_needs_is_dropped() -> None:
+def test_unreferenced_results_are_evicted() -> None:
     engine = Engine(VIEW)
     engine.watch(page.query("r", "g"))
     engine.step(100)
@@ -184,7 +184,7 @@ def test_what_nobody_needs_is_dropped() -> None:
     assert len(engine) == 0
 
 
-def test_a_result_asked_for_once_is_kept_until_the_wave_ends() -> None:
+def test_an_unwatched_result_is_cached_until_the_next_step() -> None:
     engine = Engine(VIEW)
     engine.get(page, "r", "g")
     assert len(engine) == 5

@@ -37,7 +37,7 @@ MANY = ("--ignore", str(HERE / "policies" / "test_every_field.py"))
 # What a test means Envoy to refuse: part of the test's name -> why.
 REFUSED = {
     "test_http_filters_are_added[AddLast": "a patch may do what it likes, also put a filter behind the router",
-    "test_names_versions_and_our_certificate": "the CA of the test is only some text",
+    "test_external_tls_applies_sans_versions_and_the_client_certificate": "the CA of the test is only some text",
 }
 # Sent, as Kuma does, to whoever does not say that their build of Envoy lacks it, as this one does.
 NO_KAFKA = "Didn't find a registered implementation for 'envoy.filters.network.kafka_broker'"

@@ -49,7 +49,7 @@ def manager(listener: dict[str, Any]) -> dict[str, Any]:
     return config
 
 
-def test_the_listener_asks_for_routes_that_are_what_it_would_have_held() -> None:
+def test_rds_routes_equal_the_inline_routes() -> None:
     inline, apart = rendered(snapshot(world("v1"))), rendered(snapshot(world("v1"), **WITH))
     held = manager(inline[LISTENER][NAME]).pop("routeConfig")
     asked = manager(apart[LISTENER][NAME]).pop("rds")
@@ -65,7 +65,7 @@ def test_a_proxy_that_does_not_say_so_gets_no_route_resources() -> None:
     assert ROUTE not in rendered(snapshot(world("v1")))
 
 
-def test_a_destination_without_requests_has_no_routes() -> None:
+def test_a_tcp_destination_has_no_route_configuration() -> None:
     assert ROUTE not in rendered(snapshot(world(protocol="tcp"), **WITH))
 
 

@@ -37,7 +37,7 @@ EVERYTHING = set(map(address_of, range(10)))
 PASSTHROUGH, NAMES = "outbound:passthrough:ipv4", "_kuma:dynamicconfig"
 
 
-def test_the_answer_follows_the_same_resources_that_a_proxy_with_everything_has() -> None:
+def test_a_requested_destination_gets_the_same_resources_as_with_full_loading() -> None:
     timeout = policy(
         "MeshTimeout", "t", to=[{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "7s"}}]
     )
@@ -78,7 +78,7 @@ def test_the_chains_of_meshpassthrough_are_tried_after_the_holding_one_and_as_en
     ]
 
 
-def test_a_connection_that_came_over_the_way_back_is_not_held_again() -> None:
+def test_a_looped_back_connection_is_not_held_again() -> None:
     envoy = Envoy(Plane(1, service(1, "10.96.0.7")))
     listener = parse(msg_of_url(LISTENER), envoy.has[LISTENER][PASSTHROUGH].resource.value)
     rules = listener.filter_chain_matcher.matcher_list.matchers
@@ -198,7 +198,7 @@ def test_without_a_quorum_requests_are_answered_and_a_new_stream_takes_nothing_a
 
 
 @pytest.mark.slow
-def test_what_is_not_called_for_long_is_unloaded_and_can_be_asked_for_again() -> None:
+def test_an_idle_destination_is_unloaded_and_can_be_requested_again() -> None:
     plane = Plane()
     envoy = Envoy(plane)
     envoy.ask(A, B)
@@ -319,7 +319,7 @@ def test_a_first_call_during_a_scan_is_answered() -> None:
 
 
 @pytest.mark.slow
-def test_a_proxy_that_asks_without_end_gets_everything_and_then_costs_nothing() -> None:
+def test_excessive_requests_switch_a_proxy_to_full_loading() -> None:
     plane = Plane()
     envoy = Envoy(plane)
     envoy.ask(*(f"10.0.{number >> 8}.{number & 255}" for number in range(3_000)), kind=LISTED)

@@ -47,11 +47,11 @@ def test_without_a_policy_everything_passes() -> None:
     assert [chain.get("filterChainMatch") for chain in chains] == [None]
 
 
-def test_all_is_the_same_as_no_policy() -> None:
+def test_mode_all_equals_no_policy() -> None:
     assert config(restricted("All")) == config()
 
 
-def test_none_takes_the_way_out_away() -> None:
+def test_mode_none_removes_the_outbound_passthrough_cluster() -> None:
     """The listener stays: what goes to services of the mesh arrives there as well."""
     found = config(restricted("None"))
     [chain] = found[LISTENER][OUTBOUND]["filterChains"]
@@ -60,7 +60,7 @@ def test_none_takes_the_way_out_away() -> None:
     assert "inbound:passthrough:ipv4" in found[CLUSTER]
 
 
-def test_matched_makes_chains_by_port_and_precision() -> None:
+def test_mode_matched_orders_filter_chains_by_port_and_specificity() -> None:
     listener = config(restricted("Matched", *PLACES))[LISTENER][OUTBOUND]
     assert [chain["name"] for chain in listener["filterChains"]] == [
         "meshpassthrough_tls_api.example.com_443",
@@ -78,7 +78,7 @@ def test_matched_makes_chains_by_port_and_precision() -> None:
     assert [name.rpartition(".")[2] for name in names] == ["original_dst", "tls_inspector", "http_inspector"]
 
 
-def test_places_have_clusters_of_their_own() -> None:
+def test_each_allowed_destination_has_its_own_cluster() -> None:
     shop = {"type": "Domain", "value": "shop.example.com", "port": 80, "protocol": "grpc"}
     found = config(restricted("Matched", *PLACES[:4], shop))[CLUSTER]
     names = {name for name in found if name.startswith("meshpassthrough")}
@@ -94,7 +94,7 @@ def test_places_have_clusters_of_their_own() -> None:
     assert spoken == ["meshpassthrough_shop.example.com_80"]
 
 
-def test_a_family_without_a_place_leads_nowhere() -> None:
+def test_an_ip_family_without_allowed_destinations_is_blocked() -> None:
     address = {"type": "IP", "value": "192.0.2.7", "protocol": "tcp"}
     found = config(restricted("Matched", address))
     [chain] = found[LISTENER]["outbound:passthrough:ipv6"]["filterChains"]
@@ -108,7 +108,7 @@ def test_addresses_of_the_other_family_are_in_the_other_listener() -> None:
     assert [{"addressPrefix": "2001:db8::7", "prefixLen": 128}] in ranges
 
 
-def test_a_mesh_without_passthrough_may_still_allow_places() -> None:
+def test_a_policy_overrides_disabled_mesh_passthrough() -> None:
     closed = {"networking": {"outbound": {"passthrough": False}}}
     found = config(settings=closed)
     assert OUTBOUND in found[LISTENER]
@@ -131,7 +131,7 @@ def test_hosts_that_nobody_allowed_are_refused() -> None:
     assert hosts[-1]["routes"][0]["directResponse"]["status"] == 503
 
 
-def test_a_host_at_any_port_adopts_the_dialect_of_a_port() -> None:
+def test_a_domain_without_a_port_is_added_to_each_http_chain() -> None:
     anywhere = {"type": "Domain", "value": "any.example.com", "protocol": "http"}
     fixed = {"type": "Domain", "value": "*.example.org", "port": 8443, "protocol": "http2"}
     chains = config(restricted("Matched", anywhere, fixed))[LISTENER][OUTBOUND]["filterChains"]
@@ -163,7 +163,7 @@ SPEAKS_FIRST: list[dict[str, Any]] = [
 ]
 
 
-def test_nobody_waits_for_clients_of_servers_that_speak_first() -> None:
+def test_listener_inspectors_are_disabled_for_server_first_protocols() -> None:
     listener = config(restricted("Matched", SPEAKS_FIRST[0]))[LISTENER][OUTBOUND]
     first, *inspectors = listener["listenerFilters"]
     assert first["name"] == "envoy.filters.listener.original_dst"

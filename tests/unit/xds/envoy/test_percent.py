@@ -24,6 +24,6 @@ def test_fractions(value: Any, expected: Any) -> None:
     assert fraction(value) == expected
 
 
-def test_what_is_no_number_is_named() -> None:
+def test_a_non_numeric_percentage_is_rejected() -> None:
     with pytest.raises(ValueError, match="'lots' is not a number"):
         number("lots")

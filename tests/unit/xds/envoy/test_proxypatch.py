@@ -70,7 +70,7 @@ def test_a_cluster_is_merged_with_a_value_in_any_spelling() -> None:
     assert found["localhost:8080"]["connectTimeout"] == "5s"
 
 
-def test_origin_selects_all_of_one_sort() -> None:
+def test_origin_match_patches_only_resources_of_that_origin() -> None:
     change = {"operation": "Patch", "match": {"origin": "inbound"}, "value": "connectTimeout: 9s"}
     found = config({"cluster": change})[CLUSTER]
     assert (found["backend"]["connectTimeout"], found["localhost:8080"]["connectTimeout"]) == ("5s", "9s")
@@ -85,7 +85,7 @@ def test_clusters_and_listeners_come_and_go() -> None:
 
 
 @pytest.mark.parametrize("name", ["mine", "backend", "localhost:8080"])
-def test_what_is_added_takes_the_place_of_its_name_and_what_comes_after_is_for_it_too(name: str) -> None:
+def test_add_replaces_a_resource_by_name_and_later_modifications_apply_to_it(name: str) -> None:
     added = {"operation": "Add", "value": f"name: {name}\ntype: STATIC\nconnectTimeout: 1s"}
     change = {"operation": "Patch", "match": {"name": name}, "value": "altStatName: x"}
     others = {"operation": "Patch", "match": {"origin": "outbound"}, "value": "connectTimeout: 7s"}
@@ -157,7 +157,7 @@ def test_virtual_hosts_wherever_the_routes_are(features: list[str]) -> None:
     assert routes["virtualHosts"][0]["retryPolicy"] == {"retryOn": "5xx"}
 
 
-def test_a_patch_that_does_not_fit_breaks_only_what_it_is_for() -> None:
+def test_a_failing_patch_withholds_only_its_target_resource() -> None:
     change = {
         "operation": "Patch",
         "match": {"name": "backend"},
@@ -178,13 +178,13 @@ def test_a_patch_that_does_not_fit_breaks_only_what_it_is_for() -> None:
         {"httpFilter": {"operation": "AddFirst", "match": {"origin": "gateway"}, "value": LUA}},
     ],
 )
-def test_what_a_modification_cannot_change_is_not_derived_again(modification: dict[str, Any]) -> None:
+def test_unmatched_resources_skip_patching(modification: dict[str, Any]) -> None:
     source = source_of(modification)
     source.connect(node("web"), lambda deltas: None)
     assert source.engine.runs["patched.patched_resource"] == 0
 
 
-def test_others_are_left_alone() -> None:
+def test_unselected_proxies_are_not_patched() -> None:
     source = source_of({"cluster": {"operation": "Remove"}})
     stream = source.connect(node("backend"), lambda deltas: None)
     assert "localhost:9001" in rendered(stream.snapshot())[CLUSTER]
@@ -250,7 +250,7 @@ def test_a_removal_without_a_name_is_for_all_filters() -> None:
     ("origin", "cluster"),
     [("meshpassthrough", "meshpassthrough_192.0.2.7_80"), ("transparent", "inbound:passthrough:ipv4")],
 )
-def test_places_outside_have_an_origin_of_their_own(origin: str, cluster: str) -> None:
+def test_meshpassthrough_clusters_have_their_own_origin(origin: str, cluster: str) -> None:
     change = {"operation": "Patch", "match": {"origin": origin}, "value": "connectTimeout: 9s"}
     place = {"type": "IP", "value": "192.0.2.7", "port": 80, "protocol": "tcp"}
     allowed = policy("MeshPassthrough", "mp", default={"passthroughMode": "Matched", "appendMatch": [place]})

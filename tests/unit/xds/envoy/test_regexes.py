@@ -77,7 +77,7 @@ def test_what_kuma_accepts_is_stored_with_a_warning(field: str) -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts_what_is_derived_from_them(tmp_path: Path) -> None:
+def test_envoy_accepts_configuration_from_policies_with_invalid_patterns(tmp_path: Path) -> None:
     routes = [document for document in WARNED.values() if document["type"] == "MeshHTTPRoute"]
     rules = [rule for document in routes for rule in document["spec"]["to"][0]["rules"]]
     retry = {"retriableRequestHeaders": [CONDITION], "retriableResponseHeaders": [CONDITION]}

@@ -67,7 +67,7 @@ BOTH = {"direct_access_10.0.0.9:9000"}
 NOWHERE = "self_transparentproxy_no_destination_inbound"
 
 
-def test_names_of_old() -> None:
+def test_legacy_listener_and_cluster_names() -> None:
     listeners, clusters = names()
     passthrough = {f"{way}:passthrough:ipv{n}" for way in ("inbound", "outbound") for n in (4, 6)}
     assert listeners == BOTH | passthrough | {

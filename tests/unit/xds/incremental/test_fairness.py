@@ -48,13 +48,13 @@ def _register(world: World, count: int) -> list[str]:
     return [f"web-{PROXIES + n}" for n in range(count)]
 
 
-def test_all_are_told_of_a_change_although_the_next_one_comes_in_each_iteration() -> None:
+def test_continuous_changes_starve_no_proxy_of_updates() -> None:
     world = World()
     heard = _listen(world)
     _until(world, lambda iteration: world.move(timeout(iteration)), lambda: len(heard) == PROXIES)
 
 
-def test_all_are_told_of_a_change_although_proxies_connect_in_each_iteration() -> None:
+def test_continuous_new_connections_starve_no_proxy_of_updates() -> None:
     world = World()
     names = _register(world, AT_ONCE * SLICES_MAX)
     heard = _listen(world)
@@ -79,7 +79,7 @@ def test_proxies_that_connect_are_served_although_the_mesh_changes_in_each_itera
     )
 
 
-def test_many_that_connect_at_once_share_one_slice() -> None:
+def test_simultaneous_connections_share_one_work_budget() -> None:
     world = World()
     names = _register(world, 10 * AT_ONCE)
     before = world.source.engine.ran
@@ -89,7 +89,7 @@ def test_many_that_connect_at_once_share_one_slice() -> None:
     assert all(stream.snapshot() is not None for stream in streams)
 
 
-def test_the_end_of_deriving_a_view_is_told_although_the_next_ones_come_in_each_iteration() -> None:
+def test_completion_callback_fires_despite_continuous_changes() -> None:
     world = World()
     told: list[int] = []
     world.source.when_derived(lambda: told.append(0))

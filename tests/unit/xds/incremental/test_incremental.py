@@ -198,7 +198,7 @@ MOVES = st.tuples(st.integers(0, len(POOL) - 1), st.integers(0, 7))
 @pytest.mark.slow
 @settings(max_examples=6, phases=PHASES)
 @given(st.lists(st.lists(MOVES, min_size=1, max_size=3), min_size=1, max_size=8))
-def test_any_history_of_a_mesh_ends_as_if_made_from_nothing(history: list[list[Move]]) -> None:
+def test_incremental_result_equals_a_full_build_for_any_history(history: list[list[Move]]) -> None:
     found = History(calm())
     for transaction in history:
         found.move(*transaction)
@@ -208,7 +208,7 @@ def test_any_history_of_a_mesh_ends_as_if_made_from_nothing(history: list[list[M
 @pytest.mark.slow
 @settings(max_examples=5, phases=PHASES)
 @given(st.lists(st.tuples(st.lists(MOVES, min_size=1, max_size=6), st.integers(0, 40)), max_size=6))
-def test_in_slices_too_and_what_a_proxy_was_told_never_refers_to_what_it_was_not(
+def test_sliced_updates_equal_a_full_build_and_have_no_dangling_references(
     history: list[tuple[list[Move], int]],
 ) -> None:
     """Transactions come while the wave of those before is still running."""
@@ -286,14 +286,14 @@ def walk() -> Walk:
 
 
 @pytest.mark.slow
-def test_the_walk_puts_every_kind_that_proxies_depend_on(walk: Walk) -> None:
+def test_random_walk_covers_every_kind_that_proxies_depend_on(walk: Walk) -> None:
     assert walk.kinds >= {kind.name for kind in POLICY_KINDS.values()}
     assert walk.kinds >= {"MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshGateway"}
     assert walk.kinds >= {"Dataplane", "ZoneIngress", "ZoneEgress", "MeshIdentity", "MeshTrust", "Secret"}
 
 
 @pytest.mark.slow
-def test_the_walk_runs_nearly_every_derivation(walk: Walk) -> None:
+def test_random_walk_covers_nearly_every_derivation(walk: Walk) -> None:
     """All of them when this was written; what comes new may need something new in the pool."""
     untried = {name for name in all_derivations() - walk.ran if not name.startswith(ON_DEMAND)}
     assert len(untried) <= UNTRIED_MAX, untried

@@ -172,7 +172,7 @@ def cost(mesh: Mesh, change: Change) -> tuple[int, int, int]:
 
 
 @pytest.mark.parametrize("of_pods", [False, True], ids=["machines", "pods"])
-def test_what_a_further_instance_of_a_service_adds_to_a_change(of_pods: bool) -> None:
+def test_cost_of_a_policy_change_per_extra_instance_is_bounded(of_pods: bool) -> None:
     limits = {
         documents.route: (0, 0, 0),
         documents.timeout: (0, 0, 0),

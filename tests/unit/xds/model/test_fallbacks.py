@@ -48,7 +48,7 @@ def test_http_gets_both_policies_and_tcp_keeps_round_robin(is_3_0: bool) -> None
         to("MeshCircuitBreaker", {"outlierDetection": {"disabled": True}}),
     ],
 )
-def test_both_policies_yield(own: Json) -> None:
+def test_user_policies_override_both_fallback_policies(own: Json) -> None:
     assert Sidecar(own, *FALLBACKS).cluster(HTTP_CLUSTER) == Sidecar(own).cluster(HTTP_CLUSTER)
 
 

@@ -105,7 +105,7 @@ def test_the_threshold_is_an_overprovisioning_factor(percentage: Any, factor: in
     assert found["policy"] == {"overprovisioningFactor": factor}
 
 
-def test_conf_that_says_where_has_a_threshold_and_weighs_the_own_zone() -> None:
+def test_local_zone_conf_sets_overprovisioning_and_a_local_weight() -> None:
     found = assigned({"localZone": {"affinityTags": []}})
     assert found["policy"] == {"overprovisioningFactor": 200}
     assert [(zone, weight) for _, zone, _, weight, _ in shape(found)] == [
@@ -116,7 +116,7 @@ def test_conf_that_says_where_has_a_threshold_and_weighs_the_own_zone() -> None:
     assert "policy" not in assigned({"disabled": False})
 
 
-def test_none_keeps_traffic_at_home() -> None:
+def test_failover_type_none_keeps_traffic_in_the_local_zone() -> None:
     found = assigned({"crossZone": {"failover": [{"to": {"type": "None"}}]}})
     assert [zone for _, zone, *_ in shape(found)] == ["home"]
 
@@ -144,7 +144,7 @@ def test_a_client_without_the_tag_has_no_preference() -> None:
     assert [found[2] for found in shape(assigned(tags))] == ["", "", ""]
 
 
-def test_a_proxy_that_names_no_zone_is_near() -> None:
+def test_an_endpoint_without_a_zone_counts_as_local() -> None:
     """A client knows its zone by its label too, so a missing tag must not make neighbours strangers."""
     rule = {"crossZone": {"failover": [{"to": {"type": "Only", "zones": ["east"]}}]}}
     place = ClientLocality(zone="home", awareness=msgspec.json.encode(rule).decode())

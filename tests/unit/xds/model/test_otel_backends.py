@@ -71,7 +71,7 @@ def test_a_reference_becomes_an_address_once_there_is_one(kind: str) -> None:
     ("path", "expected"),
     [("/base/", "otlp+http://one.test:4317/base"), (None, "otlp+http://one.test:4317")],
 )
-def test_a_backend_that_speaks_http_is_known_by_it(path: str | None, expected: str) -> None:
+def test_an_http_backend_resolves_to_an_http_endpoint(path: str | None, expected: str) -> None:
     endpoint = {"address": "one.test"} | ({"path": path} if path else {})
     document = collector("one", **endpoint)
     document["spec"]["protocol"] = "http"

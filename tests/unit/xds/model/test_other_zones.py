@@ -36,12 +36,12 @@ def test_a_service_of_another_zone_is_at_its_zone_address() -> None:
     assert found == [("far", "203.0.113.1", 10001, 1)]
 
 
-def test_or_at_the_public_address_of_its_ingresses_each_once() -> None:
+def test_a_remote_service_uses_deduplicated_ingress_addresses() -> None:
     found = assignment(far_service(), ingress("i-1"), ingress("i-2"), name=SERVICE)
     assert found == [("far", "203.0.113.2", 30001, 1)]
 
 
-def test_an_ingress_without_a_public_address_is_no_entrance() -> None:
+def test_an_ingress_without_an_advertised_address_is_not_an_endpoint() -> None:
     assert assignment(far_service(), ingress("i", advertised=False), name=SERVICE) == []
 
 

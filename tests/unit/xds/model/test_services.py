@@ -24,7 +24,7 @@ def test_each_service_is_named_once() -> None:
     assert found.get(services_of, "elsewhere", False) == ()
 
 
-def test_gateways_count_where_they_are_asked_for() -> None:
+def test_gateway_services_are_listed_only_on_request() -> None:
     found = engine(dataplane("a"), dataplane("edge", networking=GATEWAY))
     assert found.get(services_of, "default", False) == ("a",)
     assert found.get(services_of, "default", True) == ("a", "edge")
@@ -43,7 +43,7 @@ def test_a_proxy_that_moves_to_another_service_of_its_shard_is_seen() -> None:
         assert moving.get(services_of, "default", False) == (names[index],)
 
 
-def test_an_address_that_changes_stops_at_its_proxy() -> None:
+def test_an_address_change_does_not_recompute_the_service_list() -> None:
     found = engine(*(dataplane(f"a-{number}", service="a") for number in range(9)))
     query = services_of.query("default", False)
     found.watch(query)

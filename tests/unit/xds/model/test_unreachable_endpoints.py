@@ -60,7 +60,7 @@ def for_all(kind: str, **default: Any) -> Json:
     return policy(kind, "p", to=[{"targetRef": {"kind": "Mesh"}, "default": default}])
 
 
-def test_unreachable_endpoints_come_last_while_half_are_heard_and_the_cluster_stays_as_it_is() -> None:
+def test_unreachable_endpoints_get_a_lower_priority_while_half_are_connected() -> None:
     cluster, assignment = backend(*instances(2, 2))
     assert priorities(assignment) == [[1, 2], [3, 4]]
     assert cluster == backend(*instances(4, 0))[0]

@@ -72,7 +72,7 @@ def test_addresses_lie_in_the_range_beside_those_of_resources() -> None:
     assert not any(address in network for address in found for network in taken)
 
 
-def test_of_two_names_that_want_one_address_the_later_moves_on() -> None:
+def test_colliding_names_get_distinct_addresses_in_name_order() -> None:
     names = [f"s{n}" for n in range(16)]
     found = numbers_of(names, 16)
     assert sorted(found.values()) == list(range(16))
@@ -89,7 +89,7 @@ def test_of_two_names_that_want_one_address_the_later_moves_on() -> None:
         ("Exclusive", {"resource"}),
     ],
 )
-def test_the_mode_of_a_mesh_says_what_its_proxies_are_sent_to(mode: str, expected: set[str]) -> None:
+def test_mesh_services_mode_decides_the_outbound_listeners(mode: str, expected: set[str]) -> None:
     found = config(dataplane("api-1", service="api"), mesh_service("api", vip="241.0.0.1"), mode=mode)
     assert outbounds(found) == expected
 
@@ -128,7 +128,9 @@ def test_services_of_other_zones_have_addresses_and_the_protocol_they_offer() ->
         (["kafka", "http"], "tcp"),
     ],
 )
-def test_a_service_speaks_what_all_its_proxies_speak(protocols: list[str | None], expected: str) -> None:
+def test_service_protocol_is_the_common_protocol_of_its_proxies(
+    protocols: list[str | None], expected: str
+) -> None:
     documents = [
         dataplane(f"api-{n}", service="api", tags={"kuma.io/protocol": protocol} if protocol else {})
         for n, protocol in enumerate(protocols)
@@ -145,7 +147,7 @@ def test_names_with_underscores_have_a_twin_with_dots() -> None:
     assert hostnames("api_ns_svc_80") == ("api_ns_svc_80.mesh", "api.ns.svc.80.mesh")
 
 
-def test_the_runner_resolves_them() -> None:
+def test_virtual_ips_are_in_the_dns_records_of_the_runner() -> None:
     api = dataplane("api-v1", service="api_v1")
     metadata = {"features": ["feature-embedded-dns"], "dataplane.dns.port": "15053"}
     listener = config(api, **metadata)[LISTENER]["_kuma:dynamicconfig"]

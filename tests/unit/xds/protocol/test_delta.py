@@ -92,7 +92,7 @@ def test_several_services_share_a_stream() -> None:
     )
 
 
-def test_asking_again_is_answered_again() -> None:
+def test_resubscribing_resends_the_resource() -> None:
     assert (
         Playbook(delta())
         >> Put(EDS, "A@1")
@@ -350,7 +350,7 @@ def test_a_client_that_does_not_acknowledge_does_not_keep_old_clusters_for_ever(
     )
 
 
-def test_nothing_waits_when_nothing_is_held() -> None:
+def test_no_timer_is_set_when_no_update_is_withheld() -> None:
     playbook = warm() >> Put(LDS, "in@2") << Response(LDS, "in@2") >> Ack(LDS)
     assert playbook
     assert playbook.session.deadline() is None

@@ -23,7 +23,7 @@ def test_a_cluster_and_its_endpoints_stay_until_the_drain_has_ended() -> None:
     assert playbook >> Wait(LINGERS_S - 1) >> Wait(1) << Response(CDS, removed="A")
 
 
-def test_outside_a_pod_it_only_waits_for_the_listener_to_be_removed() -> None:
+def test_outside_a_pod_a_cluster_is_removed_once_the_listener_removal_is_acked() -> None:
     assert (
         warm(listeners="in@1 out@1/A")
         >> DESTINATION_LEAVES

@@ -27,7 +27,7 @@ def subscriptions(*types: str, has: str = "") -> dict[str, Subscription]:
     return found
 
 
-def test_the_order_is_that_of_the_contract_and_strangers_come_last() -> None:
+def test_types_follow_the_send_order_with_unknown_types_last() -> None:
     stranger = "type.googleapis.com/envoy.service.runtime.v3.Runtime"
     found = in_send_order(subscriptions(stranger, *reversed(SEND_ORDER)))
     assert [s.type_url for s in found] == [*SEND_ORDER, stranger]

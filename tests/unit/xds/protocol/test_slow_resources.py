@@ -118,7 +118,7 @@ def test_a_cluster_with_health_checks_is_not_warm_with_its_endpoints() -> None:
     )
 
 
-def test_only_what_refers_to_a_slow_cluster_waits_for_it() -> None:
+def test_only_listeners_that_use_a_warming_cluster_wait_for_it() -> None:
     assert (
         warm()
         >> Change(Put(CDS, "slow@1"), Put(LDS, "in@2 out@1/slow"))
@@ -200,7 +200,7 @@ def test_endpoints_follow_a_new_cluster_that_does_not_ask_for_them() -> None:
 
 
 @pytest.mark.parametrize("seconds", [0.1, 10.0, 60.0, DAY])
-def test_what_needs_a_certificate_keeps_its_old_version_until_there_is_one(seconds: float) -> None:
+def test_updates_that_need_a_certificate_wait_until_it_is_issued(seconds: float) -> None:
     assert (
         warm()
         >> Issuing("cert")
@@ -360,7 +360,7 @@ def test_listeners_that_want_one_address_are_not_removed_again_and_again() -> No
     )
 
 
-def test_what_the_kept_version_of_a_refused_listener_uses_is_not_removed() -> None:
+def test_cluster_removal_waits_while_a_listener_update_is_rejected() -> None:
     assert (
         warm(clusters="A@1 old@1")
         >> Change(Drop(CDS, "old"), Put(LDS, "in@bad"))

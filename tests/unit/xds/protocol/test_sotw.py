@@ -57,7 +57,7 @@ def test_reconnecting_with_another_state_brings_the_present_one() -> None:
     )
 
 
-def test_what_is_gone_is_left_out_of_the_complete_state() -> None:
+def test_a_deleted_resource_is_omitted_from_the_next_response() -> None:
     assert (
         served(sotw(), CDS, "A@1 B@1")
         >> Drop(CDS, "B")

@@ -31,11 +31,13 @@ def started(type_url: str = CLUSTER, **has: str) -> Subscription:
         ("Error adding/updating listener(s) inbound: 'in:80' is bad.", ("in:80",)),
     ],
 )
-def test_blame_goes_to_whole_names_only(message: str, blamed: tuple[str, ...]) -> None:
+def test_nack_messages_are_matched_against_whole_resource_names(
+    message: str, blamed: tuple[str, ...]
+) -> None:
     assert rejected_names(["in:80", "in:8080"], message) == blamed
 
 
-def test_who_is_alone_is_to_blame() -> None:
+def test_a_nack_of_a_single_resource_is_attributed_to_it() -> None:
     assert rejected_names(["a"], "out of memory") == ("a",)
 
 
@@ -47,7 +49,7 @@ def test_a_plan_is_in_the_order_of_names() -> None:
     assert [r.name for r in plan.upserts] == ["a", "b", "c"]
 
 
-def test_names_that_need_nothing_are_cleared_by_planning() -> None:
+def test_unchanged_and_unsubscribed_names_leave_nothing_pending() -> None:
     subscription = started(a=resource("a").version)
     subscription.resume(["a"])
     subscription.changed(["a", "not-wanted"])
@@ -80,7 +82,7 @@ def test_endpoints_that_vanished_are_emptied_once() -> None:
     assert not subscription.next_content({}, removals=True)
 
 
-def test_what_is_new_is_told_from_what_changes() -> None:
+def test_new_resources_are_distinguished_from_updates_until_acked() -> None:
     subscription = started(a="1")
     subscription.wildcard = True
     resources = {"a": resource("a"), "b": resource("b")}

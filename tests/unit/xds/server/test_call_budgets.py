@@ -168,7 +168,7 @@ async def test_the_connections_of_an_address_share_its_processor_time() -> None:
 
 @pytest.mark.slow
 @virtual
-async def test_a_connection_that_only_costs_is_closed() -> None:
+async def test_a_ping_flood_closes_the_connection() -> None:
     client = connect(server_of(CHUNK_S))
     await ping([client], 20)
     assert client.closed
@@ -202,7 +202,7 @@ async def test_a_storm_of_proxies_behind_one_address_is_admitted() -> None:
 
 
 @virtual
-async def test_a_debt_does_not_outlast_the_attack_for_long() -> None:
+async def test_cpu_budget_debt_is_capped() -> None:
     budget = CpuBudget(share=0.1, burst_s=1.0)
     budget.spend("a", 1000.0)
     async with asyncio.timeout(11):

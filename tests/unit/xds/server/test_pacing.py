@@ -55,7 +55,7 @@ def paced(count: int) -> tuple[Turns, Jobs]:
     return turns, Jobs(Pacer(lambda job: turns.next.append(job), at_once=2, from_queue=3), count)
 
 
-def test_some_at_once_and_the_others_in_turns_in_their_order() -> None:
+def test_jobs_beyond_the_burst_run_in_order_in_later_turns() -> None:
     turns, jobs = paced(10)
     jobs.submit(*range(10))
     assert jobs.ran == [0, 1] and len(jobs.pacer) == 8
@@ -65,7 +65,7 @@ def test_some_at_once_and_the_others_in_turns_in_their_order() -> None:
     assert jobs.ran == list(range(10)) and len(jobs.pacer) == 0
 
 
-def test_a_small_change_goes_ahead_of_those_who_wait_and_does_not_starve_them() -> None:
+def test_a_small_batch_overtakes_queued_jobs_without_starving_them() -> None:
     turns, jobs = paced(20)
     jobs.submit(*range(12))
     turns.take()
@@ -77,14 +77,14 @@ def test_a_small_change_goes_ahead_of_those_who_wait_and_does_not_starve_them() 
     assert set(jobs.ran) >= set(range(12))
 
 
-def test_who_asks_again_while_he_waits_runs_once_and_keeps_his_place() -> None:
+def test_a_resubmitted_queued_job_runs_once_and_keeps_its_position() -> None:
     turns, jobs = paced(5)
     jobs.submit(0, 1, 2, 3, 4, 2, 2)
     turns.take_all()
     assert jobs.ran == [0, 1, 2, 3, 4]
 
 
-def test_who_asks_again_in_a_later_turn_is_served_then_and_not_again() -> None:
+def test_a_job_resubmitted_in_a_later_turn_runs_early_and_only_once() -> None:
     turns, jobs = paced(9)
     jobs.submit(*range(9))
     turns.take()
@@ -93,7 +93,7 @@ def test_who_asks_again_in_a_later_turn_is_served_then_and_not_again() -> None:
     assert jobs.ran == [0, 1, 2, 3, 4, 8, 5, 6, 7]
 
 
-def test_what_is_dropped_does_not_run() -> None:
+def test_a_dropped_job_does_not_run() -> None:
     turns, jobs = paced(4)
     jobs.submit(*range(4))
     jobs.pacer.drop(jobs.jobs[2])
@@ -152,7 +152,7 @@ async def connected(count: int) -> tuple[Turns, StaticSource, list[tuple[Stream,
     return turns, source, found
 
 
-async def test_a_change_for_many_takes_turns_and_who_waits_gets_the_newest_alone() -> None:
+async def test_a_wide_push_is_paced_and_queued_streams_get_only_the_latest_state() -> None:
     turns, source, streams = await connected(5)
     source.put(cluster("b"))
     turns.take()
@@ -169,7 +169,7 @@ async def test_a_change_for_many_takes_turns_and_who_waits_gets_the_newest_alone
         stream.on_close()
 
 
-async def test_who_speaks_while_it_waits_is_sent_all_of_it_in_order_and_nothing_again() -> None:
+async def test_a_request_from_a_queued_stream_flushes_its_updates_once_in_order() -> None:
     turns, source, [(stream, wire)] = await connected(1)
     source.put(cluster("b"), listener("in", 9000, "b"))  # its routes have the name of the cluster
     assert wire.sent == []

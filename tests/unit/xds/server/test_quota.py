@@ -15,7 +15,7 @@ class Held:
         self.code = code
 
 
-def test_an_address_has_so_many_that_wait_and_any_number_that_are_admitted() -> None:
+def test_per_address_limit_counts_only_streams_awaiting_admission() -> None:
     quota = Quota(per_address=2, per_proxy=9)
     held = [Held() for _ in range(5)]
     for number, stream in enumerate(held):
@@ -38,7 +38,7 @@ def test_a_client_has_all_addresses_of_its_ipv6_network() -> None:
     assert quota.full("2001:db8::ffff") and not quota.full("2001:db8:0:1::1")
 
 
-def test_one_too_many_of_a_proxy_ends_its_oldest() -> None:
+def test_per_proxy_limit_closes_the_oldest_stream() -> None:
     quota = Quota(per_address=9, per_proxy=2)
     held = [Held() for _ in range(3)]
     for stream in held:

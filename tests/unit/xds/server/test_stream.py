@@ -89,7 +89,7 @@ async def test_a_client_that_leaves_during_admission_is_not_connected() -> None:
 
 
 @pytest.mark.slow
-async def test_that_the_loop_was_busy_is_not_taken_for_silence() -> None:
+async def test_a_blocked_event_loop_does_not_trigger_the_first_request_timeout() -> None:
     wire = Wire()
     stream = open_stream(wire, mesh(), first_request_timeout=0.05)
     asyncio.get_running_loop().call_soon(time.sleep, 0.2)  # the loop stands still; the request arrives
@@ -100,7 +100,7 @@ async def test_that_the_loop_was_busy_is_not_taken_for_silence() -> None:
     stream.on_close()
 
 
-async def test_closing_lets_go_of_the_source_once() -> None:
+async def test_close_is_idempotent_and_unsubscribes_from_the_config_source() -> None:
     source, wire = mesh(), Wire()
     stream = open_stream(wire, source)
     stream.on_message(first_request())
@@ -133,7 +133,7 @@ async def test_a_broken_protocol_ends_the_stream() -> None:
 
 
 @pytest.mark.slow
-async def test_the_clock_releases_what_waits() -> None:
+async def test_a_timer_sends_a_delayed_removal() -> None:
     """A removal on a resumed stream waits for types that never come; the timer sends it."""
     source, wire = mesh(), Wire()
     stream = open_stream(wire, source)

@@ -42,7 +42,7 @@ class Arrivals:
         return self.entered
 
 
-async def test_who_has_nothing_goes_first_and_the_others_in_order() -> None:
+async def test_new_proxies_are_admitted_before_reconnecting_ones() -> None:
     arrivals = Arrivals(FAST)
     await arrivals.come("first", resumed=True)
     for name in ("a", "b"):
@@ -55,7 +55,7 @@ async def test_who_has_nothing_goes_first_and_the_others_in_order() -> None:
     assert len(arrivals.gate) == 0
 
 
-async def test_who_leaves_the_queue_holds_up_nobody() -> None:
+async def test_a_cancelled_waiter_does_not_block_the_queue() -> None:
     arrivals = Arrivals(FAST)
     for name in ("first", "gone", "last"):
         await arrivals.come(name, resumed=True)

@@ -27,7 +27,7 @@ def lose_disk(cluster: Cluster, host_id: str) -> None:
     cluster.start(host_id)
 
 
-def test_it_is_removed_and_added_and_gets_all_data() -> None:
+def test_a_wiped_replica_is_removed_added_again_and_gets_all_data() -> None:
     cluster = led_by_a()
     cluster.clients.submit("w1", "r0", "A")
     cluster.run(0.2)
@@ -72,7 +72,7 @@ def test_no_voter_is_removed_while_another_has_a_corrupt_log() -> None:
 
 
 @pytest.mark.slow
-def test_it_does_not_vote_before_its_readmission() -> None:
+def test_a_wiped_replica_does_not_vote_before_its_readmission() -> None:
     cluster = led_by_a()
     cluster.stop("A")
     lose_disk(cluster, "C")
@@ -80,7 +80,7 @@ def test_it_does_not_vote_before_its_readmission() -> None:
     assert cluster.leaders() == [] and cluster.hosts["C"].recovering
 
 
-def test_it_is_not_readmitted_before_its_removal_is_committed() -> None:
+def test_a_wiped_replica_is_not_readmitted_before_its_removal_is_committed() -> None:
     """A leader without this entry could undo the removal. Then C's earlier acknowledgements would count again."""
     cluster = led_by_a()
     leader = cluster.hosts["A"]
@@ -94,7 +94,7 @@ def test_it_is_not_readmitted_before_its_removal_is_committed() -> None:
     assert not cluster.hosts["C"].recovering and set(leader.node.voters) == set("ABC")
 
 
-def test_a_deposed_leader_does_not_readmit_it() -> None:
+def test_a_deposed_leader_does_not_readmit_a_wiped_replica() -> None:
     """It learns as a follower that the removal is committed, and followers may not readmit replicas."""
     cluster = Cluster("ABCDE", seed=1)
     cluster.lines = []
@@ -123,7 +123,7 @@ def test_a_deposed_leader_does_not_readmit_it() -> None:
 
 
 @pytest.mark.slow
-def test_a_founder_that_was_reverted_to_its_time_alone_ends() -> None:
+def test_a_founder_reverted_to_its_single_voter_disk_exits() -> None:
     cluster = quiet_cluster("A", REAL, spare="BC")
     founder = cluster.hosts["A"]
     founder.copy_disk()

@@ -24,6 +24,8 @@ from cp.auth.users import ADMIN
         ({"subjectAltName": (("URI", "group:ops"),)}, "", ("ops", "mesh-system:authenticated")),
     ],
 )
-def test_whom_a_certificate_names(certificate: dict[str, Any], name: str, groups: tuple[str, ...]) -> None:
+def test_client_certificate_maps_to_a_user_name_and_groups(
+    certificate: dict[str, Any], name: str, groups: tuple[str, ...]
+) -> None:
     user = user_of_certificate(certificate)
     assert (user.name, user.groups) == (name, groups)

@@ -19,5 +19,5 @@ from cp.api.requests.cors import Cors
         (".*", "https://anything", True),
     ],
 )
-def test_dots_of_allowed_origins_are_dots(entry: str, origin: str, allowed: bool) -> None:
+def test_dots_in_allowed_origins_match_literally(entry: str, origin: str, allowed: bool) -> None:
     assert Cors([entry]).allows(origin) == allowed

@@ -41,7 +41,7 @@ def addresses(discovery: Discovery, client: str = "") -> list[str]:
     return [target["address"] for each in found(discovery, client) for target in each["targets"]]
 
 
-def test_each_prometheus_gets_its_backends_and_strangers_those_without_an_id() -> None:
+def test_scrape_targets_are_selected_by_prometheus_client_id() -> None:
     backends = [prometheus(port=5670), prometheus(port=5680, clientId="main", tls={"mode": "ProvidedTLS"})]
     advertised = {"advertisedAddress": "10.0.0.1"}
     discovery = settled(

@@ -31,7 +31,7 @@ def backend(bundled: Document) -> Backend:
 
 
 @pytest.mark.parametrize("kind", ["Secret", "File", "EnvVar", "InsecureInline"])
-def test_each_source(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ca_is_loaded_from_each_type_of_data_source(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for part, pem in PARTS.items():
         monkeypatch.setenv(f"MESH_CA_{part}", pem.decode())
     assert backend({"ca": {part: source(kind, part) for part in PARTS}}).pair == ROOT

@@ -32,7 +32,7 @@ def secret(name: str, value: bytes) -> dict[str, str]:
     return builders.secret(name, value, mesh="m")
 
 
-def test_without_mtls_there_is_none() -> None:
+def test_a_mesh_without_mtls_has_no_ca_backend() -> None:
     assert backend_of(view_of([{"type": "Mesh", "name": "m"}]), "m", read_file) is None
     assert backend_of(view_of([]), "m", read_file) is None
 
@@ -46,7 +46,7 @@ def test_a_builtin_authority_is_in_secrets_with_kumas_names() -> None:
         backend_of(with_backend("builtin", more=kept[:1]), "m", read_file)
 
 
-def test_certificates_live_a_day_unless_told_otherwise_and_never_no_time() -> None:
+def test_certificate_lifetime_defaults_to_a_day_and_has_a_minimum() -> None:
     kept = [secret("m.ca-builtin-cert-ca-1", b"cert"), secret("m.ca-builtin-key-ca-1", b"key")]
     default = backend_of(with_backend("builtin", more=kept), "m", read_file)
     assert default is not None and default.leaf_lifetime_s == 86_400
@@ -80,12 +80,12 @@ def test_a_provided_authority_is_where_the_user_says() -> None:
         ({"inline": "%%%"}, "base64"),
     ],
 )
-def test_what_is_not_to_be_had_says_why(source: Any, reason: str) -> None:
+def test_an_unreadable_provided_ca_raises_with_the_reason(source: Any, reason: str) -> None:
     with pytest.raises(InvalidCa, match=reason):
         backend_of(with_backend("provided", {"cert": source, "key": {"inlineString": "key"}}), "m", read_file)
 
 
-def test_settings_of_an_authority_to_be_made() -> None:
+def test_builtin_ca_key_size_and_lifetime_fall_back_to_defaults() -> None:
     def settings(conf: Any) -> tuple[int, float]:
         backend = enabled_backend(with_backend("builtin", {"caCert": conf}), "m")
         assert backend is not None

@@ -73,7 +73,7 @@ async def test_a_proxy_that_is_there_first_waits_for_the_authority(world: World,
     assert not world.issuer.problems
 
 
-async def test_a_new_authority_issues_for_everybody(world: World, pair: Pair) -> None:
+async def test_a_new_ca_reissues_all_certificates(world: World, pair: Pair) -> None:
     await world.authority(pair)
     opened = [Opened(world), Opened(world, IDENTITY._replace(dataplane="web-2"))]
     for each in opened:
@@ -133,7 +133,9 @@ def test_a_certificate_is_renewed_in_time_also_after_the_machine_slept(pair: Pai
 
 @pytest.mark.slow
 @pytest.mark.parametrize("offset_s", MEETINGS)
-def test_another_authority_meets_the_renewal(pair: Pair, offset_s: float) -> None:
+def test_a_ca_change_racing_with_a_renewal_ends_in_a_certificate_from_the_new_ca(
+    pair: Pair, offset_s: float
+) -> None:
     async def scenario(world: World) -> None:
         loop, began_s = asyncio.get_running_loop(), world.now_s
         world.issuer._clock._system = lambda: began_s + loop.time()
@@ -154,7 +156,7 @@ def test_another_authority_meets_the_renewal(pair: Pair, offset_s: float) -> Non
 
 
 @pytest.mark.slow
-async def test_what_cannot_be_issued_is_tried_again(world: World, pair: Pair) -> None:
+async def test_failed_issuance_is_retried(world: World, pair: Pair) -> None:
     """An authority that has ended, say, by a clock that was wrong."""
     await world.authority(pair)
     world.now_s += 2e8
@@ -184,7 +186,7 @@ async def test_an_authority_in_files_issues_once_they_are_read(
     assert "general.dataSourceDir" in world.issuer.problems["default"]
 
 
-async def test_what_is_closed_hears_nothing(world: World, pair: Pair) -> None:
+async def test_a_closed_handle_gets_no_certificate_notifications(world: World, pair: Pair) -> None:
     opened = Opened(world)
     opened.handle.close()
     opened.handle.close()
@@ -193,7 +195,7 @@ async def test_what_is_closed_hears_nothing(world: World, pair: Pair) -> None:
     assert not opened.changed.is_set()
 
 
-async def test_an_identity_of_a_meshidentity_is_another_providers(world: World, pair: Pair) -> None:
+async def test_mesh_ca_issues_nothing_to_a_proxy_with_a_meshidentity(world: World, pair: Pair) -> None:
     await world.authority(pair)
     other = Opened(world, IDENTITY._replace(provider="identity"))
     assert await Opened(world).certificate()
@@ -201,7 +203,7 @@ async def test_an_identity_of_a_meshidentity_is_another_providers(world: World, 
     other.handle.close()
 
 
-async def test_bytes_that_are_no_authority_are_told(world: World) -> None:
+async def test_a_malformed_ca_is_reported_as_a_problem(world: World) -> None:
     await world.authority(Pair(b"nonsense", b"nonsense"))
     Opened(world)
     assert "PEM" in world.issuer.problems["default"]

@@ -16,7 +16,7 @@ def config(data_dir: Path, **environ: str) -> Config:
     return load(None, {"RAFTMESH_RAFT_DATA_DIR": str(data_dir), **environ}).config
 
 
-def test_it_survives_the_disk(tmp_path: Path) -> None:
+def test_generated_server_certificate_is_restored_into_a_new_data_directory(tmp_path: Path) -> None:
     old, new = config(tmp_path / "old"), config(tmp_path / "new")
     assert kept_certificate(old) is None, "there is none yet"
     files = server_files(old)

@@ -14,7 +14,7 @@ from xds.model.inputs.secret_material import split_pem
 MESH = {"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"], "mtls": MTLS}
 
 
-def test_a_federated_zone_makes_none() -> None:
+def test_a_federated_zone_generates_no_ca() -> None:
     """It has them from Global."""
     view = view_of([MESH])
     for environ, needs in (({}, 2), ({"RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS": "grpcs://127.0.0.1:1"}, 0)):

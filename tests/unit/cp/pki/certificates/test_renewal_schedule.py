@@ -32,7 +32,7 @@ def due(schedule: RenewalSchedule, now_s: float) -> list[Entry]:
     return [entry for entry, _ in schedule.due(now_s, now_s)]
 
 
-def test_a_proxy_is_due_once_its_mesh_has_an_authority(signer: Signer) -> None:
+def test_a_certificate_is_due_once_its_mesh_has_a_ca(signer: Signer) -> None:
     schedule = RenewalSchedule()
     entry = schedule.open(identity("a"))
     assert due(schedule, 0) == []
@@ -51,7 +51,7 @@ def test_an_ingress_without_a_name_is_never_due(signer: Signer) -> None:
     assert (due(schedule, 0), schedule.next_retry_s()) == ([], None)
 
 
-def test_it_is_due_again_after_half_of_the_certificates_life(signer: Signer) -> None:
+def test_renewal_is_due_at_half_the_certificate_lifetime(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     entry = schedule.open(identity("a"))
@@ -75,7 +75,7 @@ def test_a_certificate_that_ends_with_its_authority_is_not_renewed_without_end(s
     assert count < 10
 
 
-def test_another_authority_makes_everybody_of_the_mesh_due(signer: Signer) -> None:
+def test_a_ca_change_makes_all_certificates_of_the_mesh_due(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     one, two = schedule.open(identity("a")), schedule.open(identity("b"))
@@ -99,7 +99,7 @@ def test_an_authority_that_changes_while_a_certificate_is_made_asks_for_another(
     assert due(schedule, 0) == [entry]
 
 
-def test_without_an_authority_nobody_is_due_and_nothing_is_forgotten(signer: Signer) -> None:
+def test_renewals_pause_without_a_ca_and_resume_with_it(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     entry = schedule.open(identity("a"))
@@ -110,7 +110,7 @@ def test_without_an_authority_nobody_is_due_and_nothing_is_forgotten(signer: Sig
     assert due(schedule, 90) == [entry]
 
 
-def test_what_failed_is_tried_again_after_pauses_that_grow(signer: Signer) -> None:
+def test_failed_issuance_is_retried_with_backoff(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     entry = schedule.open(identity("a"))
@@ -142,7 +142,7 @@ def test_an_authority_that_changes_around_a_failure_brings_the_next_attempt_forw
     assert due(schedule, 100 + RETRY_S_MIN) == [entry]
 
 
-def test_who_left_is_not_due(signer: Signer) -> None:
+def test_a_closed_entry_is_not_renewed(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     entry = schedule.open(identity("a"))

@@ -86,12 +86,12 @@ def test_imported_keys_wait_for_their_identity() -> None:
         identity(provider={"type": "Spire", "spire": {}}),
     ],
 )
-def test_ready_without_a_trust(document: Document) -> None:
+def test_an_identity_can_be_ready_without_a_meshtrust(document: Document) -> None:
     view = judged(document)
     assert is_ready(view.list("MeshIdentity")[0]) and not view.list("MeshTrust")
 
 
-def test_without_a_provider_it_only_announces() -> None:
+def test_an_identity_without_a_provider_is_partially_ready() -> None:
     assert conditions(judged(identity(provider=None))) == [
         ("SpiffeIDProvider", "True", "SpiffeIDProvided"),
         ("Ready", "False", "PartiallyReady"),
@@ -111,12 +111,12 @@ def test_without_a_provider_it_only_announces() -> None:
         ([identity(bundled=inline(ROOT)), trust("other", ROOT.certificate, "main")], "another trust domain"),
     ],
 )
-def test_why_it_is_not_ready(documents: list[Document], text: str) -> None:
+def test_status_condition_explains_why_an_identity_is_not_ready(documents: list[Document], text: str) -> None:
     (found,) = judged(*documents).list("MeshIdentity")
     assert not is_in_use(found) and text in found.status.conditions[-2].message
 
 
-def test_it_stays_in_use_when_its_authority_fails() -> None:
+def test_an_identity_stays_in_use_when_its_ca_becomes_invalid() -> None:
     view = edited(judged(identity(bundled=inline(ROOT))), identity())
     (found,) = view.list("MeshIdentity")
     assert is_in_use(found) and not is_ready(found) and view.list("MeshTrust")

@@ -38,7 +38,7 @@ def test_the_largest_value_still_fits() -> None:
     assert len(stored) <= VALUE_BYTES_MAX and decrypt(KEY, stored, DATA_KEY) == value
 
 
-def test_what_is_encrypted() -> None:
+def test_only_records_that_may_hold_secrets_are_encrypted() -> None:
     for kind in (
         "GlobalSecret",
         "Mesh",

@@ -64,7 +64,7 @@ def test_a_chain_is_valid_while_all_its_certificates_are() -> None:
 
 
 @pytest.mark.parametrize("case", WRONG)
-def test_what_is_refused(case: str) -> None:
+def test_invalid_certificate_chains_are_rejected_with_the_reason(case: str) -> None:
     answer, message = WRONG[case]
     with pytest.raises(ExternalError, match=message):
         verify_chain(answer, KEYS["leaf"], [URI], ROOT, NOW)

@@ -17,7 +17,9 @@ def shell(script: str) -> CommandCa:
     return CommandCa(["/bin/sh", "-c", script, "sh"])
 
 
-def test_it_gets_the_request_and_nothing_of_the_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_signing_command_gets_the_csr_but_not_the_replica_environment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("RAFTMESH_ENCRYPTION_KEY", "key")
     authority = shell('echo "$1 $MESH $LIFETIME_SECONDS $(cat) [$RAFTMESH_ENCRYPTION_KEY]"')
     assert uvloop.run(authority.sign("default", b"csr", 60)) == b"sign default 60 csr []\n"
@@ -32,12 +34,12 @@ def test_it_gets_the_request_and_nothing_of_the_replica(monkeypatch: pytest.Monk
         (shell("yes"), "printed more than"),
     ],
 )
-def test_failures(authority: CommandCa, message: str) -> None:
+def test_a_failing_signing_command_raises_external_error(authority: CommandCa, message: str) -> None:
     with pytest.raises(ExternalError, match=message):
         uvloop.run(authority.sign("default", b"csr", 60))
 
 
-def test_one_that_hangs_is_ended_with_its_children(tmp_path: Path) -> None:
+def test_a_cancelled_signing_command_is_killed_with_its_children(tmp_path: Path) -> None:
     file = tmp_path / "pid"
 
     def has_ended() -> bool:

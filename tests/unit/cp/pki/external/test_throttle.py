@@ -5,7 +5,7 @@ from __future__ import annotations
 from cp.pki.external.throttle import FORGET_AFTER_S, PAUSE_S_MAX, Throttle
 
 
-def test_ten_minutes_of_failures() -> None:
+def test_a_failing_external_ca_is_called_and_logged_at_a_limited_rate() -> None:
     throttle = Throttle()
     times_s = (step / 100 for step in range(60_000))
     logged = [throttle.failed(now_s, "sealed") for now_s in times_s if throttle.admit(now_s)]

@@ -44,7 +44,7 @@ async def test_the_newest_stream_of_a_node_is_the_one_that_counts() -> None:
     assert len(connections) == 0
 
 
-async def test_news_are_taken_once_and_refusals_first() -> None:
+async def test_changed_streams_are_returned_once_with_nacks_first() -> None:
     connections = Connections()
     first, second, third = opened(connections, "first", "second", "third")
     connections.stream_effect(first, ACKED)

@@ -86,7 +86,7 @@ def deleted(attempt: Attempt | None) -> set[str]:
 
 
 @pytest.mark.parametrize(("node_id", "later_s"), [("cp-0", 0.0), ("cp-1", OTHERS_S)])
-def test_what_a_proxy_registered_goes_after_its_deregistration_and_the_delay(
+def test_a_self_registered_dataplane_is_deleted_after_the_deregistration_delay(
     node_id: str, later_s: float
 ) -> None:
     rig = Rig(proxy(), insight(node_id=node_id, registered=5, ended_ms=NOON_MS))
@@ -96,18 +96,18 @@ def test_what_a_proxy_registered_goes_after_its_deregistration_and_the_delay(
 
 
 @pytest.mark.parametrize("registered", [None, 3])
-def test_what_an_operator_wrote_goes_after_the_age(registered: int | None) -> None:
+def test_an_operator_written_dataplane_is_deleted_after_the_cleanup_age(registered: int | None) -> None:
     rig = Rig(proxy(), insight(registered=registered, ended_ms=NOON_MS))
     assert rig.next()[0] == DELAYS.dataplane_age_s
 
 
 @pytest.mark.parametrize("wall_ms", [NOON_MS + 10 * DAY_MS, NOON_MS - 10 * DAY_MS])
-def test_a_wrong_clock_of_this_replica_takes_nothing_away(wall_ms: int) -> None:
+def test_local_clock_skew_does_not_cause_early_deletion(wall_ms: int) -> None:
     rig = Rig(proxy(), insight(ended_ms=NOON_MS), wall_ms=wall_ms)
     assert rig.next()[0] == DELAYS.dataplane_age_s
 
 
-def test_a_wrong_clock_of_the_replica_that_served_it_takes_nothing_away() -> None:
+def test_clock_skew_of_the_serving_replica_does_not_cause_early_deletion() -> None:
     rig = Rig(proxy(), insight(ended_ms=NOON_MS - 10 * DAY_MS))
     assert rig.next()[0] == DELAYS.dataplane_age_s
 
@@ -172,7 +172,7 @@ def test_the_leader_closes_the_streams_of_a_lost_replica(was_reached: bool, dere
     assert is_marked_unreachable(attempt) != deregisters
 
 
-def test_only_a_leader_judges_other_replicas() -> None:
+def test_a_follower_does_not_close_the_streams_of_a_lost_replica() -> None:
     rig = Rig(proxy(), insight(node_id="cp-1", registered=5, deregisters=False))
     rig.core.members({"cp-0": True, "cp-1": True}, 0.0, leads=False)
     rig.core.members({"cp-0": True, "cp-1": False}, 1.0, leads=False)
@@ -216,7 +216,7 @@ def test_many_unreachable_proxies_are_held_until_the_clean_up_age() -> None:
     assert unreachable_among(1, 9).next()[0] == DELAYS.dataplane_age_s
 
 
-def test_those_that_return_first_leave_the_last_one_time_to_follow() -> None:
+def test_the_last_proxy_gets_a_grace_period_after_the_others_reconnect() -> None:
     rig = unreachable_among(0, 3)
     now, _ = rig.next(until=2 * HOUR_S)
     returned = [replace(insight(version=11, deregisters=False), name=f"web-{number}") for number in range(2)]

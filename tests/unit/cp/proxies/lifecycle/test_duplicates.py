@@ -147,7 +147,9 @@ def test_the_dataplane_of_a_stream_that_is_the_newest_again_is_written_again(at:
         (DUPLICATE_VALID_S + 1, {"disconnectTime": "2026-01-01T00:00:00Z"}, Step.ADMIT),
     ],
 )
-def test_the_next_attempt_of_a_refused_machine(age_s: float, fields: Mapping[str, Any], step: Step) -> None:
+def test_retry_of_a_rejected_duplicate_depends_on_the_recorded_rejection(
+    age_s: float, fields: Mapping[str, Any], step: Step
+) -> None:
     refused_ms = int(time.time()) * 1000
     stream = {"duplicate": {"time": rfc3339(refused_ms), "refused": True}, **fields}
     insight = decode(

@@ -58,7 +58,7 @@ def states(attempt: Attempt | None) -> list[str]:
     return [each.state for each in stored(attempt.txn.writes[0]).spec.networking.inbound]
 
 
-def test_what_changes_is_written_once() -> None:
+def test_a_health_change_is_written_once() -> None:
     rig = Rig()
     assert states(rig.report(GOOD, 5)) == []
     assert states(rig.report(BAD, 10)) == ["NotReady"]
@@ -76,14 +76,14 @@ def test_a_first_check_may_take_its_time() -> None:
     assert states(Rig().report(BAD, 5)) == ["NotReady"]
 
 
-def test_another_check_begins_again() -> None:
+def test_a_changed_health_check_restarts_the_grace_period() -> None:
     rig = Rig()
     rig.report(GOOD, 5)
     rig.core.checking(rig.key, {SERVICE: Check("another port", 3.0)}, 6)
     assert states(rig.report(BAD, 7)) == []
 
 
-def test_an_envoy_that_drains_is_not_one_that_starts_or_is_busy() -> None:
+def test_a_draining_envoy_is_marked_unready_but_a_starting_or_busy_one_is_not() -> None:
     drained = {ENVOY: "UNHEALTHY", SERVICE: "HEALTHY"}
     assert states(Rig().report(drained, 5)) == [], "it starts"
     assert states(Rig().report(drained, ENVOY_START_S + 1)) == ["NotReady"], "it never got ready"

@@ -80,7 +80,7 @@ def replace_version(resource: Resource, version: int) -> Resource:
     return Resource(resource.kind, resource.mesh, resource.name, spec=resource.spec, version=version)
 
 
-def test_each_other_certificate_is_a_regeneration() -> None:
+def test_regeneration_count_grows_only_for_a_new_certificate() -> None:
     issued = MtlsInsight(
         issued_backend="ca-1",
         last_certificate_regeneration="2026-01-01T00:00:00Z",

@@ -88,7 +88,7 @@ def test_a_proxy_that_is_registered_while_it_waits_is_checked_like_any_other() -
     run(story())
 
 
-def test_what_a_node_tells_is_recorded_but_for_its_resource_and_token() -> None:
+def test_node_metadata_is_recorded_without_the_resource_and_token() -> None:
     async def story() -> None:
         told = {"features": ["feature-reuse-port"], "dataplane.admin.port": 9901.0}
         version = {"kumaDp": {"version": "2.14.3"}, "envoy": {"version": "1.40.0"}}
@@ -103,7 +103,7 @@ def test_what_a_node_tells_is_recorded_but_for_its_resource_and_token() -> None:
     run(story())
 
 
-def test_a_node_that_tells_too_much_is_served_but_not_recorded() -> None:
+def test_a_proxy_with_oversized_metadata_is_served_without_recording_it() -> None:
     async def story() -> None:
         async with World() as world:
             await served(world, more="x" * (8 << 10))
@@ -114,7 +114,7 @@ def test_a_node_that_tells_too_much_is_served_but_not_recorded() -> None:
     run(story())
 
 
-def test_a_proxy_that_leaves_is_taken_away_after_the_delay() -> None:
+def test_a_self_registered_proxy_is_deleted_after_the_deregistration_delay() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
             (await served(world)).cut()
@@ -154,7 +154,7 @@ def test_the_end_of_an_old_stream_says_nothing_of_the_new_one() -> None:
     run(story())
 
 
-def test_a_proxy_of_the_api_is_not_taken_away() -> None:
+def test_a_dataplane_created_through_the_api_survives_a_disconnect() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
             await world.put(document())
@@ -166,7 +166,7 @@ def test_a_proxy_of_the_api_is_not_taken_away() -> None:
     run(story())
 
 
-def test_what_an_operator_writes_while_a_proxy_waits_to_be_registered_stays() -> None:
+def test_a_pending_registration_does_not_overwrite_an_operator_write() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
             world.replicas[0].link.is_cut = True
@@ -184,7 +184,7 @@ def test_what_an_operator_writes_while_a_proxy_waits_to_be_registered_stays() ->
     run(story())
 
 
-def test_a_proxy_that_brings_what_an_operator_wrote_does_not_take_it_with_it() -> None:
+def test_registering_an_identical_operator_written_dataplane_does_not_take_ownership() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
             await world.put(document())
@@ -196,7 +196,7 @@ def test_a_proxy_that_brings_what_an_operator_wrote_does_not_take_it_with_it() -
     run(story())
 
 
-def test_what_is_registered_already_is_not_written_again() -> None:
+def test_a_reconnect_does_not_rewrite_an_unchanged_dataplane() -> None:
     async def story() -> None:
         async with World() as world:
             await served(world)
@@ -283,7 +283,7 @@ def test_zone_proxies_come_and_go_like_others() -> None:
 
 
 @pytest.mark.slow
-def test_what_a_proxy_registered_with_an_earlier_release_goes_with_it() -> None:
+def test_a_dataplane_registered_under_an_earlier_release_is_deleted_on_disconnect() -> None:
     """Then, an insight did not tell the Dataplane's version, and ids of streams named no worker."""
 
     async def story() -> None:
@@ -368,7 +368,7 @@ def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptur
 
 
 @pytest.mark.slow
-def test_a_proxy_takes_over_the_copy_that_holds_its_place() -> None:
+def test_a_proxy_takes_ownership_of_its_placeholder_dataplane() -> None:
     async def story() -> None:
         async with World() as world:
             pem, replica = new_key(), world.replicas[0]

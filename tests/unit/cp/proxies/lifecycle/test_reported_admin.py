@@ -31,5 +31,7 @@ def brought(address: str, **more: Any) -> dict[str, Any]:
         ("10.0.0.7", brought("::1"), {"dataplane.address": "10.0.0.7"}),
     ],
 )
-def test_what_is_reported(came_from: str, resource: dict[str, Any] | None, expected: dict[str, Any]) -> None:
+def test_admin_address_is_derived_from_the_stream_source_and_the_resource(
+    came_from: str, resource: dict[str, Any] | None, expected: dict[str, Any]
+) -> None:
     assert reported_admin(NodeInfo("default.web", address=came_from), resource) == expected

@@ -48,7 +48,7 @@ def test_only_the_newest_open_stream_of_a_proxy_counts() -> None:
         (20, 0, 0, 2, 8),
     ],
 )
-def test_how_many_are_too_many(
+def test_surplus_counts_the_streams_above_the_fair_share(
     mine: int, siblings: int, elsewhere: int, replicas: int, expected: int
 ) -> None:
     assert surplus(mine, siblings, elsewhere, replicas, 0.2) == expected
@@ -65,7 +65,7 @@ def test_a_surplus_is_shed_slowly_and_only_after_the_replicas_settled() -> None:
     assert shedding.choose(["cp-1"], 1, nodes, 2 * SETTLE_S + 1) == nodes[2:3]
 
 
-def test_who_came_back_is_left_alone() -> None:
+def test_a_recently_shed_proxy_is_not_shed_again() -> None:
     shedding = Shedding(Streams(balance_per_second=5, balance_interval=1.0))
     nodes = ["default.a", "default.b"]
     shedding.choose(["cp-1"], 0, nodes, 0.0)
@@ -74,12 +74,12 @@ def test_who_came_back_is_left_alone() -> None:
     assert shedding.choose(["cp-1"], 9, nodes, SETTLE_S + SENT_AWAY_S + 1) == nodes
 
 
-def test_names_of_processes() -> None:
+def test_own_prefix_strips_the_pid_from_a_generated_instance_id() -> None:
     assert own_prefix("host-a-cp-1-77", "cp-1") == "host-a-cp-1-"
     assert own_prefix("given", "cp-1") == "given"
 
 
-def test_who_serves() -> None:
+def test_only_connected_members_that_are_not_being_removed_count_as_serving() -> None:
     member = Member("cp-2", "", "follower", connected=True)
     assert serves(member)
     assert serves(replace(member, role="observer"))

@@ -57,7 +57,7 @@ def test_a_loopback_address_of_another_machine_is_named_as_the_cause() -> None:
         target(reported(), address="127.0.0.1")
 
 
-def test_an_interface_on_the_address_of_the_proxy_is_asked_itself() -> None:
+def test_an_admin_interface_on_the_proxy_address_is_queried_directly() -> None:
     assert target(reported("127.0.0.1")) == AdminTarget("127.0.0.1", 9902, tls=False, proxy=WEB)
     assert target(reported("127.0.0.1", socket="/run/admin.sock")) == AdminTarget(
         "127.0.0.1", 9902, tls=True, proxy=WEB
@@ -74,20 +74,22 @@ def test_an_interface_on_the_address_of_the_proxy_is_asked_itself() -> None:
         (reported("localhost", address="localhost"), "to which replicas do not connect"),
     ],
 )
-def test_nothing_else_is_asked(metadata: dict[str, Any] | None, reason: str) -> None:
+def test_a_proxy_without_a_usable_admin_address_returns_404(
+    metadata: dict[str, Any] | None, reason: str
+) -> None:
     with pytest.raises(Problem, match=reason) as raised:
         target(metadata)
     assert raised.value.status == 404
 
 
-def test_urls() -> None:
+def test_admin_url_has_the_right_scheme_and_brackets_ipv6() -> None:
     assert AdminTarget("10.0.0.1", 1, tls=True, proxy=WEB).url == "https://10.0.0.1:1"
     assert AdminTarget("::1", 1, tls=False, proxy=WEB).url == "http://[::1]:1"
 
 
 @pytest.mark.parametrize("size", [40, 1000, 70_000])
 @pytest.mark.slow
-def test_a_dump_tells_no_credentials(size: int) -> None:
+def test_credentials_are_redacted_across_chunk_boundaries(size: int) -> None:
     """However it is cut into pieces, and whatever lies around it."""
     around = b'"x": 1, ' * CREDENTIAL_BYTES_MAX
     for dump in (DUMP, around[: 30 * size] + DUMP + around[: CREDENTIAL_BYTES_MAX + 30 * size]):
@@ -96,7 +98,7 @@ def test_a_dump_tells_no_credentials(size: int) -> None:
         assert told == dump.replace(b'top.\\"secret', b"[redacted]").replace(b"second", b"[redacted]")
 
 
-def test_what_a_secret_holds_is_hidden_and_certificates_are_not() -> None:
+def test_inline_bytes_are_redacted_unless_they_are_certificates() -> None:
     certificate, password = (
         base64.b64encode(text) for text in (b"-----BEGIN CERTIFICATE-----\n", b"password")
     )
@@ -108,7 +110,7 @@ def test_what_a_secret_holds_is_hidden_and_certificates_are_not() -> None:
     assert told == b'[{"inline_bytes": "%b"}, {"inline_bytes": "[redacted]"}]' % certificate
 
 
-def test_a_value_that_is_longer_than_what_is_held_back_is_hidden() -> None:
+def test_a_secret_longer_than_the_buffer_is_redacted() -> None:
     dump, hiding = b'{"inline_bytes": "%b"}' % (b"QUJD" * CREDENTIAL_BYTES_MAX), CredentialFilter()
     told = b"".join(hiding.feed(dump[at : at + 9000]) for at in range(0, len(dump), 9000)) + hiding.end()
     assert told == b'{"inline_bytes": "[redacted]"}'

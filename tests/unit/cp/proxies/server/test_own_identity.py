@@ -261,7 +261,7 @@ LISTENER = {"listeners": [{"port": 80, "protocol": "HTTP"}]}
         | {"selectors": [{"match": {SERVICE_TAG: "edge", "team": "*"}}]},
     ],
 )
-def test_a_new_proxy_is_told_if_something_selects_by_what_would_be_left_out(selecting: Json) -> None:
+def test_registration_is_rejected_if_a_selector_uses_a_label_missing_from_the_token(selecting: Json) -> None:
     async def story(plane: Plane) -> None:
         await plane.put(selecting)
         sent = sidecar(labels={"team": "bank"}, team="bank")

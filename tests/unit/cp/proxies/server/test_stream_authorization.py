@@ -27,7 +27,7 @@ def node(document: dict[str, Any] | None = None, name: str = "dp-1") -> NodeInfo
         {"Workload": "shop", "Tags": {"kuma.io/service": ["web"]}},
     ],
 )
-async def test_an_empty_claim_allows_anything_and_others_must_fit(claims: dict[str, Any]) -> None:
+async def test_a_token_with_empty_or_matching_claims_is_admitted(claims: dict[str, Any]) -> None:
     brought = dataplane(**{"kuma.io/workload": "shop"})
     await admission().admit(node(brought), token(**claims))
 
@@ -44,7 +44,7 @@ async def test_an_empty_claim_allows_anything_and_others_must_fit(claims: dict[s
         ({"Workload": "shop"}, "workload of the proxy:  is different than in token: shop"),
     ],
 )  # fmt: skip
-async def test_what_does_not_fit_is_said(claims: dict[str, Any], reason: str) -> None:
+async def test_mismatched_claims_are_rejected_with_the_reason(claims: dict[str, Any], reason: str) -> None:
     with pytest.raises(StreamRefused) as caught:
         await admission().admit(node(dataplane()), token(**claims))
     assert caught.value.code == "UNAUTHENTICATED"
@@ -59,7 +59,7 @@ async def test_a_token_cannot_take_over_a_name_with_other_tags() -> None:
         await admission(stored).admit(node(dataplane()), token(Tags={"kuma.io/service": ["web"]}))
 
 
-async def test_no_token_and_nonsense() -> None:
+async def test_a_missing_or_malformed_token_or_resource_is_rejected() -> None:
     for headers in ({}, {"authorization": "nonsense"}):
         with pytest.raises(StreamRefused, match="UNAUTHENTICATED"):
             await admission().admit(node(dataplane()), headers)

@@ -113,7 +113,7 @@ def test_a_token_that_is_revoked_while_its_proxy_is_admitted() -> None:
 
 
 @pytest.mark.slow
-def test_when_the_key_is_gone_all_that_it_signed_are_sent_away_a_few_at_a_time() -> None:
+def test_deleting_a_signing_key_closes_its_streams_in_batches() -> None:
     async def work() -> None:
         world = World()
         wires = [await world.connect(token()) for _ in range(TOKENS_AT_ONCE + 3)]
@@ -230,7 +230,7 @@ def test_without_authentication_tokens_end_nothing() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["revoke", "change", "close"])
-def test_the_end_of_a_token_meets_everything_else(event: str, offset: float) -> None:
+def test_token_expiry_racing_with_other_events_closes_the_stream_once(event: str, offset: float) -> None:
     async def work() -> None:
         world, given = World(**CLOSING), token(60)
         wire = await world.connect(given)

@@ -15,7 +15,7 @@ from xds.types import CLUSTER, LISTENER
 
 
 @pytest.mark.slow
-async def test_counters() -> None:
+async def test_responses_acks_nacks_and_delivery_time_are_counted() -> None:
     metrics, connections = Metrics(), Connections()
     observer = XdsMetrics(metrics, connections)
     (web,) = opened(connections, "web")
@@ -30,7 +30,7 @@ async def test_counters() -> None:
     assert 'xds_delivery_bucket{le="100.0"} 1.0' in text
 
 
-async def test_only_those_who_refuse_have_series() -> None:
+async def test_only_proxies_with_rejected_resources_have_a_rejection_series() -> None:
     metrics, connections = Metrics(), Connections()
     XdsMetrics(metrics, connections)
     bad, _ = opened(connections, "bad", "good")

@@ -55,7 +55,7 @@ def names(attempt: Attempt) -> list[str]:
     return [write.key.name for write in attempt.txn.writes]
 
 
-def test_what_is_missing_shares_a_transaction_and_is_written_once() -> None:
+def test_pending_writes_share_one_transaction_and_are_sent_once() -> None:
     rig = Rig()
     rig.want("a", "b")
     (attempt,) = rig.step()
@@ -68,7 +68,7 @@ def test_what_is_missing_shares_a_transaction_and_is_written_once() -> None:
     assert rig.reconciler.deadline() is None
 
 
-def test_what_happens_while_a_write_is_under_way_is_looked_at_afterwards() -> None:
+def test_a_key_enqueued_during_its_write_is_reconciled_again() -> None:
     rig = Rig()
     rig.want("a")
     (attempt,) = rig.step()
@@ -91,7 +91,7 @@ def test_a_timer_that_ends_while_a_write_is_under_way_begins_no_second_one() -> 
 
 
 @pytest.mark.parametrize("error", [Unavailable("no leader"), Overloaded("busy", 0.01)])
-def test_what_the_store_refused_is_written_later(error: StoreError) -> None:
+def test_failed_writes_are_retried_with_backoff(error: StoreError) -> None:
     rig, now, pauses = Rig(), 0.0, []
     rig.want("a", "b")
     for _ in range(10):
@@ -135,7 +135,7 @@ def test_a_precondition_that_fails_does_not_hold_up_the_others_nor_fill_the_log(
     assert FREE_WRITES < writes < 20
 
 
-def test_writes_that_somebody_undoes_come_more_and_more_seldom() -> None:
+def test_repeatedly_reverted_writes_back_off() -> None:
     rig, now, writes = Rig(), 0.0, 0
     rig.want("a")
     while now < 600.0:
@@ -147,7 +147,7 @@ def test_writes_that_somebody_undoes_come_more_and_more_seldom() -> None:
     assert 600.0 / PAUSE_S_MAX < writes < 40
 
 
-def test_what_is_too_large_together_is_written_alone() -> None:
+def test_an_oversized_transaction_is_split_by_key() -> None:
     rig = Rig()
     rig.want("a", "b")
     (attempt,) = rig.step()
@@ -163,7 +163,7 @@ def test_transactions_are_bounded() -> None:
     assert max(map(len, written)) <= BATCH_MAX
 
 
-def test_one_that_cannot_be_reconciled_keeps_no_other_from_being_written(
+def test_a_failing_key_does_not_block_other_keys(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     rig = Rig()

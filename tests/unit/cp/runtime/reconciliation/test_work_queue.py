@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from cp.runtime.reconciliation.work_queue import RETRY_S_MAX, RETRY_S_MIN, WorkQueue
 
 
-def test_what_is_added_twice_is_taken_once() -> None:
+def test_duplicate_items_are_merged() -> None:
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     queue.add("b")
@@ -23,7 +23,7 @@ def test_what_is_added_twice_is_taken_once() -> None:
     assert len(queue) == 0
 
 
-def test_what_is_added_while_it_is_under_way_is_due_again_afterwards() -> None:
+def test_an_item_added_during_processing_is_requeued_when_done() -> None:
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     assert queue.take(0) == ["a"]
@@ -75,7 +75,7 @@ def test_a_change_brings_a_retry_forward_but_never_without_a_pause(when: str) ->
         now += RETRY_S_MIN
 
 
-def test_what_is_removed_does_not_come_back() -> None:
+def test_a_removed_item_is_not_requeued() -> None:
     queue: WorkQueue[str] = WorkQueue()
     queue.add("waits", 5)
     queue.add("under way")

@@ -30,7 +30,7 @@ def record(text: str) -> View:
 JOINED = record(msgspec.json.encode(GlobalLink(ADDRESSES)).decode())
 
 
-def test_settings_or_record_decide() -> None:
+def test_a_zone_is_federated_by_its_settings_or_a_stored_join_record() -> None:
     assert not is_federated(ALONE, View.empty())
     assert is_federated(ALONE, JOINED)
     assert is_federated(UNDER_GLOBAL, View.empty())
@@ -55,6 +55,6 @@ def test_a_zone_that_joined_takes_meshes_and_their_keys_from_global() -> None:
     assert {"Zone default", "signing key user-token-signing-key"} <= needed
 
 
-def test_several_addresses() -> None:
+def test_global_addresses_are_split_at_commas() -> None:
     assert addresses_of(", ".join(ADDRESSES)) == ADDRESSES
     assert addresses_of("") == ()

@@ -155,7 +155,7 @@ def test_settings_that_only_kuma_has_are_warnings(tmp_path: Path) -> None:
     assert [w.partition(":")[0] for w in loaded.warnings] == ["store.type", "experimental"]
 
 
-def test_secrets_never_leave() -> None:
+def test_secret_settings_are_redacted() -> None:
     config = load(None, {"KUMA_MULTIZONE_ZONE_KDS_AUTH_TOKEN_INLINE": "hunter2"}).config
     assert config.multizone.zone.kds.auth.token_inline == "hunter2"
     tree = redact_settings(config)

@@ -11,7 +11,7 @@ from cp.runtime.settings.loader import load
 from cp.runtime.settings.shared import shared_settings
 
 
-def test_what_all_replicas_need_and_nothing_of_one_machine() -> None:
+def test_shared_settings_exclude_host_specific_values() -> None:
     environ = {
         "KUMA_MULTIZONE_ZONE_NAME": "east",
         "KUMA_ACCESS_STATIC_ADMIN_RESOURCES_USERS": "jane",
@@ -31,7 +31,7 @@ def test_what_all_replicas_need_and_nothing_of_one_machine() -> None:
     }
 
 
-def test_a_file_with_them_is_valid(tmp_path: Path) -> None:
+def test_shared_settings_load_as_a_valid_config_file(tmp_path: Path) -> None:
     config = load(None, {"KUMA_MULTIZONE_ZONE_NAME": "east"}).config
     file = tmp_path / "config.yaml"
     file.write_text(yaml.safe_dump(json.loads(json.dumps(shared_settings(config)))))

@@ -75,7 +75,7 @@ def lost() -> MemoryStore:
     return store
 
 
-def test_without_a_quorum_since_the_start_everybody_is_sent_on_and_told_why() -> None:
+def test_a_replica_that_never_had_a_quorum_rejects_streams_with_the_reason() -> None:
     async def work() -> None:
         async with catching_up(lost()) as (catch_up, live):
             new, resumed = await asyncio.gather(outcome(catch_up, False), outcome(catch_up, True))
@@ -181,7 +181,7 @@ def test_a_stream_waits_for_the_view_to_reach_what_is_committed() -> None:
     run(work())
 
 
-def test_who_has_a_configuration_waits_for_what_is_derived_from_the_view() -> None:
+def test_a_reconnecting_proxy_waits_for_configuration_to_be_recomputed() -> None:
     async def work() -> None:
         awaited: list[Callable[[], object]] = []
         async with catching_up(MemoryStore(), when_derived=lambda call, meshes: awaited.append(call)) as (
@@ -200,7 +200,7 @@ def test_who_has_a_configuration_waits_for_what_is_derived_from_the_view() -> No
     run(work())
 
 
-def test_an_answer_to_a_question_from_before_the_stream_came_does_not_count() -> None:
+def test_a_read_index_requested_before_a_stream_opened_does_not_admit_it() -> None:
     async def work() -> None:
         store = Quorum()
         async with catching_up(store) as (catch_up, _):
@@ -219,7 +219,9 @@ def test_an_answer_to_a_question_from_before_the_stream_came_does_not_count() ->
 
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("resumed", [False, True])
-def test_the_answer_may_come_in_the_moment_in_which_patience_ends(offset: float, resumed: bool) -> None:
+def test_a_read_index_racing_with_the_timeout_does_not_block_later_streams(
+    offset: float, resumed: bool
+) -> None:
     async def work() -> None:
         store = Quorum()
         async with catching_up(store) as (catch_up, _):
@@ -236,7 +238,7 @@ def test_the_answer_may_come_in_the_moment_in_which_patience_ends(offset: float,
 
 
 @pytest.mark.parametrize("offset", MEETINGS)
-def test_a_stream_that_ends_meets_the_answer(offset: float) -> None:
+def test_a_cancellation_racing_with_the_read_index_does_not_block_later_streams(offset: float) -> None:
     async def work() -> None:
         store = Quorum()
         async with catching_up(store) as (catch_up, _):

@@ -85,7 +85,7 @@ async def test_certificates_of_a_single_replica_that_restarts_with_a_wrong_clock
 
 
 @pytest.mark.slow
-def test_in_doubt_a_token_counts_if_it_is_valid_at_some_time() -> None:
+def test_with_an_uncertain_clock_a_token_is_checked_at_the_most_favourable_time() -> None:
     token = sign(new_key(), "1", {}, int(NOW_S), 3600)
     assert abs(time_for(token, (NOW_S - DAY_S, NOW_S + DAY_S)) - NOW_S) <= 5
     assert time_for(token, (NOW_S - 2 * DAY_S, NOW_S - DAY_S)) == NOW_S - DAY_S

@@ -89,7 +89,7 @@ async def test_nothing_is_ready_before_the_snapshot_is_whole(live: LiveView) -> 
     assert (live.ready, live.index, names(live.view)) == (True, 5, ["a"])
 
 
-async def test_a_commit_is_one_step(live: LiveView) -> None:
+async def test_a_commit_is_applied_atomically_and_once(live: LiveView) -> None:
     snapshot(live, 0)
     told = Told(live)
     live.fold(Commit(4, (put(4, "a"), put(4, "b"), delete(4, "a"))))
@@ -111,7 +111,7 @@ async def test_a_bookmark_moves_the_index(live: LiveView) -> None:
     assert live.index == 9
 
 
-async def test_who_is_cancelled_as_the_index_comes_does_not_go_on(live: LiveView) -> None:
+async def test_cancellation_is_not_lost_when_the_awaited_index_arrives(live: LiveView) -> None:
     """A task that lost its cancellation here kept a worker from stopping."""
     snapshot(live, 3)
     waiting = asyncio.create_task(live.wait_for(9, 60.0))
@@ -122,7 +122,7 @@ async def test_who_is_cancelled_as_the_index_comes_does_not_go_on(live: LiveView
         await waiting
 
 
-async def test_a_second_snapshot_is_told_as_a_difference(live: LiveView) -> None:
+async def test_subscribers_get_a_second_snapshot_as_a_diff(live: LiveView) -> None:
     snapshot(live, 5, record("kept", 1), record("changed", 2), record("gone", 3))
     told = Told(live)
     snapshot(live, 9, record("kept", 1), record("changed", 8), record("new", 9))
@@ -132,7 +132,7 @@ async def test_a_second_snapshot_is_told_as_a_difference(live: LiveView) -> None
         live.at(5)
 
 
-async def test_what_is_not_understood_deletes_nothing(
+async def test_an_undecodable_record_keeps_the_previous_version(
     live: LiveView, caplog: pytest.LogCaptureFixture
 ) -> None:
     snapshot(live, 5, record("a", 1))
@@ -142,7 +142,9 @@ async def test_what_is_not_understood_deletes_nothing(
     assert "cannot read the record at index 6" in caplog.text
 
 
-async def test_a_subscriber_that_fails_stops_nobody(live: LiveView, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_failing_subscriber_does_not_affect_others(
+    live: LiveView, caplog: pytest.LogCaptureFixture
+) -> None:
     snapshot(live, 0)
 
     def broken(view: View, changes: Changes, commit: Commit | None) -> None:
@@ -155,7 +157,7 @@ async def test_a_subscriber_that_fails_stops_nobody(live: LiveView, caplog: pyte
     assert "a subscriber of the view failed at index 1" in caplog.text
 
 
-async def test_what_a_subscriber_failed_to_take_up_it_is_told_again(live: LiveView) -> None:
+async def test_changes_are_redelivered_to_a_subscriber_that_failed(live: LiveView) -> None:
     """What is derived from the view would lack it for ever."""
     snapshot(live, 0)
     told, failures = Told(live), 2
@@ -216,7 +218,7 @@ class Breaking(MemoryStore):
 
 @pytest.mark.parametrize("offset_s", MEETINGS)
 @pytest.mark.parametrize("timer", ["the break", "the next attempt", "the bookmark"])
-def test_a_commit_meets_a_timer_of_the_feed(timer: str, offset_s: float) -> None:
+def test_a_commit_racing_with_a_feed_timer_is_applied(timer: str, offset_s: float) -> None:
     async def main() -> None:
         store = Breaking()
         live = LiveView(store)
@@ -252,7 +254,7 @@ async def test_commits_after_an_index_then_live() -> None:
     assert (await waiting).index == 2
 
 
-async def test_what_commits_while_a_reader_is_busy_is_not_skipped(live: LiveView) -> None:
+async def test_a_slow_reader_skips_no_commit(live: LiveView) -> None:
     """A reader that writes to its client between two commits gives the fold time to go on."""
     snapshot(live, 1)
     live.fold(Commit(2, (put(2, "a"),)))
@@ -269,7 +271,7 @@ async def test_what_commits_while_a_reader_is_busy_is_not_skipped(live: LiveView
 # --- the past of a worker that starts late --------------------------------------------------
 
 
-async def test_a_worker_that_starts_late_knows_the_past_and_tells_the_present_once() -> None:
+async def test_a_late_worker_replays_history_and_notifies_subscribers_once() -> None:
     store = MemoryStore()
     for number, name in enumerate(("a", "b", "a")):
         await store.submit(transaction_of(mesh(name), request_id=str(number)))
@@ -288,7 +290,7 @@ async def test_a_worker_that_starts_late_knows_the_past_and_tells_the_present_on
     following.cancel()
 
 
-async def test_what_is_told_at_the_end_of_a_replay_is_what_a_snapshot_tells() -> None:
+async def test_a_replay_notifies_the_same_changes_as_a_snapshot() -> None:
     store = MemoryStore()
     await store.submit(transaction_of(mesh("a"), request_id="a"))
     live = LiveView(store)
@@ -317,7 +319,7 @@ class _Endless(MemoryStore):
         await asyncio.Event().wait()
 
 
-async def test_who_follows_a_feed_that_never_waits_lets_others_have_their_turn() -> None:
+async def test_a_busy_feed_does_not_starve_the_event_loop() -> None:
     store = _Endless()
     live = LiveView(store)
     task = asyncio.create_task(live.run())

@@ -71,7 +71,7 @@ async def checked() -> AsyncIterator[Checked]:
 
 
 @pytest.mark.slow
-async def test_a_view_that_follows_is_consistent(checked: Checked) -> None:
+async def test_an_undamaged_view_is_consistent_with_the_store(checked: Checked) -> None:
     assert (await checked.check.check()).consistent, "an empty one"
     await checked.put(*(mesh(f"m{n}") for n in range(500)))
     last = await checked.put(mesh("m1", skipCreatingInitialPolicies=["*"]))
@@ -101,7 +101,7 @@ def keep_deleted(view: View) -> View:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("damage", "name"), [(lose, "b"), (keep_stale, "a"), (keep_deleted, "gone")])
-async def test_what_is_wrong_is_named_counted_and_repaired(
+async def test_a_damaged_view_is_logged_counted_and_repaired(
     checked: Checked, damage: Callable[[View], View], name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     await checked.put(mesh("a"), mesh("b"), mesh("c"))
@@ -121,7 +121,7 @@ async def test_what_is_wrong_is_named_counted_and_repaired(
     assert checked.names == ["a", "b", "c", "d"], "and it goes on"
 
 
-async def test_what_is_lost_before_more_is_written_is_found_later(checked: Checked) -> None:
+async def test_a_lost_record_is_still_detected_after_later_writes(checked: Checked) -> None:
     await checked.put(mesh("a"), mesh("b"))
     checked.damage(lose)
     for n in range(10):
@@ -201,7 +201,7 @@ def in_virtual_time(scenario: Callable[[Checked, Slow], Awaitable[None]]) -> Non
     run(main())
 
 
-def test_many_who_ask_share_one_check() -> None:
+def test_concurrent_callers_share_one_check() -> None:
     async def scenario(checked: Checked, store: Slow) -> None:
         first = asyncio.create_task(checked.check.check())
         await asyncio.sleep(0.5)
@@ -214,7 +214,7 @@ def test_many_who_ask_share_one_check() -> None:
     in_virtual_time(scenario)
 
 
-def test_a_feed_that_stands_still_is_read_anew(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_stalled_feed_is_reopened(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(checked: Checked, store: Slow) -> None:
         await checked.put(mesh("a"))
         store.silent = True
@@ -264,7 +264,7 @@ def test_a_process_that_was_stopped_does_not_take_its_feed_for_lost() -> None:
 
 
 @pytest.mark.parametrize("offset_s", MEETINGS)
-def test_the_periodic_check_meets_a_commit(offset_s: float) -> None:
+def test_a_concurrent_commit_does_not_distort_the_periodic_check(offset_s: float) -> None:
     """Neither is the commit taken for a difference, nor a difference for the commit."""
 
     async def scenario(checked: Checked, store: Slow) -> None:
@@ -286,7 +286,7 @@ def test_the_periodic_check_meets_a_commit(offset_s: float) -> None:
 
 
 @pytest.mark.parametrize("offset_s", MEETINGS)
-def test_a_repair_meets_a_commit(offset_s: float) -> None:
+def test_a_commit_during_a_repair_is_not_lost(offset_s: float) -> None:
     """The snapshot holds it, or it comes after the snapshot."""
 
     async def scenario(checked: Checked, store: Slow) -> None:

@@ -41,14 +41,14 @@ def read_all(*sent: tuple[float, bytes]) -> tuple[list[str], list[tuple[float, b
     return run(scenario())
 
 
-def test_any_order() -> None:
+def test_responses_are_yielded_in_dependency_order_whatever_their_arrival_order() -> None:
     for order in itertools.permutations((CONFIG, MESH, SECRET)):
         identities, found = read_all(*((0.0, message) for message in order))
         assert identities == ["c1"]
         assert [message for _, message in found] == [CONFIG, MESH, SECRET]
 
 
-def test_what_global_does_not_have_is_not_waited_for_long() -> None:
+def test_wait_for_missing_kinds_times_out_without_losing_late_responses() -> None:
     """The response that arrives after that is not lost."""
     identities, found = read_all((100.0, SECRET), (WAIT_S * 2, MESH), (0.0, CONFIG))
     assert identities == [""]

@@ -69,7 +69,7 @@ def test_requests_are_answered_in_parallel() -> None:
     assert "MiB" in by_id["large"][1].error and "no response" in by_id["silent"][1].error
 
 
-def test_options_and_other_kinds() -> None:
+def test_stats_options_are_forwarded_and_non_proxy_kinds_rejected() -> None:
     sent = (
         request(messages.StatsRequest, "a", used_only=True, format=1),
         request(messages.StatsRequest, "b", kind="Secret"),

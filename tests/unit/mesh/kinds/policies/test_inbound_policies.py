@@ -212,7 +212,7 @@ PERCENT = "must be in inclusive range [0.0, 100.0]"
         ),
     ],
 )
-def test_faults(fault: str, field: str, reason: str) -> None:
+def test_invalid_fault_injection_fields_are_rejected(fault: str, field: str, reason: str) -> None:
     fault = fault.replace("limit: 10000", "limit: '10000'")
     found = faults("MeshFaultInjection", f"{{rules: [{{default: {{http: [{{{fault}}}]}}}}]}}")
     assert found == [(f"spec.rules[0].default.http.{field}", reason)]

@@ -45,7 +45,7 @@ def test_names_of_attributes_of_logs(key: str) -> None:
 
 
 @pytest.mark.parametrize("key", ["Mesh", "2v", "a_", "a..b", "a b", "'%KUMA_MESH%'", "''"])
-def test_no_names_of_attributes_of_logs(key: str) -> None:
+def test_invalid_log_attribute_keys_are_rejected(key: str) -> None:
     with pytest.raises(Invalid, match=r"attributes\[0\].key: in body should match"):
         _attribute(key)
 

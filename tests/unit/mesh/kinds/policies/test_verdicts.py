@@ -16,7 +16,7 @@ ZONE = ControlPlane(mode="zone", zone="default")
 
 @pytest.mark.slow
 @pytest.mark.parametrize("verdict", VERDICTS, ids=lambda verdict: verdict.document["type"])
-def test_verdict(verdict: Verdict) -> None:
+def test_each_policy_is_accepted_or_rejected_as_listed(verdict: Verdict) -> None:
     admitted = admit_document(verdict.document, ZONE)
     named = {fault.field for fault in admitted.faults}
     if verdict.refused is None:

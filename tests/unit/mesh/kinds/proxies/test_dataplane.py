@@ -23,7 +23,7 @@ def test_services_are_sorted_and_unique() -> None:
     assert len(proxy.tag_sets) == 3
 
 
-def test_gateways() -> None:
+def test_delegated_and_builtin_gateways_are_distinguished() -> None:
     delegated = spec(gateway={"tags": {"kuma.io/service": "edge"}})
     builtin = spec(gateway={"type": "BUILTIN"})
     assert (delegated.is_delegated_gateway, delegated.is_builtin_gateway) == (True, False)

@@ -38,7 +38,9 @@ def mesh(requirements: list[dict[str, str]], restrictions: list[dict[str, str]])
         ([{"kuma.io/service": "web", "v": "*"}], [{"v": "2"}, {"other": "*"}]),
     ],
 )
-def test_welcome(requirements: list[dict[str, str]], restrictions: list[dict[str, str]]) -> None:
+def test_a_proxy_that_meets_the_mesh_constraints_is_accepted(
+    requirements: list[dict[str, str]], restrictions: list[dict[str, str]]
+) -> None:
     assert faults(PROXY, mesh(requirements, restrictions)) == []
 
 
@@ -54,7 +56,7 @@ def test_restrictions_win_over_requirements() -> None:
     assert found == [("mesh", f'{SUBJECT} matches restricted tags "v=1" defined on the Mesh')]
 
 
-def test_each_inbound_has_to_be_welcome() -> None:
+def test_each_inbound_must_meet_the_mesh_constraints() -> None:
     second = {"port": 81, "tags": {"kuma.io/service": "web", "v": "2"}}
     both = edited(PROXY, ("networking.inbound.1", second))
     assert len(faults(both, mesh([{"v": "2"}], []))) == 1

@@ -32,7 +32,7 @@ REFS = "networking.transparentProxing.reachableBackends.refs[0]"
 
 
 @pytest.mark.parametrize("document", [GOOD, DELEGATED, BUILTIN])
-def test_good_ones(document: dict[str, Any]) -> None:
+def test_valid_dataplanes_are_accepted(document: dict[str, Any]) -> None:
     assert faults(document) == []
 
 
@@ -59,7 +59,7 @@ def test_good_ones(document: dict[str, Any]) -> None:
         ),
     ],
 )
-def test_other_good_ones(edit: Edit) -> None:
+def test_valid_field_variations_are_accepted(edit: Edit) -> None:
     assert faults(edited(GOOD, edit)) == []
 
 
@@ -128,7 +128,7 @@ def test_other_good_ones(edit: Edit) -> None:
         (("probes", {"port": 0}), "probes.port", PORT),
     ],
 )
-def test_one_fault(edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_field_yields_one_error(edit: Edit, field: str, reason: str) -> None:
     assert faults(edited(GOOD, edit)) == only(field, reason)
 
 
@@ -270,7 +270,7 @@ def test_probe_endpoints() -> None:
     assert found == [(f"{at}.inboundPort", PORT), (f"{at}.inboundPath", path), (f"{at}.path", path)]
 
 
-def test_the_service_tag_is_needed_only_beside_others() -> None:
+def test_service_tag_is_required_only_if_other_tags_are_set() -> None:
     """The control plane adds the tag of the zone; what it returns must be valid as well."""
     for tags in (GONE, {}, {"kuma.io/zone": "east"}):
         assert faults(edited(GOOD, ("networking.inbound.0.tags", tags))) == []
@@ -282,7 +282,7 @@ def test_the_service_tag_is_needed_only_beside_others() -> None:
 
 
 @pytest.mark.parametrize("protocol", ["HTTP", "mysql", "tls", "Grpc"])
-def test_protocols_that_are_proxied_as_what_they_are(protocol: str) -> None:
+def test_supported_protocols_are_accepted(protocol: str) -> None:
     tag = ("networking.inbound.0.tags", {"kuma.io/service": "a", "kuma.io/protocol": protocol})
     assert faults(edited(GOOD, tag, ("networking.inbound.0.protocol", protocol))) == []
 

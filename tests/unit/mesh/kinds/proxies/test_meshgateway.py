@@ -30,7 +30,7 @@ GOOD: dict[str, Any] = {
 FIRST = "conf.listeners[0]"
 
 
-def test_a_good_one() -> None:
+def test_a_valid_gateway_is_accepted() -> None:
     assert faults(GOOD) == []
 
 
@@ -96,7 +96,7 @@ def test_a_good_one() -> None:
         ),
     ],
 )
-def test_one_fault(edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_field_yields_one_error(edit: Edit, field: str, reason: str) -> None:
     assert faults(edited(GOOD, edit)) == only(field, reason)
 
 

@@ -32,7 +32,7 @@ TAGS = "availableService[0].tags"
 
 
 @pytest.mark.parametrize("document", [INGRESS, EGRESS, edited(INGRESS, ("networking.address", "0.0.0.0"))])
-def test_good_ones(document: dict[str, Any]) -> None:
+def test_valid_zone_proxies_are_accepted(document: dict[str, Any]) -> None:
     assert faults(document) == []
 
 

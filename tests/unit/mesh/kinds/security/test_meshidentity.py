@@ -57,7 +57,7 @@ BUNDLED = "spec.provider.bundled"
         BACKEND,
     ],
 )
-def test_good_ones(document: dict[str, Any]) -> None:
+def test_valid_documents_are_accepted(document: dict[str, Any]) -> None:
     assert faults(document) == []
 
 
@@ -100,7 +100,9 @@ def test_good_ones(document: dict[str, Any]) -> None:
         (BACKEND, ("spec.protocol", GONE), "spec.endpoint.path", "must not be set when protocol is grpc"),
     ],
 )  # fmt: skip
-def test_one_fault(document: dict[str, Any], edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_field_yields_one_error(
+    document: dict[str, Any], edit: Edit, field: str, reason: str
+) -> None:
     (error,) = faults(edited(document, edit))
     assert error.field == field
     assert error.reason.startswith(reason)

@@ -54,5 +54,5 @@ def test_good_templates(template: str) -> None:
         (("spec.extension", {"type": ""}), "spec.extension.type", "must not be empty"),
     ],
 )
-def test_one_fault(edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_field_yields_one_error(edit: Edit, field: str, reason: str) -> None:
     assert faults(edited(GOOD, edit)) == only(field, reason)

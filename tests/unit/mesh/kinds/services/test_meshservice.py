@@ -34,7 +34,7 @@ PROTOCOL = "appProtocol must be one of: grpc, http, http2, kafka, tcp"
 @pytest.mark.parametrize(
     "document", [SERVICE, edited(SERVICE, ("spec.ports.0.appProtocol", "https")), MULTI_ZONE, EXTERNAL]
 )
-def test_good_ones(document: dict[str, Any]) -> None:
+def test_valid_services_are_accepted(document: dict[str, Any]) -> None:
     assert faults(document) == []
 
 
@@ -65,7 +65,9 @@ def test_good_ones(document: dict[str, Any]) -> None:
          "in body must be of type byte: base64 is required"),
     ],
 )  # fmt: skip
-def test_one_fault(document: dict[str, Any], edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_field_yields_one_error(
+    document: dict[str, Any], edit: Edit, field: str, reason: str
+) -> None:
     assert faults(edited(document, edit)) == only(field, reason)
 
 

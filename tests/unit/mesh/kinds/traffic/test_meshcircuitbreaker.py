@@ -102,13 +102,13 @@ def test_invalid_detection(outliers: str, field: str, reason: str) -> None:
     assert found == [(f"default.outlierDetection.{field}", reason)]
 
 
-def test_an_empty_conf_says_nothing() -> None:
+def test_an_empty_conf_is_rejected() -> None:
     text = "at least one of: 'connectionLimits' or 'outlierDetection' should be configured"
     assert to_faults(KIND, "{}") == [("default", text)]
     assert faults(KIND, "{rules: [{}]}") == [("spec.rules[0].default", text)]
 
 
-def test_lists() -> None:
+def test_a_spec_needs_either_rules_or_from_and_to() -> None:
     assert faults(KIND, "{}") == [("spec", "at least one of 'from', 'to' or 'rules' has to be defined")]
     both = f"{{rules: [{{default: {LIMITS}}}], from: [{{targetRef: {{kind: Mesh}}, default: {LIMITS}}}]}}"
     assert faults(KIND, both) == [("spec", "fields 'to' and 'from' must be empty when 'rules' is defined")]

@@ -145,7 +145,7 @@ def test_routes_of_sidecars_are_for_services() -> None:
     ]
 
 
-def test_routes_of_gateways_are_for_the_mesh_and_lead_somewhere() -> None:
+def test_gateway_routes_must_target_the_mesh_and_have_backends() -> None:
     top = {"targetRef": {"kind": "MeshGateway", "name": "g"}}
     assert faults(KIND, _spec(_rule(), **top)) == [
         ("spec.to[0].targetRef.kind", "value 'MeshService' is not supported"),

@@ -22,7 +22,7 @@ FILTER = "to.0.rules.0.default.filters.0"
         ("MeshGlobalRateLimit", "from.0.default.http.onRateLimit.headers.add.0.name", "host"),
     ],
 )
-def test_the_value_is_refused(kind: str, field: str, refused: str) -> None:
+def test_header_values_that_envoy_would_reject_fail_validation(kind: str, field: str, refused: str) -> None:
     path = tuple(0 if part == "0" else part for part in f"spec.{field}".split("."))
     assert is_valid(with_field(sample(KINDS[kind]), path, "honest"))
     assert not is_valid(with_field(sample(KINDS[kind]), path, refused))

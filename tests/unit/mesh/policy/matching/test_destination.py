@@ -52,7 +52,7 @@ def test_labels_mean_services_of_all_zones() -> None:
         ("other", []),
     ],
 )
-def test_sections(section: str, found: list[tuple[str, str]]) -> None:
+def test_section_name_selects_a_service_port(section: str, found: list[tuple[str, str]]) -> None:
     assert _names(GLOBAL, kind="MeshService", labels={"tier": "data"}, sectionName=section) == found
 
 

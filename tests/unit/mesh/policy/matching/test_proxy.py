@@ -74,11 +74,13 @@ def test_a_builtin_gateway_serves_what_selects_it_most_precisely() -> None:
         ({"a": "b"}, {"a": "c"}, False),
     ],
 )
-def test_tags(wanted: dict[str, str], given: dict[str, str], result: bool) -> None:
+def test_has_tags_matches_a_selector_against_tags(
+    wanted: dict[str, str], given: dict[str, str], result: bool
+) -> None:
     assert has_tags(wanted, given) is result
 
 
-def test_what_one_zone_wrote_is_for_that_zone() -> None:
+def test_a_zone_policy_does_not_match_proxies_of_another_zone() -> None:
     east = Meta("MeshTimeout", "default", "t", {"kuma.io/origin": "zone", "kuma.io/zone": "east"})
     unlabelled = Meta("Dataplane", "default", "d")
     west = Meta("Dataplane", "default", "d", {"kuma.io/origin": "zone", "kuma.io/zone": "west"})
@@ -87,6 +89,6 @@ def test_what_one_zone_wrote_is_for_that_zone() -> None:
     assert same_zone(Meta("MeshTimeout", "default", "t", {"kuma.io/origin": "global"}), west)
 
 
-def test_plain_forms_are_kept() -> None:
+def test_plain_form_of_a_resource_is_cached() -> None:
     dataplane = one(EDGE.replace("TAGS", "{kuma.io/service: edge}"))
     assert item_of(dataplane) is item_of(dataplane)

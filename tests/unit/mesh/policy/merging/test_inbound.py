@@ -42,7 +42,7 @@ def test_rules_with_matches_are_tried_from_the_most_precise() -> None:
     assert [match for match, _ in rules.matched()] == [both, exact, long, short, sni]
 
 
-def test_a_rule_with_a_match_stands_on_the_catch_all() -> None:
+def test_a_rule_with_a_match_inherits_from_the_catch_all() -> None:
     match = _spiffe("Exact", "spiffe://a/b")
     rules = _rules({"rules": [_rule(1), {"default": {"idleTimeout": "5s"}}, _rule(3, match)]})
     ((_, rule),) = rules.matched()
@@ -63,14 +63,14 @@ def test_each_match_of_a_rule_counts() -> None:
     assert rules.catch_all() is None
 
 
-def test_from_is_another_spelling_of_rules_for_some_kinds() -> None:
+def test_meshtimeout_from_is_treated_as_rules() -> None:
     spec = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "5s"}}]}
     merged = _rules(spec).catch_all()
     assert merged is not None
     assert merged.config == {"idleTimeout": "5s"}
 
 
-def test_from_of_other_kinds_is_not() -> None:
+def test_meshtrafficpermission_from_is_not_treated_as_rules() -> None:
     spec = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]}
     assert not _rules(spec, kind="MeshTrafficPermission")
 

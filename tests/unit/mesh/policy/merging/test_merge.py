@@ -54,7 +54,7 @@ def test_merging_changes_neither_argument(one: dict[str, Any], other: dict[str, 
 @pytest.mark.slow
 @CALM
 @given(OBJECTS)
-def test_the_same_conf_twice_is_the_conf(config: dict[str, Any]) -> None:
+def test_merging_a_conf_with_itself_is_idempotent(config: dict[str, Any]) -> None:
     assert merge_configs("MeshTimeout", [config, config]) == [config]
 
 
@@ -66,7 +66,7 @@ def test_the_later_conf_is_always_kept(one: dict[str, Any], other: dict[str, Any
     assert merge_patch(merged, other) == merged
 
 
-def test_lists_are_replaced_but_collected_where_the_name_says_so() -> None:
+def test_lists_are_replaced_except_append_fields_which_are_concatenated() -> None:
     configs = [{"backends": [1], "appendMatch": [1]}, {"backends": [2], "appendMatch": [2]}]
     assert merge_configs("MeshPassthrough", configs) == [{"backends": [2], "appendMatch": [1, 2]}]
 

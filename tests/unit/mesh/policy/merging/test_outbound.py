@@ -70,7 +70,7 @@ def test_lookups_fall_back_from_section_to_resource_to_mesh() -> None:
     assert sorted(rule.destination.section for rule in rules) == ["", "", "pg"]
 
 
-def test_without_a_rule_for_the_mesh_others_have_none() -> None:
+def test_an_untargeted_destination_has_no_rule_without_a_mesh_wide_one() -> None:
     rules = _rules(_timeout("t", _to("2s", kind="MeshService", name="db")))
     assert rules.config_for(CACHE) is None
 
@@ -146,7 +146,7 @@ def test_reads_are_by_key_and_index_not_by_kind() -> None:
     }
 
 
-def test_merged_routes_know_who_wrote_them_last() -> None:
+def test_merged_route_rules_record_their_source_policy() -> None:
     def route(name: str, *paths: str) -> Resource:
         rules = [
             {"matches": [{"path": {"type": "Exact", "value": path}}], "default": {"filters": []}}

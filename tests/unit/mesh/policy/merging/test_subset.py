@@ -71,7 +71,7 @@ def _first(rules: list[SubsetRule], tags: Mapping[str, str]) -> Any:
         max_size=5,
     )
 )
-def test_each_client_gets_what_the_selectors_that_contain_it_say_together(
+def test_a_client_gets_the_merged_conf_of_all_matching_selectors(
     selectors: list[tuple[dict[str, str], str]],
 ) -> None:
     entries = _entries(_permission(*selectors))

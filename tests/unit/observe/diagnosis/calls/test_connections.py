@@ -67,7 +67,7 @@ def port_of_api(zone: Zone) -> int:
         ({}, {"empty": 15}, "unknown"),
     ],
 )
-def test_the_clients_of_a_gateway(
+def test_failing_tls_handshakes_of_gateway_clients_are_reported_by_severity(
     before: dict[str, int], now: dict[str, int], severity: str, reports: int
 ) -> None:
     zone = Zone(GATEWAY)
@@ -80,7 +80,9 @@ def test_the_clients_of_a_gateway(
     ("empty", "earlier_requests", "requests", "is_listed"),
     [(5, 0, 0, True), (1, 0, 0, True), (50, 0, 1, False), (50, 5, 0, False)],
 )
-def test_empty_connections(empty: int, earlier_requests: int, requests: int, is_listed: bool) -> None:
+def test_connections_without_requests_can_indicate_a_wrong_protocol(
+    empty: int, earlier_requests: int, requests: int, is_listed: bool
+) -> None:
     zone = Zone()
     for count in [earlier_requests] * 4 + [requests] * 3:
         zone.count(web=report_of(sent(API, count), counter(f"empty.k.out;{API}", empty)))

@@ -306,7 +306,7 @@ def remove_caller(cluster: Cluster) -> None:
         (remove_caller, []),
     ],
 )
-def test_what_ends_a_problem_whose_calls_have_ceased(
+def test_a_problem_without_further_calls_is_cleared_only_by_certain_events(
     cluster: Cluster, event: Callable[[Cluster], None], severities: list[str]
 ) -> None:
     cluster.run(30, refused(60))

@@ -9,7 +9,7 @@ from observe.diagnosis.calls.problems import diagnose
 from tests.support.observe.traffic.zone import API, Zone
 
 
-def test_refusals_on_an_edge_without_calls() -> None:
+def test_client_errors_are_diagnosed_despite_a_zero_call_rate() -> None:
     zone = Zone()
     zone.count(web=report_of(sent(API, 100, status=404)))
     traffic = zone.summary(30)

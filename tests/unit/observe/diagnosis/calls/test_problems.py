@@ -209,7 +209,7 @@ def test_failures_that_resume_or_cease_need_the_report_of_the_destination(times:
         "Unrouted",
     ],
 )
-def test_no_failure_is_green(reason: str, kind: str) -> None:
+def test_every_failure_reason_is_an_error_except_inbound_cancellation(reason: str, kind: str) -> None:
     (((source, target), values),) = call("ab", Failure(reason)).items()
     severities = [each.severity for each in problems({(source, target._replace(kind=kind)): values})]
     assert severities[:1] == ([] if (kind, reason) == (INBOUND, Reason.CANCELLED) else ["error"])
@@ -409,7 +409,7 @@ def test_an_external_service_from_global_needs_an_egress_only_where_it_is_called
 
 
 @pytest.mark.parametrize(("status", "expected"), [(400, []), (403, []), (431, ["error request-rejected a"])])
-def test_what_strangers_send_to_a_gateway_is_no_problem(status: int, expected: list[str]) -> None:
+def test_invalid_requests_from_gateway_clients_are_not_a_problem(status: int, expected: list[str]) -> None:
     (((source, target), values),) = call("ab", Failure(Reason.REQUEST_REJECTED, status)).items()
     edge = source._replace(kind="Gateway"), target._replace(kind="Unrouted")
     assert brief(problems({edge: values})) == expected
@@ -764,7 +764,7 @@ def test_a_rejected_client_is_recognized_by_its_address(address: str, direct: li
     assert brief(problems({(source, target._replace(kind=INBOUND)): values}, caller)) == [f"error {code} b"]
 
 
-def test_so_is_the_client_of_a_pod_whose_tag_is_no_service() -> None:
+def test_a_client_calling_a_pod_by_ip_is_recognized_without_a_matching_service() -> None:
     tag = "web_shop_svc_80"
     caller = proxy("a-1", a="Ready")
     caller["networking"] |= {"address": "10.9.9.9", "transparentProxying": {}}

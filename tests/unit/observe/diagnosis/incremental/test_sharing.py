@@ -23,7 +23,9 @@ PROBLEMS = Problems([diagnostic("no-proxies", ("Service", "default", "api", ""),
     [([OK + PENDING], PROBLEMS), ([], PROBLEMS), ([OK + NOT_KEPT], None), ([ERROR + b"unknown"], None)],
     ids=["pending", "late", "no keeper", "an earlier release"],
 )
-def test_a_worker_asks_again_only_if_there_may_be_a_keeper(first: list[bytes], expected: object) -> None:
+def test_problem_query_is_retried_only_if_a_missing_worker_may_hold_the_list(
+    first: list[bytes], expected: object
+) -> None:
     script = iter([first, [OK + sharing.encode_problems(PROBLEMS)]])
 
     async def query_workers(_: bytes) -> dict[str, list[bytes]]:

@@ -28,7 +28,7 @@ def test_entries_are_acknowledged_only_when_they_are_on_disk() -> None:
     assert (reply["success"], reply["next_node_idx"], reply["term"], reply["q"]) == (True, 5, 1, 7)
 
 
-def test_of_many_waiting_acknowledgements_the_latest_that_is_durable_leaves() -> None:
+def test_only_the_latest_durable_acknowledgement_is_sent() -> None:
     lone = LoneNode()
     lone.append(entries=run(2, 2), q=1)
     batch = lone.wal.take()
@@ -53,7 +53,7 @@ def test_an_acknowledgement_of_an_old_term_is_never_sent() -> None:
     assert [(peer, m["term"], m["next_node_idx"]) for peer, m in lone.out() if m["success"]] == [("C", 2, 3)]
 
 
-def test_a_late_copy_cuts_nothing_and_claims_only_what_it_proves() -> None:
+def test_a_delayed_duplicate_append_truncates_nothing_and_acks_only_its_entries() -> None:
     lone = LoneNode()
     lone.append(entries=run(2, 6))
     lone.sync()
@@ -229,7 +229,7 @@ def test_a_follower_that_lost_its_log_matches_nothing() -> None:
     assert lone.node.match_index("B") == 1
 
 
-def test_a_stranger_counts_for_nothing() -> None:
+def test_an_ack_from_a_non_member_does_not_advance_the_commit_index() -> None:
     lone = LoneNode()
     lone.become_leader()
     lone.sync()
@@ -263,7 +263,7 @@ def test_late_replies_do_not_keep_a_leader_in_office() -> None:
     assert not lone.node.is_leader
 
 
-def test_fresh_replies_do() -> None:
+def test_fresh_replies_keep_a_leader_in_office() -> None:
     lone = LoneNode()
     lone.become_leader()
     lone.keep_leading(2.0)

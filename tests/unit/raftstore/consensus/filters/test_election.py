@@ -96,7 +96,7 @@ def test_pre_votes_go_to_logs_at_least_as_good(fields: Message, granted: bool) -
     assert pre_vote(lone, **fields) is granted
 
 
-def test_who_hears_a_leader_grants_no_pre_vote_and_no_vote() -> None:
+def test_a_follower_with_a_live_leader_grants_no_pre_vote_or_vote() -> None:
     lone = LoneNode()
     lone.append(term=1)
     lone.wait(PATIENCE - 0.01)
@@ -108,13 +108,13 @@ def test_who_hears_a_leader_grants_no_pre_vote_and_no_vote() -> None:
     assert vote(lone, "C", **asked(2))
 
 
-def test_a_transfer_overrides_loyalty() -> None:
+def test_a_leadership_transfer_vote_is_granted_despite_a_live_leader() -> None:
     lone = LoneNode()
     lone.append(term=1)
     assert vote(lone, "C", transfer=True, **asked(2))
 
 
-def test_a_leader_that_hears_a_quorum_is_loyal_to_itself() -> None:
+def test_a_leader_with_an_active_quorum_rejects_vote_requests() -> None:
     lone = LoneNode()
     lone.become_leader()
     lone.reply("C", 3)
@@ -179,7 +179,7 @@ def test_timeout_now_is_obeyed_from_the_leader_only() -> None:
     assert [m["transfer"] for _, m in lone.out("request_vote")] == [True, True]
 
 
-def test_who_has_no_vote_never_stands() -> None:
+def test_an_observer_never_starts_an_election() -> None:
     lone = LoneNode("BC")
     lone.node.election_deadline = 0.0
     lone.wait(10)

@@ -77,7 +77,7 @@ def test_missing_and_unknown_fields_are_named(kind: str) -> None:
         ({"type": "x" * 100}, "unknown message type 'xxx"),
     ],
 )
-def test_what_is_no_message_is_refused(message: object, reason: str) -> None:
+def test_a_malformed_message_is_rejected(message: object, reason: str) -> None:
     assert reason in str(fault(message))
 
 

@@ -42,7 +42,7 @@ def test_a_read_waits_for_a_quorum() -> None:
     assert reads == [2]
 
 
-def test_refusals_strangers_and_other_terms_confirm_nothing() -> None:
+def test_negative_non_member_and_stale_replies_do_not_confirm_a_read() -> None:
     lone, reads = leader(), list[int | None]()
     lone.node.read_index(reads.append)
     lone.node.tick()
@@ -191,7 +191,7 @@ def test_too_many_reads_are_declined() -> None:
     assert reads == [None] and lone.node.counts["reads_refused"] == 1
 
 
-def test_numbers_start_anew_in_each_life() -> None:
+def test_round_numbers_start_from_a_seeded_random_epoch() -> None:
     first, second = leader(), leader()
     assert (
         first.node.message_filter.context.epoch == second.node.message_filter.context.epoch

@@ -64,7 +64,7 @@ async def test_writes_go_on_while_a_snapshot_is_made(tmp_path: Path) -> None:
     await again.close()
 
 
-async def test_the_feeds_past_ends_by_age_also_when_nothing_is_written(tmp_path: Path) -> None:
+async def test_feed_history_expires_by_age_on_an_idle_store(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     outcome = await store.submit(put("a"))
     feed, now = store.replica.core.feed, asyncio.get_running_loop().time()
@@ -75,7 +75,7 @@ async def test_the_feeds_past_ends_by_age_also_when_nothing_is_written(tmp_path:
     await store.close()
 
 
-async def test_nothing_new_makes_no_snapshot(tmp_path: Path) -> None:
+async def test_no_new_snapshot_is_taken_without_new_entries(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     first = await store.replica.admin.snapshot()
     assert await store.replica.admin.snapshot() == first
@@ -102,7 +102,7 @@ def test_a_file_has_its_name_only_when_it_is_whole() -> None:
     assert len(disk.read("a.snap")) == 3_500_000
 
 
-def test_what_does_not_fit_on_the_disk_is_removed_again() -> None:
+def test_a_partial_snapshot_is_removed_when_the_disk_is_full() -> None:
     """The rest of a snapshot would keep the log from being written, which needs a few bytes only."""
     disk = MemoryDisk(capacity=3 * limits.MIB)
     disk.append("log", b"x" * limits.MIB)
@@ -129,7 +129,7 @@ class Meeting(RealDisk):
 
 
 @pytest.mark.slow
-async def test_what_two_snapshots_let_go_of_goes_one_after_the_other(tmp_path: Path) -> None:
+async def test_concurrent_snapshot_cleanups_are_serialized(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     compactor = store.replica.core.compactor
     index = await store.replica.admin.snapshot()

@@ -17,7 +17,7 @@ from xds.envoy.limits import CAUSES_MAX
 from xds.types import CLUSTER
 
 
-def test_more_causes_than_are_told() -> None:
+def test_causes_beyond_the_limit_are_truncated_and_marked_incomplete() -> None:
     parts = parts_of(resource(timeout("p", *[(TO_MESH, "1s")] * (CAUSES_MAX + 1))))
     found = find_needed(lambda gone: len(gone), 0, parts)
     assert (len(found.parts), found.complete) == (CAUSES_MAX, False)
@@ -47,7 +47,7 @@ def test_causes_are_sufficient_and_each_is_needed(made: Any) -> None:
         assert trial.without([*others, part]) != trial.value
 
 
-def test_parts_of_resources() -> None:
+def test_a_policy_is_split_into_one_part_per_rule() -> None:
     made = resource(timeout("p", (TO_MESH, "1s"), (TO_API, "2s")))
     assert [part.rule for part in parts_of(made)] == ["to[0]", "to[1]"]
     inbound = policy("MeshTimeout", "q", from_=[{"targetRef": TO_MESH, "default": {"idleTimeout": "1s"}}])
@@ -58,13 +58,13 @@ def test_parts_of_resources() -> None:
     assert [part.rule for part in parts_of(resource(mesh()))] == [""]
 
 
-def test_elements_of_to_are_ordered_by_what_they_point_to() -> None:
+def test_to_entries_are_ordered_by_their_target() -> None:
     view = world(timeout("a", (TO_MESH, "1s")), timeout("z", (TO_API, "2s")))
     items = [item_of(each) for each in view.list("MeshTimeout", "default")]
     assert [part.key.name for part in ordered_parts(view, items)] == ["a", "z"]
 
 
-def test_a_trial_leaves_nothing_behind() -> None:
+def test_evaluating_without_a_rule_does_not_affect_later_evaluations() -> None:
     view = world(timeout("slow", (TO_API, "7s")))
     trial = probe(view, CLUSTER, API, "connectTimeout")
     (part,) = parts_of(resource(timeout("slow", (TO_API, "7s"))))
@@ -73,6 +73,6 @@ def test_a_trial_leaves_nothing_behind() -> None:
     assert trial.whole([])["connectTimeout"] == "7s"
 
 
-def test_what_a_proxy_lacks_does_not_exist() -> None:
+def test_probe_reports_whether_the_proxy_has_the_resource() -> None:
     assert not probe(world(), CLUSTER, "nothing").exists
     assert probe(world(), CLUSTER, API).exists

@@ -53,6 +53,6 @@ def test_an_inbound_comes_from_the_own_dataplane() -> None:
     assert ("Dataplane", "web") in names(LISTENER, "inbound:192.168.0.1:8080")
 
 
-def test_what_a_proxy_lacks_has_no_explanation() -> None:
+def test_an_unknown_resource_or_proxy_has_no_explanation() -> None:
     assert SOURCE.explain("default", "web", CLUSTER, "nothing") is None
     assert SOURCE.explain("default", "nobody", CLUSTER, "default_api___msvc_80") is None

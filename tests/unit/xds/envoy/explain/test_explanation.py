@@ -20,7 +20,7 @@ def test_the_rule_that_wins_and_the_one_it_overrides() -> None:
     assert reasons(found) == {"all to[0]": "is overridden by MeshTimeout 'slow'"}
 
 
-def test_two_that_say_the_same_do_not_hide_each_other() -> None:
+def test_the_winning_policy_is_a_cause_even_if_another_sets_the_same_value() -> None:
     view = world(timeout("all", (TO_MESH, "7s")), timeout("slow", (TO_API, "7s")))
     found = explained(view, CLUSTER, API, "connectTimeout")
     assert "slow" in causes(found)
@@ -56,7 +56,7 @@ def test_a_whole_resource_tells_what_each_cause_changes() -> None:
     assert by_name["api"].without is ABSENT
 
 
-def test_since_which_commit() -> None:
+def test_explanation_finds_the_commit_that_last_changed_the_value() -> None:
     old = world(timeout("slow", (TO_API, "7s")))
     key = ResourceKey("MeshTimeout", "default", "slow")
     slower = resource(timeout("slow", (TO_API, "8s")))

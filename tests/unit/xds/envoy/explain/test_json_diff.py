@@ -40,7 +40,7 @@ def test_several_new_elements_are_added_at_one_place_from_the_last() -> None:
     assert [(o["path"], o["value"]) for o in found] == [("/l/0", "y"), ("/l/0", "x")]
 
 
-def test_what_goes_is_tested_first_where_that_is_wanted() -> None:
+def test_tested_mode_emits_a_test_op_before_each_removal() -> None:
     assert diff({"a": 1}, {"b": 2}, tested=True) == [
         {"op": "test", "path": "/a", "value": 1},
         {"op": "remove", "path": "/a", "value": 1},
@@ -58,5 +58,5 @@ def test_long_lists_are_compared_from_both_ends() -> None:
 @pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(OBJECTS, OBJECTS)
-def test_applied_to_one_they_give_the_other(before: Any, after: Any) -> None:
+def test_applying_the_diff_to_the_old_value_gives_the_new_one(before: Any, after: Any) -> None:
     assert apply(before, operations(before, after)) == after

@@ -35,14 +35,14 @@ DOCUMENT = {"connectTimeout": "5s", "endpoints": [{"lbEndpoints": ["a", "b"]}], 
         ("connectTimeout.seconds", ABSENT),
     ],
 )
-def test_spellings(text: str, value: object) -> None:
+def test_each_path_syntax_resolves_to_its_value(text: str, value: object) -> None:
     path = normalize_path(parse(text), DOCUMENT)
     assert value_at(DOCUMENT, path) == value
     assert value_at(DOCUMENT, parse(pointer(path))) == value
 
 
 @pytest.mark.parametrize("text", ["a[b", "a[", ".a", "a..b", "x" * (PATH_CHARS_MAX + 1)])
-def test_what_is_no_path(text: str) -> None:
+def test_invalid_paths_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"neither|longer"):
         parse(text)
 
@@ -58,7 +58,7 @@ def test_an_element_keeps_its_identity_when_others_go() -> None:
 
 @pytest.mark.slow
 @given(st.lists(st.integers(), unique=True, min_size=1, max_size=12), st.data())
-def test_what_is_still_there_is_found(items: list[int], data: st.DataObject) -> None:
+def test_a_list_element_is_tracked_when_others_are_removed(items: list[int], data: st.DataObject) -> None:
     index = data.draw(st.integers(0, len(items) - 1))
     kept = [item for item in items if item == items[index] or data.draw(st.booleans())]
     assert counterpart(items, kept, (index,)) == items[index]

@@ -14,7 +14,7 @@ from xds.envoy.explain.unused_policies import NOT_SET, verdicts
 from xds.types import CLUSTER, LISTENER
 
 
-def test_elements_for_others() -> None:
+def test_rules_for_other_or_missing_destinations_are_explained() -> None:
     gone = {"kind": "MeshService", "name": "gone"}
     db = {"kind": "MeshService", "name": "db"}
     view = world(timeout("slow", (TO_API, "7s"), (db, "8s"), (gone, "9s")))
@@ -64,7 +64,7 @@ def test_elements_for_others() -> None:
         ),
     ],
 )
-def test_why_not(made: Any, reason: str) -> None:
+def test_an_unselected_policy_is_listed_with_the_reason(made: Any, reason: str) -> None:
     found = explained(world(made), CLUSTER, API, "connectTimeout")
     assert "p" not in causes(found)
     [told] = [each.reason for each in found.not_selected if each.policy.name == "p"]
@@ -83,7 +83,7 @@ def test_a_policy_of_another_zone() -> None:
     assert told == "belongs to zone 'west', the proxy is in 'east'"
 
 
-def test_another_inbound() -> None:
+def test_policies_for_another_inbound_or_direction_are_explained() -> None:
     more = [
         {"port": 8080, "tags": {"kuma.io/service": "web"}},
         {"port": 8081, "tags": {"kuma.io/service": "adm"}},
@@ -100,7 +100,7 @@ def test_another_inbound() -> None:
     assert "p" in causes(explained(view, CLUSTER, "localhost:8081", "connectTimeout"))
 
 
-def test_verdicts_name_everything_once() -> None:
+def test_each_policy_is_listed_once_as_selected_or_skipped() -> None:
     view = world(
         timeout("all", (TO_MESH, "3s")),
         timeout("other", (TO_MESH, "1s"), targetRef={"kind": "Dataplane", "name": "x"}),
@@ -112,7 +112,7 @@ def test_verdicts_name_everything_once() -> None:
     assert [each.policy.name for each in decided.passed] == ["other"]
 
 
-def test_a_hidden_one_names_all_that_hide_it() -> None:
+def test_an_overridden_rule_names_all_overriding_policies() -> None:
     view = world(
         timeout("a", (TO_MESH, "1s")),
         timeout("b", (TO_MESH, "2s"), targetRef={"kind": "Dataplane"}),
@@ -123,7 +123,7 @@ def test_a_hidden_one_names_all_that_hide_it() -> None:
     assert found["a to[0]"] == "is overridden by MeshTimeout 'c', MeshTimeout 'b'"
 
 
-def test_one_that_says_what_holds_anyway_hides_others_too() -> None:
+def test_a_policy_that_sets_the_default_value_still_overrides_others() -> None:
     view = world(
         timeout("a", (TO_MESH, "5s"), targetRef={"kind": "Dataplane"}),
         timeout("b", (TO_API, "3s")),
@@ -135,7 +135,7 @@ def test_one_that_says_what_holds_anyway_hides_others_too() -> None:
     assert found["b to[0]"] == "is overridden by MeshTimeout 'a'"
 
 
-def test_of_services_known_by_tags_the_first_by_name_hides_the_others() -> None:
+def test_overrides_for_tagged_services_are_explained_by_name_order() -> None:
     outbound = {"outbound": [{"port": 10001, "tags": {"kuma.io/service": "api"}}]}
     view = world(
         dataplane("web", 8080, networking=outbound),
@@ -150,7 +150,7 @@ def test_of_services_known_by_tags_the_first_by_name_hides_the_others() -> None:
     assert found["particular to[0]"] == "is overridden by MeshTimeout 'slow', MeshTimeout 'all'"
 
 
-def test_who_is_hidden_by_one_of_less_weight_is_found_all_the_same() -> None:
+def test_an_override_by_a_route_rule_of_a_lower_ranked_policy_is_explained() -> None:
     """What is said of a route counts before what is said of its destination, whoever says it."""
     route = {"kind": "MeshHTTPRoute", "name": "r"}
     rule = {"matches": [{"path": {"type": "Exact", "value": "/slow"}}], "default": {}}

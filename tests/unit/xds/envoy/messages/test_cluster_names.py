@@ -7,7 +7,7 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 WEB = {"kuma.io/service": "web"}
 
 
-def test_a_service_alone_is_its_name() -> None:
+def test_cluster_name_without_extra_tags_is_the_service_name() -> None:
     assert tagged_cluster_name(WEB) == "web"
 
 

@@ -19,7 +19,7 @@ from xds.envoy.messages.collectors import Collector, any_value, http_collector, 
         ("otlp+http://otel:4318/base", Collector("otel", 4318, "/base", True)),
     ],
 )
-def test_otel(endpoint: str, expected: Collector) -> None:
+def test_an_otel_endpoint_is_parsed_into_a_collector(endpoint: str, expected: Collector) -> None:
     assert otel_collector(endpoint) == expected
 
 
@@ -31,7 +31,7 @@ def test_otel(endpoint: str, expected: Collector) -> None:
         ("tcp://z", Collector("z", 7, authority="z")),
     ],
 )
-def test_http(url: str, expected: Collector) -> None:
+def test_an_http_url_is_parsed_into_a_collector(url: str, expected: Collector) -> None:
     assert http_collector(url, 7) == expected
 
 
@@ -55,5 +55,5 @@ def test_http(url: str, expected: Collector) -> None:
         ({"doubleValue": 0.5}, {"double_value": 0.5}),
     ],
 )
-def test_any_value(value: Any, expected: Any) -> None:
+def test_json_values_are_converted_to_otel_any_value(value: Any, expected: Any) -> None:
     assert any_value(value, str.upper) == expected

@@ -110,7 +110,7 @@ def test_headers() -> None:
     assert found["responseHeadersToRemove"] == ["x-r"]
 
 
-def test_the_host_is_no_header_for_envoy() -> None:
+def test_setting_the_host_header_becomes_a_host_rewrite() -> None:
     changed, removed = {"set": [{"name": "host", "value": "new.test"}]}, {"remove": ["host"]}
     found = filtered(
         {"type": "RequestHeaderModifier", "requestHeaderModifier": changed},
@@ -159,7 +159,7 @@ def test_rewrite(rewrite: dict[str, Any], expected: dict[str, Any]) -> None:
     assert {key: found[key] for key in expected} == expected
 
 
-def test_only_a_prefix_is_replaced_as_one() -> None:
+def test_replace_prefix_match_applies_only_to_prefix_matches() -> None:
     rewrite = {"path": {"type": "ReplacePrefixMatch", "replacePrefixMatch": "/new"}}
     changed = {"type": "URLRewrite", "urlRewrite": rewrite}
     exact = Rule([{"path": {"type": "Exact", "value": "/old"}}], [changed], (Split("c"),), (), "kri")
@@ -183,7 +183,7 @@ def test_mirror() -> None:
     assert found["runtimeFraction"]["defaultValue"] == {"numerator": 250, "denominator": "TEN_THOUSAND"}
 
 
-def test_shares() -> None:
+def test_backend_weights_become_weighted_clusters() -> None:
     sidecar = Sidecar(route("r", prefix("/", backendRefs=REFS)))
     clusters = sidecar.routes(HTTP_OUT)[0]["route"]["weightedClusters"]["clusters"]
     assert [(c["name"], c["weight"]) for c in clusters] == [

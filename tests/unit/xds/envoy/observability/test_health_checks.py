@@ -58,7 +58,7 @@ def test_without_a_probe_envoy_checks_only_itself() -> None:
     )
 
 
-def test_redirected_connections_would_come_back_to_envoy() -> None:
+def test_checks_of_a_transparent_proxy_bind_to_127_0_0_6() -> None:
     assert "upstreamBindConfig" not in checks({})[1]
     assert checks({}, transparent=True)[1]["upstreamBindConfig"]["sourceAddress"]["address"] == "127.0.0.6"
 

@@ -65,7 +65,7 @@ def test_where_prometheus_scrapes(conf: Json, own: Json | None, expected: tuple[
     assert scraped(config(conf, own)) == expected
 
 
-def test_the_source_is_the_runner() -> None:
+def test_metrics_cluster_points_to_the_runner_socket() -> None:
     source = config({})[CLUSTER]["kuma:metrics:hijacker"]["loadAssignment"]["endpoints"][0]["lbEndpoints"][0]
     assert source["endpoint"]["address"] == {"pipe": {"path": "/run/web/kuma-mh-web-default.sock"}}
 
@@ -83,7 +83,7 @@ def test_a_port_of_an_inbound_is_left_alone() -> None:
     assert NAME not in config({"port": 8080})[LISTENER]
 
 
-def test_a_policy_takes_its_place() -> None:
+def test_meshmetric_replaces_the_mesh_metrics_listener() -> None:
     backends = [{"type": "Prometheus", "prometheus": {"port": 9}}]
     found = config({}, None, policy("MeshMetric", "m", default={"backends": backends}))
     assert NAME not in found[LISTENER] and "_kuma:metrics:prometheus:default-backend" in found[LISTENER]

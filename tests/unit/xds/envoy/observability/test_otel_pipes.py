@@ -59,7 +59,7 @@ def test_the_runner_applies_the_settings_of_its_host() -> None:
 @pytest.mark.parametrize(
     ("mode", "reasons"), [("Disabled", ["EnvDisabledByPolicy"]), ("Required", ["RequiredEnvMissing"])]
 )
-def test_the_backend_can_forbid_or_demand_them(mode: str, reasons: list[str]) -> None:
+def test_backend_env_mode_can_forbid_or_require_otel_variables(mode: str, reasons: list[str]) -> None:
     inventory = {"shared": HEADERS, "validationErrors": ["shared.protocol"]}
     found = sidecar(inventory, "feature-otel-via-kuma-dp", env={"mode": mode})
     (told,) = document(found, "/otel")[0]["backends"]
@@ -70,7 +70,9 @@ def test_the_backend_can_forbid_or_demand_them(mode: str, reasons: list[str]) ->
 @pytest.mark.parametrize(
     ("inventory", "features"), [({"shared": HEADERS}, ()), ({}, ("feature-otel-via-kuma-dp",))]
 )
-def test_otherwise_envoy_needs_no_runner(inventory: dict[str, Any], features: tuple[str, ...]) -> None:
+def test_envoy_exports_directly_when_the_runner_pipe_does_not_apply(
+    inventory: dict[str, Any], features: tuple[str, ...]
+) -> None:
     found = sidecar(inventory, *features)
     assert "socketAddress" in address(found, "meshtrace:opentelemetry")
     assert not [route for route in found.routes(DYNAMIC) if route["match"]["path"] == "/otel"]

@@ -78,7 +78,7 @@ def test_metrics_may_be_served_with_a_certificate() -> None:
     assert transport("Disabled", **files) is None
 
 
-def test_the_runner_is_told_that_somebody_scrapes() -> None:
+def test_runner_configuration_lists_the_metrics_backends() -> None:
     found, _, _ = document(measured(PROMETHEUS, OTEL), "/meshmetric")
     backends = found["observability"]["metrics"]["backends"]
     assert backends[0] == {"type": "Prometheus"}
@@ -128,7 +128,7 @@ def test_zone_proxies_have_no_applications(types: list[str], role: str) -> None:
     assert found["applications"] is None and found["extraLabels"]["kuma.proxy_role"] == role
 
 
-def test_names_are_resolved_by_a_runner_that_does() -> None:
+def test_a_runner_with_embedded_dns_gets_the_dns_records() -> None:
     service = mesh_service("named", vip="241.0.0.9")
     service["status"]["addresses"] = [{"hostname": "named.svc.mesh.local"}]
     settings = {"meshServices": {"mode": "Exclusive"}}

@@ -94,7 +94,7 @@ def addresses(assignment: dict[str, Any]) -> list[tuple[str, str, int]]:
     ]
 
 
-def test_what_other_zones_have_is_passed_on() -> None:
+def test_egress_forwards_remote_services_to_their_zone_ingress() -> None:
     found, _ = config(*FAR)
     assert "api{mesh=default}" in names(found)
     assert len(names(found)) == 3  # The service by its tag, and the resource by its old name and its new one.
@@ -144,7 +144,7 @@ def test_a_mesh_may_forbid_external_services() -> None:
     assert rbac == {}
 
 
-def test_it_is_ready_before_a_mesh_sends_its_traffic_to_other_zones_through_it() -> None:
+def test_egress_configuration_does_not_depend_on_the_zone_egress_switch() -> None:
     """When `routing.zoneEgress` was switched on, requests once failed until the egress had its configuration, too."""
     documents = (EXTERNAL, *FAR)
     assert config(*documents, settings={"mtls": MTLS}) == config(*documents)
@@ -162,7 +162,7 @@ def test_each_mesh_has_a_certificate_of_its_own() -> None:
     assert len({identity.identity_secret for identity in asked}) == 2
 
 
-def test_clients_leave_through_it() -> None:
+def test_clients_send_remote_and_external_traffic_to_the_egress() -> None:
     found, _ = config(*FAR, EXTERNAL, of=node("web"))
     assert addresses(found[ENDPOINT]["api"]) == [("far", "10.0.0.9", 10002)]
     [external] = [name for name in found[CLUSTER] if "_extsvc_" in name]
@@ -187,12 +187,12 @@ def test_the_instances_behind_several_egresses_count_once() -> None:
     assert weights == {"10.0.0.1": 2, "10.0.0.9": 3, "10.0.0.10": 3}
 
 
-def test_without_it_clients_go_straight() -> None:
+def test_clients_dial_the_remote_ingress_when_zone_egress_is_off() -> None:
     found, _ = config(*FAR, EXTERNAL, of=node("web"), settings={"mtls": MTLS})
     assert addresses(found[ENDPOINT]["api"]) == [("far", "203.0.113.2", 30001)]
 
 
-def test_all_server_names_of_clients_are_known_at_it() -> None:
+def test_egress_matches_every_sni_that_clients_send() -> None:
     found, _ = config(*FAR, of=node("web"))
     asked = {
         value["transportSocket"]["typedConfig"]["sni"]
@@ -221,7 +221,7 @@ SOME = {"kind": "MeshSubset", "tags": {"team": "a"}}
         ([breaker(9, targetRef=SOME)], UNLIMITED),
     ],
 )
-def test_policies_for_anybody_hold_for_what_leaves(
+def test_mesh_wide_policies_apply_to_external_service_clusters(
     policies: list[dict[str, Any]], expected: int | None
 ) -> None:
     found, _ = config(EXTERNAL, *policies)

@@ -49,25 +49,25 @@ def names(found: dict[str, Any]) -> list[str]:
     return [name for chain in chains for name in chain["filterChainMatch"]["serverNames"]]
 
 
-def test_services_by_their_tags() -> None:
+def test_a_tagged_service_gets_an_sni_match_and_a_cluster() -> None:
     found = config()
     assert names(found) == ["web{mesh=default}"]
     assert set(found[CLUSTER]) == set(found[ENDPOINT]) == {"default:web"}
     assert "transportSocket" not in found[CLUSTER]["default:web"]
 
 
-def test_parts_of_services_that_routes_name() -> None:
+def test_subsets_used_by_routes_get_their_own_sni_match() -> None:
     found = names(config(subset_route()))
     assert found == ["web{mesh=default,version=v1}", "web{mesh=default}"]
 
 
-def test_resources_by_both_forms_of_server_names() -> None:
+def test_a_mesh_service_matches_both_sni_formats() -> None:
     found = names(config(mesh_service("web", 80)))
     assert "sni.msvc.default.z1.web.80" in found
     assert any(name.endswith(".web.80.default.ms") for name in found)
 
 
-def test_named_ports_also_by_their_numbers() -> None:
+def test_a_named_port_also_matches_the_sni_with_its_number() -> None:
     """As proxies of Kuma 2.14 ask for them. Each server name leads to one port: Envoy refuses a second one."""
     web = mesh_service("web", 80)
     ports = [{"port": 80, "name": "http"}, {"port": 81, "name": "80"}, {"port": 82}]

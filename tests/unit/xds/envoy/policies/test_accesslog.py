@@ -61,7 +61,7 @@ def text(log: dict[str, Any]) -> str:
     return found
 
 
-def test_placeholders_say_who_talks_to_whom() -> None:
+def test_placeholders_expand_to_mesh_source_destination_and_direction() -> None:
     line = "%KUMA_MESH% %KUMA_SOURCE_SERVICE% %KUMA_DESTINATION_SERVICE% %KUMA_TRAFFIC_DIRECTION% %DURATION%"
     conf = backends(file(**plain(line)))
     outbound, inbound = Sidecar(to(KIND, conf)), Sidecar(rules(KIND, conf))
@@ -178,7 +178,7 @@ def test_an_empty_list_switches_logging_off() -> None:
     assert len(logs(sidecar, HTTP_OUT)) == 1
 
 
-def test_what_leaves_the_mesh_is_logged_with_the_mesh() -> None:
+def test_a_mesh_wide_log_covers_outbound_passthrough_traffic() -> None:
     sidecar = Sidecar(to(KIND, backends(file(**plain("to %KUMA_DESTINATION_SERVICE%")))))
     assert text(logs(sidecar, "outbound:passthrough:ipv4")[0]) == "to external\n"
     assert logs(sidecar, "inbound:passthrough:ipv4") == []

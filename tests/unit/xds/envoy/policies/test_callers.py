@@ -56,13 +56,13 @@ def test_requests_of_a_caller_take_a_route_with_its_timeouts() -> None:
     assert found[2][0] is None
 
 
-def test_a_caller_keeps_what_its_rule_does_not_say() -> None:
+def test_a_per_caller_rule_inherits_unset_fields() -> None:
     common = {"http": {"requestTimeout": "7s", "streamIdleTimeout": "9s"}}
     (of_web, _) = Sidecar(ruled("MeshTimeout", (None, common), (WEB, request_timeout("1s")))).routes(HTTP_IN)
     assert (of_web["route"]["timeout"], of_web["route"]["idleTimeout"]) == ("1s", "9s")
 
 
-def test_who_calls_is_noted_before_all_else() -> None:
+def test_caller_matching_lua_filter_comes_first() -> None:
     sidecar = Sidecar(TIMEOUTS)
     assert sidecar.filters(HTTP_IN)[:2] == ["lua", "rbac"]
     code = sidecar.http_filter(HTTP_IN, "lua")["typedConfig"]["defaultSourceCode"]["inlineString"]
@@ -73,7 +73,7 @@ def test_who_calls_is_noted_before_all_else() -> None:
     )
 
 
-def test_nobody_is_told_apart_without_need() -> None:
+def test_no_lua_filter_is_added_without_per_caller_rules() -> None:
     plain = Sidecar(ruled("MeshTimeout", (None, request_timeout("7s"))))
     assert "lua" not in plain.filters(HTTP_IN)
     assert len(plain.routes(HTTP_IN)) == 1
@@ -144,7 +144,7 @@ def expression(logger: dict[str, Any]) -> str:
     return str(logger["filter"]["extensionFilter"]["typedConfig"]["expression"])
 
 
-def test_plain_traffic_is_nobodys() -> None:
+def test_plain_text_chains_ignore_per_caller_rules() -> None:
     permissive = policy("MeshTLS", "t", rules=[{"default": {"mode": "Permissive"}}])
     chains = Sidecar(LOGS, permissive).listener(TCP_IN)["filterChains"]
     for chain in (each for each in chains if "transportSocket" not in each):
@@ -241,7 +241,7 @@ def test_faults_are_injected_on_the_way_out() -> None:
 
 
 @pytest.mark.parametrize(("protocol", "name"), [("http", "http_connection_manager"), ("tcp", "tcp_proxy")])
-def test_what_leaves_is_logged(protocol: str, name: str) -> None:
+def test_zone_egress_logs_external_traffic(protocol: str, name: str) -> None:
     text = {"type": "Plain", "plain": "%KUMA_DESTINATION_SERVICE% %KUMA_TRAFFIC_DIRECTION%"}
     file = {"type": "File", "file": {"path": "/dev/stdout", "format": text}}
     config = leaving(ruled("MeshAccessLog", (TO_PAYPAL, {"backends": [file]})), protocol=protocol)[name]
@@ -278,7 +278,7 @@ def test_connections_that_come_in_are_limited_logged_and_timed_by_server_name() 
     assert carried["idleTimeout"] == "9s" and "accessLog" not in carried
 
 
-def test_timeouts_of_what_leaves_depend_on_who_sends_it() -> None:
+def test_zone_egress_timeouts_depend_on_the_caller() -> None:
     policies = ruled("MeshTimeout", (CALLER, request_timeout("1s")), (TO_PAYPAL, request_timeout("3s")))
     manager = leaving(policies)["http_connection_manager"]
     routes = manager["routeConfig"]["virtualHosts"][0]["routes"]

@@ -32,7 +32,7 @@ def test_limits_of_the_application() -> None:
     assert sidecar.cluster(HTTP_APP)["circuitBreakers"]["thresholds"][0]["maxConnections"] == 9
 
 
-def test_what_is_not_configured_is_not_enforced() -> None:
+def test_unconfigured_outlier_detectors_are_not_enforced() -> None:
     cluster = Sidecar(to("MeshCircuitBreaker", {"outlierDetection": DETECTION})).cluster(HTTP_CLUSTER)
     found = cluster["outlierDetection"]
     assert found["consecutive5xx"] == 10

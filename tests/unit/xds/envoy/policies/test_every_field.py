@@ -27,7 +27,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 
 @pytest.mark.slow
-def test_samples() -> None:
+def test_samples_cover_every_field_of_every_policy() -> None:
     """Each kind has samples, with each of its fields."""
     assert set(SAMPLES) == {kind.name for kind in POLICY_KINDS.values()}
     missing = {kind: sorted(_fields_of(kind) - _mentioned(kind)) for kind in SAMPLES}
@@ -96,7 +96,9 @@ CASES = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("kind", "number", "path"), CASES)
-def test_a_field_counts(tried: Tried, kind: str, number: int, path: Path) -> None:
+def test_each_policy_field_affects_the_envoy_configuration(
+    tried: Tried, kind: str, number: int, path: Path
+) -> None:
     sample = SAMPLES[kind][number]
     whole = tried.resources(_document(kind, sample))
     others = [other for other in variants(sample, path) if _is_valid(kind, other)]
@@ -106,7 +108,7 @@ def test_a_field_counts(tried: Tried, kind: str, number: int, path: Path) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", SAMPLES)
-def test_what_is_admitted_without_a_part_can_be_derived(tried: Tried, kind: str) -> None:
+def test_configuration_builds_when_optional_fields_are_omitted(tried: Tried, kind: str) -> None:
     for sample in SAMPLES[kind]:
         for smaller in _reduced(sample):
             if _is_valid(kind, smaller):

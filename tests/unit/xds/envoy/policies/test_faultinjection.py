@@ -39,7 +39,7 @@ def from_clients(target: dict[str, object]) -> dict[str, object]:
     return policy("MeshFaultInjection", "p", targetRef=top, from_=[{"targetRef": target, "default": FAULTS}])
 
 
-def test_by_identity_each_fault_is_a_filter_that_others_skip() -> None:
+def test_faults_by_spiffe_id_are_skipped_for_other_callers() -> None:
     sidecar = Sidecar(rules("MeshFaultInjection", FAULTS, SPIFFE))
     found = [f for f in sidecar.manager(HTTP_IN)["httpFilters"] if f["name"] == KRI]
     faults = [f["typedConfig"]["extensionConfig"]["typedConfig"] for f in found]
@@ -51,12 +51,12 @@ def test_by_identity_each_fault_is_a_filter_that_others_skip() -> None:
     assert "notMatcher" in matcher["predicate"]
 
 
-def test_for_everybody_there_is_no_matcher() -> None:
+def test_a_fault_for_all_callers_has_no_matcher() -> None:
     sidecar = Sidecar(rules("MeshFaultInjection", FAULTS))
     assert sidecar.http_filter(HTTP_IN, KRI)["typedConfig"]["@type"].endswith("HTTPFault")
 
 
-def test_by_tags_clients_tell_theirs() -> None:
+def test_faults_by_tags_match_the_tags_header_sent_by_clients() -> None:
     sidecar = Sidecar(by_tags())
     (header,) = sidecar.http_filter(HTTP_IN, "fault")["typedConfig"]["headers"]
     assert header["stringMatch"]["safeRegex"]["regex"] == r".*&team=[^&]*b\.c[,&].*"
@@ -74,7 +74,7 @@ def test_several_tags_are_one_condition() -> None:
     assert header["stringMatch"]["safeRegex"]["regex"] == pattern
 
 
-def test_without_faults_nothing_is_told() -> None:
+def test_no_tags_header_is_sent_without_fault_policies() -> None:
     assert "requestHeadersToAdd" not in Sidecar().manager(HTTP_OUT)["routeConfig"]
 
 
@@ -93,7 +93,7 @@ def test_envoy_accepts(tmp_path: Path) -> None:
     Sidecar(rules("MeshFaultInjection", FAULTS, SPIFFE), by_tags() | {"name": "q"}).validate(tmp_path)
 
 
-def test_an_interim_answer_ends_no_request() -> None:
+def test_an_abort_with_a_1xx_status_is_omitted() -> None:
     fault = {"abort": {"httpStatus": 103, "percentage": 1}, "delay": {"value": "1s", "percentage": 1}}
     found = Sidecar(rules("MeshFaultInjection", {"http": [fault]})).manager(HTTP_IN)["httpFilters"]
     (injected,) = [each["typedConfig"] for each in found if each["name"].startswith("kri_mfi")]

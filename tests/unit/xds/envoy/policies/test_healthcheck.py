@@ -51,7 +51,7 @@ def test_each_protocol_has_its_probe() -> None:
     assert tcp == {"send": {"text": "5a6d3976"}, "receive": [{"text": "596d4679"}]}
 
 
-def test_requests_tell_who_asks_and_carry_each_value_of_a_header() -> None:
+def test_http_checks_send_the_tags_header_and_configured_headers() -> None:
     headers = {"set": [{"name": "x-a", "value": "1,2"}], "add": [{"name": "x-b", "value": "3,4"}]}
     conf = {"http": {"requestHeadersToAdd": headers}}
     assert checked(conf, HTTP_CLUSTER)["httpHealthCheck"]["requestHeadersToAdd"] == [
@@ -87,7 +87,7 @@ def test_a_tcp_probe_takes_the_place_of_a_disabled_one() -> None:
     assert checked({"http": {"disabled": True}}, HTTP_CLUSTER) == {}
 
 
-def test_nothing_takes_the_place_of_a_missing_one() -> None:
+def test_an_http_cluster_gets_no_check_from_a_tcp_only_policy() -> None:
     assert checked({"tcp": {}}, HTTP_CLUSTER) == {}
 
 

@@ -72,7 +72,7 @@ def test_hash_policies() -> None:
     assert sidecar.manager(TCP_OUT)["hashPolicy"] == [{"sourceIp": {}}]
 
 
-def test_a_route_has_its_own() -> None:
+def test_route_hash_policies_override_those_of_the_destination() -> None:
     own = to(KIND, {"hashPolicies": HASHES[:1]}, {"kind": "MeshHTTPRoute", "name": "r"}, name="own")
     common = to(KIND, {"hashPolicies": HASHES[2:3]})
     sidecar = Sidecar(route("r", prefix("/x")), own, common)
@@ -83,7 +83,7 @@ def test_a_route_has_its_own() -> None:
     ]
 
 
-def test_the_older_place_of_hash_policies() -> None:
+def test_deprecated_hash_policies_under_the_load_balancer_still_apply() -> None:
     balancer = {"type": "Maglev", "maglev": {"hashPolicies": HASHES[:1]}}
     sidecar = Sidecar(to(KIND, {"loadBalancer": balancer}))
     assert "header" in sidecar.routes(HTTP_OUT)[0]["route"]["hashPolicy"][0]

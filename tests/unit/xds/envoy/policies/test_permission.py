@@ -41,14 +41,14 @@ def test_nobody_gets_in_without_a_permission() -> None:
     assert rbac(Sidecar())["rules"] == {}
 
 
-def test_without_mtls_there_is_no_guard() -> None:
+def test_no_rbac_filter_is_added_without_mtls() -> None:
     sidecar = Sidecar(
         permissions(({"kind": "Mesh"}, "Allow")), settings={"meshServices": {"mode": "Exclusive"}}
     )
     assert sidecar.filters(HTTP_IN) == ["router"]
 
 
-def test_everybody() -> None:
+def test_allowing_the_mesh_gives_an_any_principal() -> None:
     assert principals(Sidecar(permissions(({"kind": "Mesh"}, "Allow")))) == [{"any": True}]
 
 
@@ -64,7 +64,7 @@ def test_services_and_tags_are_names_in_certificates() -> None:
     ]
 
 
-def test_a_denied_part_of_the_mesh() -> None:
+def test_a_denied_mesh_subset_gives_a_not_id_principal() -> None:
     sidecar = Sidecar(
         permissions(({"kind": "Mesh"}, "Allow"), ({"kind": "MeshSubset", "tags": {"team": "a"}}, "Deny"))
     )
@@ -81,7 +81,7 @@ def spiffe(kind: str, value: str) -> dict[str, Any]:
     return {"spiffeID": {"type": kind, "value": value}}
 
 
-def test_by_identity_any_denial_is_first() -> None:
+def test_spiffe_id_denials_are_matched_before_allows() -> None:
     allow = rules(KIND, {"allow": [spiffe("Prefix", "spiffe://d/")]}, name="a-allow")
     deny = rules(
         KIND, {"deny": [spiffe("Exact", "spiffe://d/x"), spiffe("Exact", "spiffe://d/y")]}, name="b-deny"
@@ -141,6 +141,6 @@ def test_an_identity_is_found_among_tags(kind: Literal["Exact", "Prefix"], uris:
     assert (re.fullmatch(value, uris) is not None) == matched
 
 
-def test_identities_of_others_are_alone_in_their_certificates() -> None:
+def test_a_spiffe_id_of_another_trust_domain_is_matched_exactly() -> None:
     match = Match(SpiffeIDMatch("Exact", "spiffe://other/web"))
     assert predicate(match, "default")["single_predicate"]["value_match"] == {"exact": "spiffe://other/web"}

@@ -19,7 +19,7 @@ CONF = {"local": {"http": HTTP, "tcp": {"connectionRate": {"num": 7, "interval":
 FILTER = "envoy.filters.http.local_ratelimit"
 
 
-def test_requests() -> None:
+def test_request_limit_configures_the_http_local_rate_limit() -> None:
     sidecar = Sidecar(rules("MeshRateLimit", CONF))
     assert sidecar.filters(HTTP_IN) == ["rbac", "local_ratelimit", "router"]
     found = sidecar.routes(HTTP_IN)[0]["typedPerFilterConfig"][FILTER]
@@ -31,7 +31,7 @@ def test_requests() -> None:
     ]
 
 
-def test_connections() -> None:
+def test_connection_limit_adds_the_network_local_rate_limit() -> None:
     sidecar = Sidecar(rules("MeshRateLimit", CONF))
     assert sidecar.filters(TCP_IN) == ["rbac", "LocalRateLimit", "tcp_proxy"]
     network = [found["name"] for found in sidecar.listener(HTTP_IN)["filterChains"][0]["filters"]]

@@ -62,12 +62,12 @@ def test_status_codes_alone_are_added_to_the_defaults() -> None:
     assert found["retryPolicy"] == {"retryOn": conditions, "retriableStatusCodes": [503]}
 
 
-def test_no_retries_are_no_policy() -> None:
+def test_zero_retries_omit_the_retry_policy() -> None:
     sidecar = Sidecar(to("MeshRetry", {"http": {"numRetries": 0}, "grpc": {"numRetries": 0}}))
     assert all("retryPolicy" not in sidecar.routes(name)[0]["route"] for name in (HTTP_OUT, GRPC_OUT))
 
 
-def test_a_route_has_its_own() -> None:
+def test_route_retries_override_those_of_the_destination() -> None:
     own = to("MeshRetry", {"http": {"numRetries": 9}}, {"kind": "MeshHTTPRoute", "name": "r"}, name="own")
     sidecar = Sidecar(route("r", prefix("/again")), own, to("MeshRetry", {"http": {"numRetries": 1}}))
     assert [r["route"]["retryPolicy"]["numRetries"] for r in sidecar.routes(HTTP_OUT)] == [9, 9, 1]

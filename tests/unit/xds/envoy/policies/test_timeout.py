@@ -76,13 +76,13 @@ def test_inbound() -> None:
     assert sidecar.cluster(HTTP_CLUSTER)["connectTimeout"] == "5s"
 
 
-def test_a_route_has_its_own() -> None:
+def test_a_route_timeout_applies_only_to_that_route() -> None:
     own = to("MeshTimeout", {"http": {"requestTimeout": "9s"}}, {"kind": "MeshHTTPRoute", "name": "r"})
     sidecar = Sidecar(route("r", prefix("/slow")), own)
     assert [found["route"]["timeout"] for found in sidecar.routes(HTTP_OUT)] == ["9s", "9s", "15s"]
 
 
-def test_a_route_keeps_what_its_own_leaves_open_from_the_destination_not_from_the_mesh() -> None:
+def test_a_route_inherits_unset_timeouts_from_its_destination_before_the_mesh() -> None:
     own = to("MeshTimeout", {"http": {"requestTimeout": "9s"}}, {"kind": "MeshHTTPRoute", "name": "r"}, "own")
     service = {"kind": "MeshService", "name": "api"}
     of_api = to("MeshTimeout", {"http": {"requestTimeout": "8s", "streamIdleTimeout": "7s"}}, service, "api")

@@ -85,7 +85,7 @@ def keys(*given: Json) -> Json:
         (rules(LIMIT, {"http": {"onRateLimit": {"status": 200}}}), "status", "400"),
     ],
 )
-def test_what_is_refused(document: Json, field: str, says: str) -> None:
+def test_invalid_policies_are_rejected_without_echoing_secrets(document: Json, field: str, says: str) -> None:
     (fault,) = admit_document(document, ControlPlane(mode="zone")).faults
     assert fault.field.endswith(field) and says in fault.reason
     assert "c2VjcmV0" not in fault.reason
@@ -142,7 +142,7 @@ def instance(name: str, service: str = "web", **inbound: Any) -> Json:
 
 
 @pytest.mark.parametrize("is_patched", [False, True])
-def test_versions_tell_another_share_from_another_limit(is_patched: bool) -> None:
+def test_resource_versions_distinguish_a_new_rate_limit_share_from_a_new_limit(is_patched: bool) -> None:
     """After a restore, only a resource that would be "replaced" holds the proxy."""
     change = {"listener": {"operation": "Patch", "value": "perConnectionBufferLimitBytes: 4096"}}
     patches = [policy("MeshProxyPatch", "p", default={"appendModifications": [change]})] if is_patched else []

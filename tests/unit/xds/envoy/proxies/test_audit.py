@@ -10,7 +10,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER
 
 
-def test_what_followed_every_event_equals_a_build_from_scratch() -> None:
+def test_incremental_configuration_equals_a_full_build() -> None:
     view = world()
     source = DerivedConfigSource(view)
     stream = source.connect(node("web"), lambda deltas: None)
@@ -21,7 +21,7 @@ def test_what_followed_every_event_equals_a_build_from_scratch() -> None:
     assert audit(view, node("web"), "", copy_held(snapshot)) == []
 
 
-def test_each_way_to_be_wrong_is_named() -> None:
+def test_audit_reports_stale_leftover_and_missing_resources() -> None:
     view = world()
     have = {type_url: dict(of_type) for type_url, of_type in snapshot_of(DerivedConfigSource(view)).items()}
     clusters = have[CLUSTER]

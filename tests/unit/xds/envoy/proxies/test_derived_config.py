@@ -137,14 +137,14 @@ def test_equal_proxies_share_every_outbound_resource() -> None:
     assert world.source.engine.runs["outbound.backend_cluster"] == 1
 
 
-def test_an_event_that_changes_nothing_is_told_to_nobody() -> None:
+def test_an_irrelevant_change_notifies_no_proxy() -> None:
     world = World(mesh(), WEB, BACKEND_1)
     web = Follower(world.source, "web")
     world.put(BACKEND_1 | {"metrics": {"name": "m", "type": "prometheus"}})
     assert web.changed() == set()
 
 
-def test_a_policy_changes_what_it_names() -> None:
+def test_a_timeout_policy_updates_the_targeted_cluster() -> None:
     world = World(mesh(), WEB, BACKEND_1)
     web = Follower(world.source, "web")
     world.put(
@@ -217,7 +217,7 @@ def test_the_own_change_of_a_proxy_comes_before_a_change_of_the_mesh() -> None:
 
 
 @pytest.mark.slow
-def test_what_changes_again_before_the_turn_comes_is_derived_once() -> None:
+def test_a_burst_of_changes_is_coalesced_into_one_recomputation() -> None:
     """A worker that falls behind takes up many commits with one turn, or it would never catch up."""
     turns: list[Callable[[], None]] = []
     world = World(mesh(), WEB, BACKEND_1, later=turns.append)
@@ -247,7 +247,7 @@ def test_what_changes_again_before_the_turn_comes_is_derived_once() -> None:
     assert "49s" in timeouts
 
 
-def test_what_no_proxy_needs_is_forgotten() -> None:
+def test_cached_results_are_freed_after_the_last_stream_closes() -> None:
     world = World(mesh(), WEB, BACKEND_1)
     first, second = Follower(world.source, "web"), Follower(world.source, "web")
     size = len(world.source.engine)
@@ -277,7 +277,7 @@ def test_a_proxy_that_comes_back_soon_costs_nothing() -> None:
     assert len(world.source.engine) == 0
 
 
-def test_a_closed_stream_hears_nothing() -> None:
+def test_a_closed_stream_gets_no_updates() -> None:
     world = World(mesh(), WEB, BACKEND_1)
     gone, other = Follower(world.source, "web"), Follower(world.source, "web")
     gone.stream.close()
@@ -294,7 +294,7 @@ def test_a_dataplane_that_vanishes_leaves_its_proxy_what_it_has() -> None:
     assert web.json(LISTENER) == before
 
 
-def test_a_stream_that_fails_does_not_keep_the_news_from_others() -> None:
+def test_a_failing_stream_does_not_block_updates_to_others() -> None:
     world = World(mesh(), WEB, BACKEND_1)
 
     def fail(deltas: object) -> None:
@@ -377,7 +377,7 @@ def test_incremental_equals_full_after_any_of_these_events() -> None:
                 assert dict(found[type_url]) == dict(resources), (name, type_url)
 
 
-def test_an_address_that_an_inbound_has_is_no_outbounds() -> None:
+def test_an_outbound_on_an_address_already_in_use_is_omitted() -> None:
     """Envoy refuses the second listener at an address."""
     outbounds = [
         {"port": port, "address": "192.168.0.1", "tags": {"kuma.io/service": "b"}} for port in (80, 81, 81)
@@ -392,7 +392,7 @@ def test_an_address_that_an_inbound_has_is_no_outbounds() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("event", ["connect", "connect and leave", "change"])
-def test_the_end_of_what_is_kept_for_a_proxy_meets_everything_else(event: str, offset: float) -> None:
+def test_cache_expiry_racing_with_other_events_leaks_nothing(event: str, offset: float) -> None:
     async def work() -> None:
         loop, kept_s = asyncio.get_running_loop(), 5.0
         world = World(mesh(), WEB, BACKEND_1, later=loop.call_soon, linger=partial(loop.call_later, kept_s))

@@ -15,7 +15,7 @@ def client(**metadata: Any) -> Any:
     return client_of(NodeInfo("default.web", metadata=metadata), zone="z1")
 
 
-def test_everything() -> None:
+def test_all_metadata_fields_are_parsed() -> None:
     found = client(
         **{
             "features": ["feature-reuse-port", "feature-strict-inbound-ports"],
@@ -31,7 +31,7 @@ def test_everything() -> None:
     assert (found.work_dir, found.ipv6, found.zone) == ("/run/web", False, "z1")
 
 
-def test_nothing() -> None:
+def test_empty_metadata_gives_the_defaults() -> None:
     found = client()
     assert found.features == frozenset()
     assert (found.admin_port, found.work_dir, found.ipv6) == (0, "/tmp", True)
@@ -54,7 +54,7 @@ def test_nothing() -> None:
         ({"ipFamilyMode": "dualstack", "redirect": {"outbound": {"port": 1}}}, Redirect(0, 1, True)),
     ],
 )
-def test_how_the_host_redirects(told: Any, expected: Redirect | None) -> None:
+def test_transparent_proxy_metadata_is_parsed(told: Any, expected: Redirect | None) -> None:
     assert client(transparentProxy=told).redirect == expected
 
 
@@ -67,7 +67,7 @@ def test_readiness_is_told_at_a_port_or_a_socket() -> None:
 
 
 @pytest.mark.parametrize("port", ["many", "-1", "70000", None, [], ""])
-def test_what_is_no_port_is_none(port: Any) -> None:
+def test_an_invalid_port_is_treated_as_unset(port: Any) -> None:
     assert client(**{"dataplane.admin.port": port}).admin_port == 0
 
 

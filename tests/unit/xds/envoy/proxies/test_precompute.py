@@ -34,7 +34,7 @@ def engine_of(names: Iterable[str] = PLAN) -> Engine:
     return Engine(Cells(dict.fromkeys(names, ("g", 1))))
 
 
-def test_it_stops_after_so_many_derivations_and_goes_on_where_it_was() -> None:
+def test_precomputation_pauses_at_its_budget_and_resumes() -> None:
     engine = engine_of()
     precomputation = Precomputation(engine)
     steps = []
@@ -44,7 +44,7 @@ def test_it_stops_after_so_many_derivations_and_goes_on_where_it_was() -> None:
     assert engine.ran == len(PLAN)
 
 
-def test_what_is_ready_is_kept_until_it_is_taken_over() -> None:
+def test_precomputed_results_are_cached_until_released() -> None:
     engine = engine_of()
     precomputation = Precomputation(engine)
     precomputation.advance(plan.query("p"), PLAN, needs, engine.ran + 2)
@@ -56,7 +56,7 @@ def test_what_is_ready_is_kept_until_it_is_taken_over() -> None:
     assert len(engine) == 0
 
 
-def test_a_plan_that_changes_meanwhile_is_gone_through_anew_at_no_cost_for_what_is_there() -> None:
+def test_a_changed_plan_reuses_precomputed_results() -> None:
     engine = engine_of()
     precomputation = Precomputation(engine)
     precomputation.advance(plan.query("p"), PLAN, needs, engine.ran + 3)
@@ -64,6 +64,6 @@ def test_a_plan_that_changes_meanwhile_is_gone_through_anew_at_no_cost_for_what_
     assert engine.ran == 3
 
 
-def test_what_cannot_be_derived_is_left_to_who_takes_it_over() -> None:
+def test_a_failing_item_does_not_block_precomputation() -> None:
     engine = engine_of(("a", "c"))
     assert Precomputation(engine).advance(plan.query("p"), ("a", "b", "c"), needs, engine.ran + 9)

@@ -11,7 +11,7 @@ from xds.types import CLUSTER, FILTER, LISTENER, SEND_ORDER
 ONE, TWO = passthrough_cluster.query("inbound", 4, False), passthrough_cluster.query("inbound", 6, False)
 
 
-def test_a_plan_tells_what_came_and_went() -> None:
+def test_plan_returns_added_and_removed_items() -> None:
     layer = Layer()
     came, went = layer.plan([Item(CLUSTER, "a", ONE), Item(CLUSTER, "b", ONE)])
     assert (set(came), set(went)) == ({(CLUSTER, "a"), (CLUSTER, "b")}, set())
@@ -20,7 +20,7 @@ def test_a_plan_tells_what_came_and_went() -> None:
     assert went == {(CLUSTER, name): Item(CLUSTER, name, ONE) for name in "ab"}
 
 
-def test_of_two_items_with_one_name_the_first_counts() -> None:
+def test_the_first_of_two_items_with_the_same_name_wins() -> None:
     came, _ = Layer().plan([Item(CLUSTER, "a", ONE), Item(CLUSTER, "a", TWO)])
     assert came == {(CLUSTER, "a"): Item(CLUSTER, "a", ONE)}
 
@@ -49,7 +49,7 @@ def test_the_upper_layer_hides_the_lower_and_lets_it_show_again() -> None:
     assert stack["a"] == theirs
 
 
-def test_a_snapshot_is_live() -> None:
+def test_a_snapshot_reflects_later_layer_changes() -> None:
     layer = Layer()
     snapshot = snapshot_of([layer])
     layer.put((LISTENER, "l"), encode(LISTENER, "l", b""))

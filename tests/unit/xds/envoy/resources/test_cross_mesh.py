@@ -98,7 +98,7 @@ def test_a_member_reaches_the_gateway_of_another_mesh() -> None:
     assert address == {"address": "192.168.0.9", "portValue": 8080}
 
 
-def test_it_knows_the_authority_of_the_other_mesh() -> None:
+def test_client_gets_the_ca_of_the_gateway_mesh() -> None:
     secret = client(world())[SECRET]["mesh_ca:secret:default"]
     roots = base64.b64decode(secret["validationContext"]["trustedCa"]["inlineBytes"])
     assert roots == b"-----default-----\n"
@@ -119,13 +119,13 @@ def records(found: dict[str, Any]) -> dict[str, list[str]]:
     ("hostname", "expected"),
     [(HOST, HOST), ("", "internal.edge.default.mesh"), ("*", "internal.edge.default.mesh")],
 )
-def test_its_name_has_the_address_of_the_listener(hostname: str, expected: str) -> None:
+def test_gateway_hostname_resolves_to_its_outbound_listener(hostname: str, expected: str) -> None:
     found = client(world({**CROSSING, "hostname": hostname}), **DNS)
     (address,) = records(found)[expected]
     assert outbounds(found) == [f"outbound:{address}:8080"]
 
 
-def test_without_transparent_proxying_it_is_declared_by_tags() -> None:
+def test_a_gateway_is_reachable_by_a_tagged_outbound_without_transparent_proxying() -> None:
     outbound = {"port": 9000, "tags": {**TAGS, "kuma.io/mesh": "default"}}
     found = client(world(outbound=[outbound]))
     assert outbounds(found, 9000) == ["outbound:127.0.0.1:9000"]
@@ -139,18 +139,18 @@ def test_without_transparent_proxying_it_is_declared_by_tags() -> None:
         {"hostname": "*.mesh"},
     ],
 )
-def test_what_is_no_door_is_not_reached(change: dict[str, Any]) -> None:
+def test_a_listener_that_is_not_cross_mesh_gets_no_outbound(change: dict[str, Any]) -> None:
     assert not outbounds(client(world({**CROSSING, **change})))
 
 
 @pytest.mark.parametrize("without", [0, 1])
-def test_both_meshes_need_certificates(without: int) -> None:
+def test_both_meshes_need_mtls(without: int) -> None:
     found = world()
     del found[without]["mtls"]
     assert not outbounds(client(found))
 
 
-def test_a_mesh_does_not_reach_its_own_door() -> None:
+def test_a_proxy_gets_no_outbound_to_the_gateway_of_its_own_mesh() -> None:
     found = [*world(), dataplane("inside", 8080, networking=TRANSPARENT)]
     assert not outbounds(config(found, "inside", "default"))
 
@@ -166,7 +166,7 @@ def test_the_gateway_lets_in_members_of_any_mesh_only() -> None:
     assert roots == b"-----default-----\n-----other-----\n"
 
 
-def test_a_door_without_certificates_stays_shut() -> None:
+def test_a_cross_mesh_listener_is_omitted_without_mtls() -> None:
     found = world()
     del found[0]["mtls"]
     assert "edge:HTTP:8080" not in config(found, "edge-1", "default").get(LISTENER, {})

@@ -65,7 +65,7 @@ def test_a_protocol_decides_the_filters_and_the_cluster(
     assert list(options.get("explicitHttpConfig", {})) == ([version] if version else [])
 
 
-def test_kafka_is_bytes_to_an_envoy_that_cannot_read_it() -> None:
+def test_kafka_falls_back_to_tcp_proxy_without_the_kafka_filter() -> None:
     found = listener({"protocol": "kafka"}, features=["feature-no-kafka-filter"])
     assert filters(found) == ["tcp_proxy"]
     (kafka, _) = listener({"protocol": "kafka"})["filterChains"][0]["filters"]
@@ -73,7 +73,7 @@ def test_kafka_is_bytes_to_an_envoy_that_cannot_read_it() -> None:
 
 
 @pytest.mark.parametrize(("protocol", "expected"), [("tcp", []), ("kafka", ["kafka_broker"])])
-def test_permissions_come_before_what_reads_the_traffic(protocol: str, expected: list[str]) -> None:
+def test_rbac_precedes_the_protocol_filters(protocol: str, expected: list[str]) -> None:
     found = listener({"protocol": protocol}, settings={"mtls": MTLS})
     assert filters(found) == ["rbac", *expected, "tcp_proxy"]
 
@@ -87,7 +87,9 @@ def test_permissions_come_before_what_reads_the_traffic(protocol: str, expected:
         ({"serviceAddress": "10.0.0.6"}, ("192.168.0.1", 8080), ("10.0.0.6", 80)),
     ],
 )
-def test_addresses(inbound: Json, listens: tuple[str, int], application: tuple[str, int]) -> None:
+def test_listener_and_cluster_use_the_inbound_and_application_addresses(
+    inbound: Json, listens: tuple[str, int], application: tuple[str, int]
+) -> None:
     found = config(inbound)
     ip, port = listens
     at = found[LISTENER][f"inbound:{ip}:{port}"]
@@ -162,7 +164,7 @@ def test_unified_names(inbound: Json, section: str) -> None:
     assert routes["virtualHosts"][0]["routes"][0]["route"]["cluster"] == name
 
 
-def test_old_names_and_what_every_request_gets() -> None:
+def test_an_http_inbound_has_legacy_names_and_connection_manager_defaults() -> None:
     (manager,) = listener({"protocol": "http"})["filterChains"][0]["filters"]
     config = manager["typedConfig"]
     routes = config["routeConfig"]

@@ -90,7 +90,7 @@ HTTP = ("http", "http2", "grpc")
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("protocol", [*HTTP, "tcp", "kafka"])
-def test_listeners(kind: str, protocol: str) -> None:
+def test_each_destination_kind_and_protocol_gets_the_expected_listener(kind: str, protocol: str) -> None:
     if (kind, protocol) == ("MeshExternalService", "kafka"):
         return
     port, cluster, routes, tags = KINDS[kind]
@@ -152,7 +152,7 @@ def test_clusters_speak_http2_inside_the_mesh(kind: str, protocol: str) -> None:
         ),
     ],
 )
-def test_tls_names_who_is_asked_for_and_who_has_to_answer(kind: str, sni: str, answers: str) -> None:
+def test_upstream_tls_sets_the_sni_and_verifies_the_server_san(kind: str, sni: str, answers: str) -> None:
     _, name, *_ = KINDS[kind]
     tls = world("http")[CLUSTER][name]["transportSocket"]["typedConfig"]
     context = tls["commonTlsContext"]
@@ -291,7 +291,7 @@ def test_a_reference_to_nothing_is_left_out(outbound: Json) -> None:
 
 
 @pytest.mark.parametrize("redirected", [False, True])
-def test_two_ways_to_a_destination_are_two_listeners_in_the_unified_scheme_too(redirected: bool) -> None:
+def test_two_outbounds_to_one_destination_keep_two_listeners_with_unified_naming(redirected: bool) -> None:
     ref = {"kind": "MeshService", "name": "api", "port": 80}
     networking: Json = {"outbound": [{"port": port, "backendRef": ref} for port in (10001, 10002)]}
     found = world(

@@ -73,7 +73,7 @@ def test_an_ingress_passes_bytes_by_server_name_to_its_own_zone() -> None:
     assert set(found[ENDPOINT]) == {f"kri_msvc_default_{ZONE}__web_8080"}
 
 
-def test_a_listener_without_destinations_says_who_it_is() -> None:
+def test_an_ingress_without_destinations_responds_with_its_name_and_zone() -> None:
     (chain,) = config("ingress", INGRESS)[LISTENER]["self_zoneingress_dp_ingress"]["filterChains"]
     text = chain["filters"][0]["typedConfig"]["response"]["inlineString"]
     assert text == f'{{"proxy":"ingress","zone":"{ZONE}"}}'
@@ -82,7 +82,7 @@ def test_a_listener_without_destinations_says_who_it_is() -> None:
 # --- egress --------------------------------------------------------------------------------------
 
 
-def test_an_egress_lets_out_whom_permissions_allow() -> None:
+def test_egress_enforces_permissions_for_external_services() -> None:
     allowed = [{"spiffeID": {"type": "Prefix", "value": f"spiffe://{DOMAIN}/"}}]
     permission = policy("MeshTrafficPermission", "p", rules=[{"default": {"allow": allowed}}])
     found = config("egress", EGRESS, external(), permission, *IDENTITY)
@@ -165,12 +165,12 @@ def test_tls_checks_the_server_by_default() -> None:
     ("mode", "left"),
     [("SkipSAN", {"trustedCa"}), ("SkipCA", set()), ("SkipAll", set())],
 )
-def test_checks_can_be_left_out(mode: str, left: set[str]) -> None:
+def test_tls_verification_modes_skip_their_checks(mode: str, left: set[str]) -> None:
     context = outside(verification={"mode": mode})["commonTlsContext"]
     assert set(context.get("validationContext", {})) == left
 
 
-def test_who_is_not_checked_may_check_us() -> None:
+def test_client_certificate_is_sent_even_with_skip_all_verification() -> None:
     own = {"clientCert": {"inlineString": "CERT"}, "clientKey": {"inlineString": "KEY"}}
     context = outside(verification={"mode": "SkipAll", **own})["commonTlsContext"]
     (secret,) = context["tlsCertificateSdsSecretConfigs"]
@@ -182,7 +182,7 @@ def test_who_is_not_checked_may_check_us() -> None:
     }
 
 
-def test_names_versions_and_our_certificate() -> None:
+def test_external_tls_applies_sans_versions_and_the_client_certificate() -> None:
     verification = {
         "serverName": "other.test",
         "subjectAltNames": [{"type": "Prefix", "value": "spiffe://pay/"}],

@@ -105,7 +105,7 @@ def test_work_and_size_are_proportional(shape: str) -> None:
 @pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(st.lists(st.tuples(TAGS, st.sampled_from(ACTIONS)), min_size=1, max_size=7), st.booleans())
-def test_both_forms_allow_and_count_by_the_last_element(
+def test_both_rbac_encodings_follow_the_last_matching_entry(
     entries: list[tuple[dict[str, str], str]], is_nested: bool
 ) -> None:
     document = by_tags(*((subset(**tags) if tags else MESH, action) for tags, action in entries))
@@ -121,7 +121,7 @@ def test_both_forms_allow_and_count_by_the_last_element(
 
 
 @pytest.mark.envoy
-def test_envoy_accepts_them_all_together(tmp_path: Path) -> None:
+def test_envoy_accepts_thousands_of_per_caller_rules(tmp_path: Path) -> None:
     counts = {"values": 2000, "keys": 200, "faults": 200, "limits": 200, "logs": 200}
     Sidecar(*(each for shape, count in counts.items() for each in SHAPES[shape](count))).validate(tmp_path)
 

@@ -63,12 +63,12 @@ def demanded(cluster: str, *documents: Json, mtls: Json = MTLS, mode: str = "Exc
     return {name["matcher"]["exact"] for name in names}
 
 
-def test_a_service_of_all_zones_is_answered_for_by_all_its_services() -> None:
+def test_multi_zone_service_clients_accept_the_identities_of_all_members() -> None:
     found = demanded("default_all___mzsvc_80", everywhere(app="api"), service("a"), service("bb"))
     assert found == {"spiffe://default/a", "spiffe://default/bb"}
 
 
-def test_a_permissive_client_waits_for_the_last_of_them_to_have_certificates() -> None:
+def test_a_permissive_client_uses_mtls_only_once_all_members_have_certificates() -> None:
     def found(last: str, mtls: Json) -> set[str]:
         services = (service("a"), service("bb"))
         for each, status in zip(services, ("Ready", last), strict=True):
@@ -109,21 +109,21 @@ def test_a_permissive_client_waits_for_the_certificates_of_a_service_known_by_ta
         {"dataplaneRef": {"name": "api-1"}},
     ],
 )
-def test_a_service_without_identities_is_answered_for_by_its_proxies(selector: Json) -> None:
+def test_a_service_without_identities_uses_those_of_its_proxies(selector: Json) -> None:
     one = dataplane("api-1", service="api", tags={"version": "v1"}) | {"labels": {"team": "a"}}
     other = dataplane("other", tags={"version": "v2"}) | {"labels": {"team": "b"}}
     mine = service("mine", selector=selector, identities=[])
     assert demanded("default_mine__zone-1_msvc_80", mine, one, other) == {"spiffe://default/api"}
 
 
-def test_with_spiffe_identities_by_those() -> None:
+def test_accepted_server_identities_include_meshidentity_spiffe_ids() -> None:
     one = dataplane("api-1", service="api") | {"labels": {"kuma.io/workload": "api"}}
     mine = service("mine", selector={"dataplaneTags": {"kuma.io/service": "api"}}, identities=[])
     found = demanded("default_mine__zone-1_msvc_80", mine, one, IDENTITY)
     assert found == {"spiffe://default.zone-1.mesh.local/workload/api", "spiffe://default/api"}
 
 
-def test_without_a_service_tag_by_the_workload() -> None:
+def test_server_identity_is_the_workload_if_there_is_no_service_tag() -> None:
     """As kuma-dp 3.0 registers a Dataplane; its certificate has this name."""
     one = dataplane("api-1") | {"labels": {"kuma.io/workload": "shop"}}
     one["networking"]["inbound"] = [{"port": 8080, "name": "http"}]

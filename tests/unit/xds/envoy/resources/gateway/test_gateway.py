@@ -139,7 +139,7 @@ def tcp(directory: Path | None = None) -> list[dict[str, Any]]:
     return documents({"port": 99, "protocol": "TCP"}, passthrough, routes=[route("MeshTCPRoute", rules)])
 
 
-def test_tcp_and_tls_carry_bytes() -> None:
+def test_tcp_and_tls_listeners_use_tcp_proxy() -> None:
     found = config(tcp())[LISTENER]
     (chain,) = found["edge:TLS:444"]["filterChains"]
     assert chain["filterChainMatch"] == {"serverNames": ["b.test"], "transportProtocol": "tls"}
@@ -380,7 +380,7 @@ def test_policies_of_another_route_are_not_for_this_one() -> None:
     assert by_path == {"/o": "1s", "/lost": None, None: None}
 
 
-def test_a_port_of_bytes_opens_with_its_route() -> None:
+def test_a_tcp_listener_without_a_route_is_omitted() -> None:
     found = config(documents({"port": 99, "protocol": "TCP"}, routes=[]))
     assert "edge:TCP:99" not in found.get(LISTENER, {})
 
@@ -489,7 +489,7 @@ def test_https_insists_on_tls_and_tells_browsers_so(tmp_path: Path) -> None:
     assert header["header"]["key"] == "Strict-Transport-Security"
 
 
-def test_requests_on_a_connection_for_another_host_are_sent_back(tmp_path: Path) -> None:
+def test_misdirected_https_requests_get_421(tmp_path: Path) -> None:
     found = https(tmp_path)
     listeners = found[2]["conf"]["listeners"]
     listeners.append({**listeners[0], "hostname": "*.test"})

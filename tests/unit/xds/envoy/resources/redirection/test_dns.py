@@ -64,7 +64,7 @@ def test_envoy_resolves_names_for_a_runner_that_does_not() -> None:
     assert "system_dns" in config({}, features=["feature-unified-resource-naming"])[LISTENER]
 
 
-def test_otherwise_there_is_no_listener() -> None:
+def test_dns_listener_is_omitted_when_envoy_does_not_serve_dns() -> None:
     assert "kuma:dns" not in config(None)[LISTENER], "without transparent proxying"
     assert "kuma:dns" not in config({}, **{"dataplane.dns.port": ""})[LISTENER]
     assert "kuma:dns" not in config({}, features=["feature-embedded-dns"])[LISTENER]

@@ -79,7 +79,7 @@ def test_unified_names() -> None:
     assert names <= set(found[CLUSTER])
 
 
-def test_without_a_way_out_only_the_clusters_of_outbound_traffic_are_missing() -> None:
+def test_disabling_passthrough_removes_only_the_outbound_passthrough_clusters() -> None:
     closed = {"networking": {"outbound": {"passthrough": False}}}
     found = config(TRANSPARENT["transparentProxying"], closed)
     assert passthrough(found) == BOTH
@@ -104,7 +104,7 @@ def test_strict_ports_do_not_hold_where_plain_traffic_may_come_in() -> None:
     assert "filterChainMatch" not in chain
 
 
-def test_what_the_runner_tells_of_its_host_counts_without_a_word_in_the_dataplane() -> None:
+def test_node_metadata_alone_enables_transparent_proxying() -> None:
     found = config(None, transparentProxy=TOLD)
     assert passthrough(found) == {
         "inbound:passthrough:ipv4": ("0.0.0.0", 25006),
@@ -114,7 +114,7 @@ def test_what_the_runner_tells_of_its_host_counts_without_a_word_in_the_dataplan
     assert found[LISTENER]["inbound:192.168.0.1:8080"]["bindToPort"] is False
 
 
-def test_and_before_what_the_dataplane_says() -> None:
+def test_redirect_settings_in_node_metadata_override_the_dataplane() -> None:
     refs = {"reachableBackends": {"refs": []}}
     found = config(TRANSPARENT["transparentProxying"] | refs, transparentProxy=TOLD)
     assert {port for _, port in passthrough(found).values()} == {25001, 25006}
@@ -123,7 +123,7 @@ def test_and_before_what_the_dataplane_says() -> None:
     assert passthrough(config(TRANSPARENT["transparentProxying"], transparentProxy=off)) == {}
 
 
-def test_without_redirection_there_is_nothing_of_it() -> None:
+def test_no_passthrough_or_virtual_ip_listeners_exist_without_redirection() -> None:
     found = config(None)
     assert passthrough(found) == {}
     assert "outbound:241.0.0.1:80" not in found[LISTENER]
