@@ -134,7 +134,7 @@ def snapshot(found: Given, issued: Issued) -> Snapshots | None:
     return None if state is None else {type_url: dict(names) for type_url, names in state.items()}
 
 
-async def test_a_real_envoy_accepts_what_we_make_of_every_input(tmp_path: Path) -> None:
+async def test_a_real_envoy_accepts_the_configuration_for_every_conformance_input(tmp_path: Path) -> None:
     now = time.time()
     pair = new_ca("conformance", now, 86400.0, key_type="ecdsa")
     leaf = Ca(pair).issue(now, 3600.0, uris=["spiffe://default/any"])

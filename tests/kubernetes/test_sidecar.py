@@ -84,7 +84,7 @@ def abrupt_backend(namespace: str, version: str) -> list[Json]:
     return [*others, deployment]
 
 
-async def test_the_api_server_accepts_what_the_injector_adds_and_shows_what_it_says(zone: Kubernetes) -> None:
+async def test_api_server_accepts_injected_pods_and_relays_injector_messages(zone: Kubernetes) -> None:
     operation = {"op": "replace", "path": "/resources/limits/memory", "value": '"1Gi"'}
     metadata = {"name": "bigger", "namespace": chart.SYSTEM_NAMESPACE}
     patch = {"apiVersion": KUMA_API, "kind": "ContainerPatch", "metadata": metadata}

@@ -63,7 +63,7 @@ async def exists(api: Api, path: str) -> None:
     await eventually(found, path)
 
 
-async def test_a_remote_user_needs_a_token_and_is_offered_what_it_allows(
+async def test_a_remote_user_needs_a_token_and_sees_only_permitted_actions(
     make_api: ApiFactory, browser: Browser
 ) -> None:
     api = await make_api(

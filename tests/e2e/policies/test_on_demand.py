@@ -230,7 +230,7 @@ async def test_a_first_connection_outlasts_the_first_and_the_last_meshpassthroug
         await check_after_drain("outside")
 
 
-async def test_a_new_instance_has_what_its_workload_has_called(lazy: Lazy) -> None:
+async def test_a_new_instance_starts_with_the_learned_destinations_of_its_workload(lazy: Lazy) -> None:
     (name, called), (_, other) = await lazy.service(), await lazy.service()
     assert await lazy.fetch(called) == "backend"
 

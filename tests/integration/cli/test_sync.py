@@ -91,7 +91,7 @@ async def test_one_invalid_document_changes_nothing(api: Api, sync: Sync, folder
     assert f"declared twice: at {folder}/one.yaml:1 and {folder}/sub/more.yaml:1" in (await sync()).err
 
 
-async def test_what_existed_before_is_taken_over_only_on_request(api: Api, sync: Sync) -> None:
+async def test_existing_resources_are_taken_over_only_with_adopt(api: Api, sync: Sync) -> None:
     await put(api, timeout("one", 1))
     ran = await sync()
     assert (ran.status, await stored(api)) == (1, {"one": "1s"})

@@ -169,7 +169,9 @@ async def test_an_endless_bootstrap_is_refused(certificate: Certificate) -> None
             await fetch_bootstrap(options(certificate, address), "1.40.0", time.monotonic)
 
 
-async def test_the_request_carries_what_the_control_plane_needs(certificate: Certificate) -> None:
+async def test_bootstrap_request_has_the_proxy_identity_resource_and_features(
+    certificate: Certificate,
+) -> None:
     asked: asyncio.Future[dict[str, object]] = asyncio.get_running_loop().create_future()
 
     async def handler(request: web.Request) -> web.Response:
@@ -195,7 +197,7 @@ def test_a_proxy_without_a_file_sends_no_resource() -> None:
     assert "caCert" not in request
 
 
-def test_a_port_for_the_admin_listener_is_offered_unless_nobody_wants_one() -> None:
+def test_an_admin_port_is_offered_unless_it_is_set_to_zero() -> None:
     def offered(port: int | None) -> object:
         made = Options(cp_addresses=("https://a:1",), name="n", mesh="m", admin_port=port)
         with with_admin_port(made) as completed:

@@ -359,7 +359,7 @@ async def test_unauthenticated_peers_are_rejected_and_logged_without_harm_to_the
     assert all(node.running for node in cluster)
 
 
-async def test_a_replica_with_another_ones_certificate_is_not_let_in(cluster: Cluster) -> None:
+async def test_a_replica_with_the_certificate_of_another_exits(cluster: Cluster) -> None:
     """n3 comes back with n2's certificate in place of its own: its own check says so first."""
     cluster["n3"].kill()
     for end in ("pem", "key"):

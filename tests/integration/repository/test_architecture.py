@@ -156,7 +156,7 @@ def test_writes_and_copies_take_one_path(call: str, callers: set[str]) -> None:
     assert {str(path.relative_to(ROOT)) for path in paths if re.search(call, path.read_text())} == callers
 
 
-def test_the_planner_leaves_what_is_special_about_a_kind_to_hooks() -> None:
+def test_write_planner_has_no_kind_specific_branches() -> None:
     assert not re.search(r"\.kind (==|!=|in) |\.owns\(", (ROOT / "cp/write/planner.py").read_text())
 
 
@@ -316,7 +316,7 @@ def test_each_identity_is_computed_in_one_place() -> None:
 
 
 @pytest.mark.slow
-def test_fixtures_store_what_admission_gives() -> None:
+def test_fixtures_store_only_resources_that_passed_admission() -> None:
     """A fixture that made stored resources itself hid that production never wrote a zone into a Dataplane."""
     of_the_codec = {
         "documents/test_codec.py",

@@ -15,7 +15,7 @@ from tests.support.zones.stories import WITH_DEFAULT_MESH
 pytestmark = [pytest.mark.isolated, pytest.mark.process, pytest.mark.slow, needs_kuma("3")]
 
 
-async def test_kuma_3_0_accepts_what_it_gets(harness: MeshHarness) -> None:
+async def test_kuma_3_0_accepts_the_rewritten_default_policies(harness: MeshHarness) -> None:
     kuma = await harness.cluster("kuma", 1, WITH_DEFAULT_MESH, implementation="3")
     await kuma.until_has("Mesh", "default")
     policies = default_policies(default_mesh())

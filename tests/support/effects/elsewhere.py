@@ -48,7 +48,7 @@ _SHOWN: dict[str, dict[str, str]] = {
     },
     "MeshServiceProfile": {
         f"{_PROFILES}test_only_statuses_of_the_application_are_expected": "expectedStatuses[] expectedGrpcStatuses[]",
-        f"{_PROFILES}test_a_guard_accepts_only_what_is_declared": "errorPercentage latencyP95",
+        f"{_PROFILES}test_a_guard_tolerates_errors_and_latency_only_within_the_profile": "errorPercentage latencyP95",
     },
     "Dataplane": {
         f"{_ON_DEMAND}test_a_dataplane_overrides_its_mesh": "networking.transparentProxying.loading",

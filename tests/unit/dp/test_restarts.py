@@ -7,7 +7,7 @@ def test_the_pause_doubles_with_each_exit_in_the_window() -> None:
     assert pauses == [BACKOFF_FIRST_S * factor for factor in (1, 2, 4, 8)]
 
 
-def test_it_gives_up_after_too_many_exits() -> None:
+def test_restarts_stop_after_too_many_exits() -> None:
     policy = RestartPolicy()
     pauses = [policy.exited(0.0) for _ in range(RESTARTS_MAX + 1)]
     assert pauses[-1] is None

@@ -61,7 +61,7 @@ def test_kind_lookup_by_cli_argument(arg: str, name: str | None) -> None:
     assert (kind.name if kind else None) == name
 
 
-def test_who_may_write_what() -> None:
+def test_kinds_declare_where_and_by_whom_they_are_writable() -> None:
     assert KINDS["Mesh"].writable_on_global
     assert not KINDS["Mesh"].writable_on_zone
     assert KINDS["Dataplane"].writable_on_zone
@@ -84,7 +84,7 @@ def test_who_may_write_what() -> None:
     assert {name for name, kind in KINDS.items() if kind.admin_only} == {"Secret", "GlobalSecret"}
 
 
-def test_insights_exist_and_have_the_scope_of_what_they_tell_of() -> None:
+def test_each_insight_kind_has_the_scope_of_its_resource() -> None:
     for kind in KINDS.values():
         if kind.has_insight:
             assert KINDS[kind.has_insight].scope == kind.scope

@@ -83,5 +83,5 @@ def test_each_unsupported_combination_is_written_in_the_run() -> None:
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_a_broken_build_patches_what_exists(name: str) -> None:
+def test_patch_targets_of_each_broken_build_exist(name: str) -> None:
     apply(BROKEN[name].patches).close()

@@ -174,7 +174,7 @@ def test_a_broken_promise_is_named(
     assert type(caught.value) is promise
 
 
-def test_check_watch_raises_what_the_parts_raise() -> None:
+def test_check_watch_detects_missing_and_partial_commits() -> None:
     with pytest.raises(g.Reliable):
         check_watch([ONE, THREE], LOG)
     with pytest.raises(g.Atomic):

@@ -158,7 +158,7 @@ def test_a_rejected_resource_that_is_no_longer_wanted_is_refused_no_more() -> No
     assert not session.status.types[ENDPOINT].rejections
 
 
-def test_acknowledged_versions_do_not_count_what_is_under_way() -> None:
+def test_acknowledged_versions_exclude_in_flight_responses() -> None:
     playbook = (
         Playbook(delta()) >> Put(CDS, "A@1 B@1") >> Subscribe(CDS) << Response(CDS, "A@1 B@1") >> Ack(CDS)
     )

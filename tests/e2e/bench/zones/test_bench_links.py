@@ -11,7 +11,7 @@ MISSED = 10
 
 
 @pytest.mark.parametrize("resources", [300, 3_000])
-async def test_the_bytes_are_proportional_to_what_was_missed(resources: int) -> None:
+async def test_resync_bytes_are_proportional_to_the_missed_changes(resources: int) -> None:
     one, zone = BenchCluster("global"), BenchCluster("zone")
     await one.write([resource({"type": "Mesh", "name": "default"}, is_global=True)])
     await one.write(policy(number) for number in range(resources))

@@ -119,7 +119,7 @@ async def test_a_failed_fault_injection_is_reported_as_a_violation() -> None:
     assert summary("rig", [report]).endswith(" 1 violations")
 
 
-async def test_commands_are_bounded_and_say_what_failed() -> None:
+async def test_commands_time_out_and_report_their_errors() -> None:
     assert await run("echo", "said") == "said\n"
     with pytest.raises(CommandFailed, match=r"sleep 10: .* 0\.1 s"):
         async with asyncio.timeout(30):

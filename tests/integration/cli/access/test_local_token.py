@@ -295,7 +295,7 @@ def test_links_and_sessions_end(tmp_path: Path) -> None:
     assert local.redeem(local.new_code("of a user", 100, is_reusable=False), 0) == "of a user"
 
 
-def test_a_data_directory_that_cannot_be_written_locks_nobody_out(
+def test_local_token_falls_back_to_a_temporary_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))

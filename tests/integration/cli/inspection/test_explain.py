@@ -53,7 +53,7 @@ async def test_json_is_the_answer_of_the_api(api: Api, cli: Cli) -> None:
     assert orjson.loads(ran.out)["value"] == "5s"
 
 
-async def test_errors_say_what_is_wrong(api: Api, cli: Cli) -> None:
+async def test_an_unknown_envoy_resource_is_named_in_the_error(api: Api, cli: Cli) -> None:
     await with_web(api)
     ran = await cli("explain", "dataplane", "web", "nothing", api=api)
     assert (ran.status, ran.out) == (1, "")

@@ -159,7 +159,9 @@ async def test_legacy_kinds_and_faults_are_named_and_the_rest_is_copied(
     assert (await target.get("/meshes/m/meshtimeouts/bad")).status == 404
 
 
-async def test_what_zones_own_stays_with_the_zones(make_api: ApiFactory, serve: Serve, cli: Cli) -> None:
+async def test_zone_owned_resources_are_not_copied_to_global(
+    make_api: ApiFactory, serve: Serve, cli: Cli
+) -> None:
     above = await make_api(KUMA_MODE="global")
     theirs = timeout(4) | {"mesh": "m", "labels": {"kuma.io/origin": "zone", "kuma.io/zone": "east"}}
     ours = timeout(4) | {"mesh": "m", "name": "ours", "labels": {"kuma.io/origin": "global"}}

@@ -110,7 +110,7 @@ async def test_a_manifest_does_not_overwrite_the_policy_of_another_mesh(
     assert (ran.status, "MeshTimeout default/t and other/t" in ran.err) == (1, True), ran.err
 
 
-async def test_zones_are_not_told_to_return_while_secrets_cannot_be_compared(
+async def test_reverse_migration_fails_if_the_source_denies_access_to_secrets(
     make_api: ApiFactory, serve: Serve, cli: Cli
 ) -> None:
     target, address = await make_api(KUMA_MODE="global"), await kuma(serve, Secret=403)

@@ -108,7 +108,7 @@ async def test_plan_tells_scripts_by_its_exit_status(api: Api, cli: Cli, tmp_pat
 
 
 @pytest.mark.slow
-async def test_more_than_a_transaction_takes_goes_in_batches_when_asked(
+async def test_oversized_input_is_applied_only_with_the_in_batches_flag(
     api: Api, cli: Cli, tmp_path: Path
 ) -> None:
     count = TRANSACTION_DOCUMENTS_MAX + 1

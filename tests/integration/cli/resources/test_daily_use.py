@@ -285,7 +285,7 @@ async def test_the_resources_of_a_file_are_deleted_all_or_none(api: Api, cli: Cl
     assert (ran.out.count("deleted "), await names(cli, api, "all")) == (3, ["mesh/default"])
 
 
-async def test_names_of_all_meshes_delete_what_they_name(
+async def test_mesh_qualified_names_from_get_can_be_passed_to_delete(
     api: Api, cli: Cli, file: str, tmp_path: Path
 ) -> None:
     await api.mesh("shop")

@@ -82,7 +82,7 @@ async def test_an_unknown_resource_or_invalid_time_is_an_error(api: Api, cli: Cl
     assert "'yesterday' is neither a log index nor a time" in ran.err
 
 
-async def test_watch_prints_what_happened_since(api: Api, cli: Cli) -> None:
+async def test_watch_prints_events_since_the_given_index(api: Api, cli: Cli) -> None:
     since = str(api.worker.live.index)
     await api.mesh()
     ran = await cli("watch", "--since", since, "--count", "1", api=api)

@@ -86,7 +86,7 @@ async def test_a_negative_selector_alone_is_refused(changed: Api, cli: Cli) -> N
     assert "KIND: required" in ran.err
 
 
-async def test_a_mesh_comes_back_with_what_was_in_it(changed: Api, cli: Cli) -> None:
+async def test_rollback_restores_a_deleted_mesh_with_its_resources(changed: Api, cli: Cli) -> None:
     before = str(changed.worker.live.index)
     await changed.delete("/meshes/default/dataplanes/dp")
     assert (await changed.delete("/meshes/default")).status == 200

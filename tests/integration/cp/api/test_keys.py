@@ -102,7 +102,7 @@ async def test_existing_secret_references_leak_no_key_through_inspection(open_ap
             assert DATA not in explained.text
 
 
-async def test_a_key_inside_a_mesh_is_for_those_who_read_its_secrets(open_api: Api) -> None:
+async def test_an_inline_mesh_key_is_redacted_without_secret_access(open_api: Api) -> None:
     api = open_api
     await api.mesh()
     assert (await api.put("/meshes/default", with_inline_key())).status == 200

@@ -103,7 +103,7 @@ async def test_a_user_without_a_role_cannot_edit_roles_or_bindings(api: Api) -> 
     refused(await api.delete("/access-role-bindings/default", headers=jane), who)
 
 
-async def test_secrets_belong_to_those_who_may_write_them(api: Api) -> None:
+async def test_reading_secrets_requires_write_permission(api: Api) -> None:
     jane = await user(api, "jane")
     await apply(api, ONLY_ADMINS, {"type": "Secret", "mesh": "default", "name": "s", "data": "dGVzdAo="})
     see = 'access the resource of type "Secret"'

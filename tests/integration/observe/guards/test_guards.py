@@ -291,7 +291,9 @@ async def canary_after_a_change(api: Api) -> str:
     return str(canary.json["guard"]["id"])
 
 
-async def test_a_canary_from_before_a_restore_goes_back(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_canary_from_before_a_restore_is_rolled_back(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "CHECK_S", 0.1)
     guard_id = await canary_after_a_change(api)
     monkeypatch.setattr(controller, "first_index", lambda view: view.index)

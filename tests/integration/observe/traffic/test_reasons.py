@@ -220,7 +220,7 @@ async def test_the_egress_explains_calls_to_external_services(shop: Shop) -> Non
     assert away["seenBy"] == "zone-proxy" and (await shop.call("GET", "/traffic"))["silent"] == []
 
 
-async def test_errors_of_the_application_are_told_from_its_other_responses(shop: Shop) -> None:
+async def test_application_5xx_counts_as_an_error_but_4xx_does_not(shop: Shop) -> None:
     await shop.fails("api", shop.get("api", "/503"), "the application responded with status 503")
     edge = await shop.shows("api", shop.get("api", "/403"), lambda each: set(each["statuses"]) == {"4xx"})
     assert not edge["errorRate"]

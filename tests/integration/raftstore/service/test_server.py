@@ -206,7 +206,7 @@ async def test_a_feed_that_began_with_a_snapshot_gets_another_when_it_must(serve
     following.cancel()
 
 
-async def test_a_reader_that_does_not_read_holds_up_nobody(served: Served) -> None:
+async def test_a_stalled_feed_reader_does_not_block_writes(served: Served) -> None:
     lazy = served.client.feed(0)
     outcomes = await asyncio.gather(*(served.client.submit(put(f"w{n}", b"x" * 20_000)) for n in range(500)))
     assert isinstance(await anext(lazy), Commit | Bookmark)

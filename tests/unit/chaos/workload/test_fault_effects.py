@@ -8,7 +8,7 @@ from chaos.workload.fault_effects import Ineffective, noticed
 
 
 @pytest.mark.slow
-async def test_it_waits_until_the_condition_holds() -> None:
+async def test_noticed_polls_until_the_condition_holds() -> None:
     asked = iter([False, False, True])
     await noticed("the third time", lambda: next(asked))
     assert next(asked, None) is None

@@ -96,7 +96,9 @@ def creation(document: Json) -> tuple[Any, ...]:
         (Right.GENERATE_DATAPLANE_TOKEN, {ADMIN, MESH_OWNER, WEB_OWNER}),
     ],
 )
-async def test_who_may_use_a_route(live: LiveView, right: Right, expected: set[User]) -> None:
+async def test_each_route_right_admits_the_expected_users(
+    live: LiveView, right: Right, expected: set[User]
+) -> None:
     assert allowed_users(access_with(live, STRICT).authorize_path, right) == expected
 
 
@@ -129,7 +131,9 @@ CROSS_MESH = {"listeners": [{"port": 80, "protocol": "HTTP", "crossMesh": True}]
         (STRICT | {"environment": "kubernetes"}, dataplane("vm", service="pay_shop_svc_80"), {ADMIN}),
     ],
 )
-async def test_who_may_write(live: LiveView, settings: Json, document: Json, expected: set[User]) -> None:
+async def test_each_resource_is_writable_by_the_expected_users(
+    live: LiveView, settings: Json, document: Json, expected: set[User]
+) -> None:
     assert allowed_users(access_with(live, settings).authorize_resource, *creation(document)) == expected
 
 

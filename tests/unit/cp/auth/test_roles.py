@@ -237,7 +237,7 @@ def test_token_generation_is_limited_by_mesh_and_tags() -> None:
     assert not may({"kuma.io/service": ["web", "api"]})
 
 
-def test_secrets_are_seen_by_those_who_write_them() -> None:
+def test_reading_secrets_requires_write_permission() -> None:
     kind = KINDS["Secret"]
     key, other = ResourceKey("Secret", "default", "s"), ResourceKey("Secret", "default", "t")
     assert roles.may_read_secret(rules({"access": ["CREATE"]}), kind, key)
@@ -256,7 +256,7 @@ def test_view_access_is_limited_by_action_and_proxy_name() -> None:
     assert not roles.may_view(stats, "VIEW_CLUSTERS", dataplane, ResourceKey("Dataplane", "default", "web-1"))
 
 
-def test_who_may_write_everything_may_operate_the_cluster() -> None:
+def test_only_unrestricted_write_access_allows_cluster_operations() -> None:
     assert roles.may_everything(rules({"access": WRITES}))
     assert not roles.may_everything(rules({"access": WRITES, "mesh": "*"}))
     assert not roles.may_everything(rules({"access": ["CREATE", "UPDATE"]}))

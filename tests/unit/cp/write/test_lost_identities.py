@@ -107,7 +107,7 @@ def test_a_zone_allows_plain_text_only_for_its_own_proxies(zone: str, is_refused
     assert bool(list(plain_text_errors(before, after, found, on_global=True))) == is_refused
 
 
-def test_two_writes_at_once_do_not_each_rely_on_what_the_other_removes() -> None:
+def test_concurrent_removals_of_mtls_and_the_identity_conflict() -> None:
     stored = [mesh(**MTLS), API, identity()]
     for operation in (PutOp(mesh()), DeleteOp(resource(identity()).key)):
         preconditions = planned(stored, operation).preconditions

@@ -131,7 +131,7 @@ def test_gateways_and_egresses_are_not_drained(role: Json) -> None:
     assert listeners(named(before), "east") == listeners(before, "default") != []
 
 
-def test_a_former_document_is_admitted_as_what_is_stored() -> None:
+def test_a_document_with_the_old_zone_name_is_relabelled_on_admission() -> None:
     view = named(unnamed())
     sent = WEB | {"labels": WEB["labels"] | {ZONE: "default"}}
     admitted = admit_document(sent, control_plane_of(Config(), view), view)

@@ -54,7 +54,7 @@ def test_stale_cache_entries_are_pruned_after_the_first_control_plane_response(r
     assert set(resources[LISTENER]) == {"a"}
 
 
-def test_a_replay_adds_what_envoy_lacks(resources: Resources) -> None:
+def test_cache_replay_sends_only_resources_missing_from_envoy(resources: Resources) -> None:
     replay = Replay(resources)
 
     def respond(type_url: str, **fields: object) -> tuple[list[str], list[str]]:

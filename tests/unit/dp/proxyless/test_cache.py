@@ -55,7 +55,7 @@ def test_streams_share_one_subscription_and_each_gets_its_own_names() -> None:
     assert (received(cache, first), received(cache, second)) == ([], [[b"a1"]])
 
 
-def test_a_new_runner_does_not_remove_what_it_has_not_heard_of_yet() -> None:
+def test_a_new_runner_responds_only_once_all_subscribed_resources_are_known() -> None:
     client = connected(cache := Cache(), "a", "b")
     update(cache, a="1")
     assert received(cache, client) == []

@@ -151,7 +151,7 @@ def shown(zone: TestCluster) -> set[str]:
     return {each.display_name for each in zone.live.view.list("MeshTimeout")}
 
 
-async def test_a_mesh_that_was_created_again_gets_what_the_zone_has_in_it() -> None:
+async def test_zone_resources_are_synced_again_to_a_recreated_mesh() -> None:
     """Though the zone does not learn that it was deleted, because the log of Global does not reach back."""
     async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
         await one.write(MESH)

@@ -95,7 +95,7 @@ def has_other_form(kind: str, entry: Any) -> bool:
     return is_new or kind == "DataplaneInsight"
 
 
-def test_a_response_is_what_protobuf_makes_of_the_same_message() -> None:
+def test_a_hand_encoded_response_equals_the_protobuf_encoding() -> None:
     data = response("Mesh", "12", "east", [encode(mesh())], ["old.", "other."])
     message = DeltaResponse.FromString(data)
     assert (message.type_url, message.nonce, message.control_plane.identifier) == ("Mesh", "12", "east")

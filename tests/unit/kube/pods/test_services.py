@@ -47,7 +47,7 @@ def names(found: Json) -> dict[str, list[str]]:
     }
 
 
-def test_a_service_has_its_cluster_ip_and_what_its_pods_say() -> None:
+def test_a_mesh_service_is_built_from_the_cluster_ip_and_pod_ports() -> None:
     found = zone(pod(), service(metadata={"labels": {"tier": "front", "kuma.io/zone": "west"}}))
     stored = found.get("MeshService", "web.shop")
     assert stored["spec"] == {

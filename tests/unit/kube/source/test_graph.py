@@ -54,7 +54,7 @@ def test_sharing_memory_with_the_store_does_not_change_the_desired_resources() -
     assert graph.yielded(source, second.key) is sibling
 
 
-def test_a_change_of_one_index_entry_does_not_reach_those_who_asked_for_another() -> None:
+def test_an_index_change_affects_only_readers_of_the_changed_entries() -> None:
     members: Watch[str] = Watch(NAMESPACE, dict, indexes={"member": str.split})
     translator = Translator(
         watch=TEAMS,

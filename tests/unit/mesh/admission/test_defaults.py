@@ -41,7 +41,7 @@ def test_hostname_generators() -> None:
     assert all(validate(g) == [] for g in (*on_global, *on_zone))
 
 
-def test_generators_of_global_select_what_zones_get_from_it() -> None:
+def test_global_hostname_generators_select_services_with_global_origin() -> None:
     """A zone labels everything from Global with the origin `global`, services of other zones included."""
     for generator in hostname_generators("global"):
         selector = generator.spec.selector

@@ -64,7 +64,7 @@ def test_an_inbound_state_overridden_by_its_probe_gets_a_warning(
     assert [each.partition(": ")[0] for each in found] == paths
 
 
-def test_a_probe_that_nobody_runs_is_named() -> None:
+def test_a_service_probe_gets_a_warning_when_probing_is_off() -> None:
     sent = dataplane(PROBED)
     (told,) = states_without_effect(sent, sent, are_probed=False)
     assert told.startswith("networking.inbound[0].serviceProbe: has no effect")

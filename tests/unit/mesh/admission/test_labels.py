@@ -177,7 +177,9 @@ def test_a_workload_is_a_dns_label() -> None:
         ),
     ],
 )
-def test_a_proxy_is_labelled_by_what_it_is(networking: dict[str, Any], expected: dict[str, str]) -> None:
+def test_a_proxy_gets_labels_for_its_type_and_listeners(
+    networking: dict[str, Any], expected: dict[str, str]
+) -> None:
     proxy = {"type": "Dataplane", "name": "dp", "networking": networking}
     computed, _ = in_zone(resource(proxy))
     assert expected.items() <= computed.items()

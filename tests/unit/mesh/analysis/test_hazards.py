@@ -77,7 +77,7 @@ def route(method: str) -> Json:
         (NEW, policy("MeshTimeout", "own", rules=[{"default": {"idleTimeout": "8h"}}]), [], []),
     ],
 )
-def test_a_policy_is_judged_with_what_it_inherits(
+def test_hazards_are_evaluated_on_the_merged_policy(
     present: list[Json], written: Json, once: list[str], lasting: list[str]
 ) -> None:
     findings = Statuses(context_of(world(*present, written), "")).status(resource(written)).findings

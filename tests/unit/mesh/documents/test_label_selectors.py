@@ -24,7 +24,7 @@ LABELS = {"none": {}, "one": {"a": "1"}, "two": {"a": "2", "kuma.io/b": ""}}
         ("a=1,a=2", ""),
     ],
 )
-def test_what_a_selector_matches(text: str, selected: str) -> None:
+def test_selectors_match_the_expected_labels_and_round_trip(text: str, selected: str) -> None:
     selector = parse_selector(text)
     assert [name for name, labels in LABELS.items() if selector.matches(labels)] == selected.split()
     assert parse_selector(str(selector)) == selector and "!=" not in str(selector)

@@ -118,7 +118,7 @@ def test_canonical_spelling(text: str, shown: str) -> None:
 @pytest.mark.slow
 @settings(deadline=None)
 @given(st.integers(min_value=-(2**63) + 1, max_value=2**63 - 1))
-def test_what_is_printed_is_read_back(total: int) -> None:
+def test_formatted_durations_round_trip(total: int) -> None:
     assert parse_ns(format_ns(total)) == total
 
 

@@ -21,7 +21,7 @@ def networking(*inbounds: dict[str, Any]) -> Any:
     ).spec.networking
 
 
-def test_a_check_goes_where_the_traffic_goes() -> None:
+def test_a_check_targets_the_application_address_and_port() -> None:
     (check,) = service_checks(networking(PROBED, {"port": 81})).values()
     assert (check.name, check.address, check.port, check.interval_s) == (
         "localhost:8080",

@@ -7,7 +7,7 @@ from tests.support.isolation.permissions import permission
 from tests.support.xds.envoy.worlds import resource
 
 
-def test_the_substitute_of_a_permission_denies_what_it_denies_and_allows_nothing_new() -> None:
+def test_a_quarantined_permission_keeps_its_denials_and_allows_nothing_new() -> None:
     before = resource(permission("p", old="Allow", revoked="Allow"))
     reduced, closed = substitutes(resource(permission("p", old="Allow", new="Allow", thief="Deny")), [before])
     assert reduced.resource is not None

@@ -52,7 +52,7 @@ def test_only_statuses_of_the_application_are_expected() -> None:
     )
 
 
-def test_a_guard_accepts_only_what_is_declared() -> None:
+def test_a_guard_tolerates_errors_and_latency_only_within_the_profile() -> None:
     def calls(failures: int, latency_ms: int) -> Sample:
         buckets = [1000 * (bound == latency_ms) for bound in LATENCY_BOUNDS_MS]
         return Sample(1000, failures, buckets=buckets, duration_s=60)

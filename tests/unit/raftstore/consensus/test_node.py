@@ -153,7 +153,7 @@ def test_restart_resumes_term_log_and_applied_state() -> None:
 # --- membership --------------------------------------------------------------------------
 
 
-def test_a_change_is_in_effect_at_once_and_told_when_committed() -> None:
+def test_a_membership_change_applies_on_append_and_completes_on_commit() -> None:
     lone, results, told = leader(), list[ProposeResult](), list[list[str]]()
     lone.node.on_membership = lambda voters: told.append(list(voters))
     lone.node.add_member("D", results.append)

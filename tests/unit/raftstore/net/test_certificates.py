@@ -166,6 +166,6 @@ def test_a_renewed_certificate_is_taken_over_and_a_wrong_one_is_not(tmp_path: Pa
         ),
     ],
 )
-def test_other_certificates_identify_nobody(certificate: dict, why: str) -> None:
+def test_a_certificate_without_a_node_identity_is_rejected(certificate: dict, why: str) -> None:
     with pytest.raises(BadCertificate, match=why):
         peer_identity(certificate)

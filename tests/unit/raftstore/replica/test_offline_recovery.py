@@ -129,7 +129,7 @@ def test_rebuild_leaves_intact_data_untouched(data: Path) -> None:
     assert meta is not None and not meta.recovering
 
 
-def test_corrupt_data_is_kept_aside_and_the_replica_silenced(data: Path) -> None:
+def test_rebuild_moves_corrupt_data_aside_and_marks_the_replica_recovering(data: Path) -> None:
     name = segment(data).name
     flip(segment(data), segment(data).stat().st_size // 2)
     told = prepare_rebuild(data, **IDS)

@@ -172,7 +172,7 @@ def test_without_a_leader_for_longer_than_an_election_takes_writes_fail_at_once(
     sender.submit(txn(3), 60.0, GRACE_S + 0.3, results.of(3))
 
 
-def test_answers_for_a_former_process_of_the_same_name_are_not_believed() -> None:
+def test_responses_to_a_previous_process_are_ignored() -> None:
     old, new = forwarder(), Forwarder(GRACE_S, 0.0, random.Random(8))
     results = Results()
     for sender in (old, new):

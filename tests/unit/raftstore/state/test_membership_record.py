@@ -123,7 +123,7 @@ def test_a_leader_that_shall_go_hands_over_to_the_best_of_those_that_stay() -> N
     assert next_step(record(a=REMOVED), ABC, "b", {"c": 9}) == Step("remove", "a")
 
 
-def test_nobody_is_removed_whom_the_quorum_needs() -> None:
+def test_a_voter_needed_for_the_quorum_is_not_removed() -> None:
     """With c dead, a without b could commit nothing any more, not even that b comes back."""
     wanted = record(b=REMOVED)
     assert next_step(wanted, ABC, "a", {"b": 9}) is None

@@ -36,7 +36,7 @@ def parsed(listener: Encoded) -> object:
     return sent.name, msg_of_url(LISTENER).FromString(sent.resource.value)
 
 
-def test_sharing_changes_neither_the_whole_listener_nor_what_a_patch_starts_from() -> None:
+def test_a_listener_built_from_shared_parts_equals_the_unshared_one() -> None:
     shared = inbound()
     assert parsed(shared) == parsed(inbound(features=()))
     split = required(shared.split)

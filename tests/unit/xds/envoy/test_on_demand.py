@@ -385,7 +385,7 @@ def test_the_learned_destinations_of_a_deleted_mesh_are_deleted_at_once() -> Non
 
 
 @pytest.mark.slow
-def test_a_full_record_keeps_what_it_has_and_is_not_written_again() -> None:
+def test_a_full_learned_destinations_record_is_not_rewritten() -> None:
     plane = Plane(DESTINATIONS_MAX + 50)
     plane.report(DESTINATIONS_MAX + 49)
     for start in range(100):

@@ -72,7 +72,7 @@ def warnings_of(document: Json) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize("field", WARNED)
-def test_what_kuma_accepts_is_stored_with_a_warning(field: str) -> None:
+def test_invalid_patterns_that_kuma_accepts_are_stored_with_a_warning(field: str) -> None:
     assert any(warning.startswith(f"{field}: ") for warning in warnings_of(WARNED[field]))
 
 

@@ -101,7 +101,7 @@ def test_a_new_policy_for_all_costs_about_as_much_as_its_change(change: Callable
 
 
 @pytest.mark.slow
-def test_the_first_route_plans_no_proxy_and_encodes_what_its_change_does() -> None:
+def test_the_first_route_costs_no_more_than_a_route_change() -> None:
     mesh = Mesh()
     first, second = (mesh.put(documents.route(turn, PROXIES).document) for turn in (0, 1))
     assert not PLANS & first.keys()

@@ -47,7 +47,7 @@ def test_selectors() -> None:
         ({"health": {"ready": True}}, [1]),
     ],
 )
-def test_only_what_is_ready_gets_traffic(inbound: dict[str, Any], expected: list[int]) -> None:
+def test_only_ready_inbounds_are_endpoints(inbound: dict[str, Any], expected: list[int]) -> None:
     assert ports(Selector(tags=TAGS), proxy("a", 1, **inbound)) == expected
 
 

@@ -45,7 +45,7 @@ def test_new_clusters_cannot_be_used_until_they_are_acknowledged() -> None:
     assert unusable_clusters(found, NEW) == set()
 
 
-def test_nobody_waits_for_clusters_that_the_client_does_not_use() -> None:
+def test_routes_do_not_wait_for_clusters_without_a_cds_subscription() -> None:
     assert unusable_clusters(subscriptions(ROUTE), NEW) == set()
 
 

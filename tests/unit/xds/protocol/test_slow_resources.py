@@ -378,7 +378,7 @@ def test_cluster_removal_waits_while_a_listener_update_is_rejected() -> None:
 # --- a stream that ends between a refusal and the next response --------------------------------
 
 
-def test_the_next_stream_does_not_believe_what_a_client_says_after_a_refusal() -> None:
+def test_initial_versions_are_not_trusted_after_a_nack() -> None:
     """Envoy applied in@2 and new@1, but says that it has in@1, and does not mention the other."""
     first = (
         warm()
@@ -399,7 +399,7 @@ def test_the_next_stream_does_not_believe_what_a_client_says_after_a_refusal() -
     )
 
 
-def test_without_a_refusal_the_client_is_believed() -> None:
+def test_initial_versions_are_trusted_without_a_nack() -> None:
     playbook = warm() >> Put(LDS, "in@2") << Response(LDS, "in@2") >> Ack(LDS)
     assert playbook
     assert playbook.session.unconfirmed() == {}

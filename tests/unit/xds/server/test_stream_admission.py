@@ -63,7 +63,7 @@ async def test_a_cancelled_waiter_does_not_block_the_queue() -> None:
     assert await arrivals.all() == ["first", "last"]
 
 
-async def test_a_gate_without_a_rate_lets_everybody_in_at_once() -> None:
+async def test_rate_zero_admits_all_streams_immediately() -> None:
     arrivals = Arrivals(0.0)
     for number in range(100):
         await arrivals.come(str(number), resumed=bool(number % 2))
@@ -110,7 +110,7 @@ async def test_a_long_wait_for_admission_is_logged_once(caplog: pytest.LogCaptur
 
 
 @pytest.mark.parametrize(("stream_s", "largest"), [(0.0, BATCH_MAX), (BATCH_S / 3, 3), (BATCH_S, 1)])
-async def test_a_batch_has_what_the_worker_can_finish_soon(stream_s: float, largest: int) -> None:
+async def test_batch_size_adapts_to_the_cost_per_stream(stream_s: float, largest: int) -> None:
     idle_checks: list[None] = []
     batches: Counter[int] = Counter()
 

@@ -26,7 +26,7 @@ async def on_global(make_api: ApiFactory) -> Api:
     return await make_api(store, KUMA_MODE="global", **KEYS)
 
 
-async def test_the_plan_names_what_the_proxies_of_the_zone_need(
+async def test_join_plan_lists_the_meshes_and_keys_to_copy_to_global(
     make_api: ApiFactory, on_global: Api, cli: Cli
 ) -> None:
     zone = await make_api(**KEYS)

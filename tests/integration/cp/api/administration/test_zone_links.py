@@ -102,7 +102,7 @@ async def test_only_global_accepts_zones(api: Api) -> None:
     assert (await api.put("/zone-links/east/permissions", {"meshes": ["a"]})).status == 405
 
 
-async def test_monitoring_sees_what_needs_attention(on_global: Api) -> None:
+async def test_unhealthy_links_appear_in_metrics_and_doctor(on_global: Api) -> None:
     await write_link(on_global, held=HELD, lag_events=4)
     await write_link(
         on_global, zone="west", connected=False, since="2026-05-04T10:12:03Z", last_error="no route"

@@ -127,7 +127,7 @@ async def test_an_unrenderable_hostname_template_returns_500_with_the_cause(api:
     assert "team" in answer.json["detail"]
 
 
-async def test_counts_of_meshes_follow_what_is_there(api: Api) -> None:
+async def test_mesh_insights_track_the_current_resources(api: Api) -> None:
     await filled(api)
     assert (await api.get("/mesh-insights/default")).json["dataplanes"]["total"] == 2
     assert (await api.get("/mesh-insights?name=fau")).json["total"] == 1

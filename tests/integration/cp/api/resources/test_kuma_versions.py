@@ -25,7 +25,7 @@ async def test_a_new_mesh_gets_the_line_of_the_settings_and_only_users_change_it
     assert [each["field"] for each in refused.json["invalid_parameters"]] == ["compatibility"]
 
 
-async def test_what_kuma_2_14_ignores_is_named_and_kuma_3_0_refuses_it(api: Api) -> None:
+async def test_unknown_fields_warn_under_kuma_2_14_and_are_rejected_under_3_0(api: Api) -> None:
     spec = {
         "targetRef": {"kind": "Mesh"},
         "to": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s", "idleTimeuot": "1s"}}],

@@ -56,7 +56,7 @@ async def test_a_deregistration_is_recorded_by_any_replica(
     assert has_deregistered(api.worker.live.view.get(*INSIGHTS[client]))
 
 
-async def test_nobody_deregisters_for_another_proxy(
+async def test_a_proxy_cannot_deregister_another(
     make_api: ApiFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     api, options = await connected(make_api, tmp_path, "sidecar")

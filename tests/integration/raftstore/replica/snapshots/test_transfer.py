@@ -61,7 +61,7 @@ async def test_a_lagging_follower_installs_a_snapshot_and_resumes_replication(th
     assert len((await read(three.running[away], outcome.index))[0]) == 82
 
 
-async def test_a_broken_transfer_goes_on_where_it_was(
+async def test_an_interrupted_transfer_resumes_at_its_offset(
     three: Replicas, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
@@ -100,7 +100,7 @@ async def test_a_transfer_that_a_change_of_leader_interrupts_is_taken_over(three
     await eventually(lambda: replica.core.machine.state.digest() == other.core.machine.state.digest(), equal)
 
 
-async def test_a_receiver_that_restarts_goes_on_where_it_was(
+async def test_a_restarted_receiver_resumes_the_transfer(
     three: Replicas, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Also when the leader has made a newer snapshot meanwhile, and dropped log."""

@@ -117,7 +117,7 @@ def test_a_watch_that_misses_the_last_commits(cluster: Cluster) -> None:
     watcher.final()
 
 
-def test_a_refused_log_is_only_set_aside_if_a_bit_was_flipped(cluster: Cluster) -> None:
+def test_a_rejected_log_is_a_violation_unless_corruption_was_injected(cluster: Cluster) -> None:
     host = cluster.hosts["B"]
     cluster.stop("B", power=False)
     segment = next(name for name in host.disk.list() if name.endswith(".wal"))
@@ -149,7 +149,7 @@ def test_a_voter_that_is_added_again_gets_a_full_election_timeout() -> None:
 
 
 @pytest.mark.parametrize("known_by", ["a message", "a commit"])
-def test_a_lost_term_may_only_be_used_again_if_nobody_could_know_it(known_by: str) -> None:
+def test_a_lost_term_may_be_reused_only_if_never_announced_or_committed(known_by: str) -> None:
     observed = Observations()
     observed.entry_written(2, 1, 0, b"first")
     observed.term_lost(1)

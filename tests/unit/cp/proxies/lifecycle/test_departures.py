@@ -127,7 +127,7 @@ def test_an_old_insight_does_not_take_a_new_dataplane_with_it() -> None:
     assert rig.next()[0] == DELAYS.dataplane_age_s
 
 
-def test_an_insight_without_a_dataplane_goes_even_if_its_stream_seems_open() -> None:
+def test_an_orphaned_insight_is_deleted_even_if_its_stream_seems_open() -> None:
     at, attempt = Rig(insight()).next()
     assert at == ORPHAN_S
     assert deleted(attempt) == {"DataplaneInsight"}

@@ -37,7 +37,7 @@ def test_only_the_newest_subscriptions_are_kept() -> None:
     assert SUBSCRIPTIONS_KEPT == 2
 
 
-def test_a_stream_that_goes_on_is_open_again() -> None:
+def test_a_resumed_subscription_clears_its_disconnect_time() -> None:
     insight = record_disconnect(joined(DataplaneInsight(), "a"), "t2")
     assert insight.subscriptions[-1].disconnect_time == "t2"
     (again,) = joined(insight, "a").subscriptions

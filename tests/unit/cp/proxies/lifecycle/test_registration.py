@@ -248,7 +248,7 @@ def test_a_proxy_without_a_dataplane_is_refused_after_a_while() -> None:
     run(story())
 
 
-def test_the_insight_of_a_dataplane_goes_with_it() -> None:
+def test_insight_is_deleted_with_its_dataplane() -> None:
     async def story() -> None:
         async with World() as world:
             await world.put(document())

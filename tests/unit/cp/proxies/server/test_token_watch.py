@@ -205,7 +205,7 @@ def test_the_end_of_a_token_is_seen_after_the_machine_slept() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("expires", [float("nan"), float("inf"), 10**400, -(10**400), -1])
-def test_tokens_that_nobody_verified_may_claim_any_time(expires: float) -> None:
+def test_token_expiry_is_ignored_when_authentication_is_off(expires: float) -> None:
     async def work() -> None:
         world = World(RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE="none")
         wire = await world.connect(jwt.encode({"exp": expires}, PEM, algorithm="RS256"))

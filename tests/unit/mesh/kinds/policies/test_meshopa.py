@@ -65,5 +65,5 @@ def test_a_policy_that_is_quarantined_denies() -> None:
     assert "allow := false" in substitute.spec.default.append_policies[0].rego.inline_string
 
 
-def test_the_runner_announces_what_the_control_plane_looks_for() -> None:
+def test_runner_and_control_plane_use_the_same_opa_feature_name() -> None:
     assert OPA_FEATURE == AGENT_FEATURE

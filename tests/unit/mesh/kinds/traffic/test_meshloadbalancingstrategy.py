@@ -31,7 +31,7 @@ HASHED = ("header", "cookie", "connection", "queryParameter", "filterState")
 
 
 @pytest.mark.parametrize("name", HASHED)
-def test_a_hash_policy_needs_what_its_type_says(name: str) -> None:
+def test_a_hash_policy_requires_the_field_of_its_type(name: str) -> None:
     policy = f"{{type: {name[0].upper()}{name[1:]}}}"
     assert to_faults(KIND, f"{{hashPolicies: [{policy}]}}") == [
         (f"default.hashPolicies[0].{name}", "must be defined")

@@ -49,7 +49,7 @@ def _served(tags: str, *gateways: Resource) -> str:
     return meta.name if meta else ""
 
 
-def test_a_builtin_gateway_serves_what_selects_it_most_precisely() -> None:
+def test_a_builtin_gateway_uses_the_most_specific_meshgateway() -> None:
     gateways = parse(
         """
         {type: MeshGateway, name: b, selectors: [{match: {kuma.io/service: edge}}]}

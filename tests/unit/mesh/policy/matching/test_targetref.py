@@ -133,7 +133,7 @@ def test_a_delegated_gateway_has_no_inbound_but_tags() -> None:
     assert found.by_endpoint == {}
 
 
-def test_a_policy_for_a_route_goes_where_the_route_goes() -> None:
+def test_a_policy_targeting_a_route_selects_the_proxies_of_that_route() -> None:
     route = policy(
         "MeshHTTPRoute",
         "r-hash",

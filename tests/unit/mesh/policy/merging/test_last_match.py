@@ -49,7 +49,7 @@ def meets(conditions: Iterable[Clients], client: set[Tag]) -> bool:
 
 @settings(max_examples=150, deadline=None)
 @given(ELEMENTS, st.sampled_from([0, 1, 8]))
-def test_the_conditions_mean_what_the_most_specific_combination_says(
+def test_compiled_conditions_agree_with_the_last_matching_selector(
     elements: list[tuple[Subset, bool]], copies: int
 ) -> None:
     selectors, is_chosen = zip(*elements, strict=True)

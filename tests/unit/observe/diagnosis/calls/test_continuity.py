@@ -136,7 +136,7 @@ OUTAGES = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("calls", "severity", "code"), OUTAGES)
-def test_a_long_outage_that_nobody_asks_about_is_not_absorbed(
+def test_a_long_unqueried_outage_does_not_become_the_baseline(
     cluster: Cluster, calls: list[Calls], severity: str, code: str
 ) -> None:
     cluster.run(60, answered(60))

@@ -80,7 +80,7 @@ def test_known_entries_are_skipped_and_new_ones_added() -> None:
     assert lone.node.counts["known_entries"] == 1
 
 
-def test_commit_does_not_pass_what_the_append_proves() -> None:
+def test_commit_index_stops_at_the_last_entry_matched_by_the_append() -> None:
     lone = LoneNode()
     lone.append(entries=run(2, 6), commit=1)
     lone.append(term=2, after=(3, 1), commit=6)
@@ -151,7 +151,7 @@ def test_a_heartbeat_commits_nothing_of_a_log_it_says_nothing_about() -> None:
 # --- the leader --------------------------------------------------------------------------
 
 
-def test_a_leader_commits_what_a_majority_holds_itself_included() -> None:
+def test_a_leader_counts_itself_towards_the_majority_only_after_fsync() -> None:
     lone = LoneNode()
     lone.become_leader()
     lone.reply("B", 3)

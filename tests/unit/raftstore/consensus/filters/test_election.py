@@ -232,7 +232,7 @@ def test_a_leader_that_speaks_again_is_followed_as_before() -> None:
     assert not pre_vote(lone, "B", **asked(2, 9, 9))
 
 
-def test_another_follower_that_goes_changes_nothing() -> None:
+def test_losing_another_follower_does_not_affect_the_election_timer() -> None:
     lone = follower()
     deadline = lone.node.election_deadline
     lone.node.peer_down("B")

@@ -69,7 +69,7 @@ def test_reads_share_a_round_and_later_ones_take_the_next() -> None:
     assert reads == [2, 2, 2]
 
 
-def test_a_probe_that_may_be_lost_is_repeated_to_those_who_are_silent() -> None:
+def test_a_read_probe_is_resent_to_peers_that_have_not_replied() -> None:
     lone = LoneNode("ABCDE")
     lone.node.election_deadline = 0.0
     lone.node.tick()

@@ -92,7 +92,7 @@ def test_collectors_are_reached_through_a_socket() -> None:
     assert sidecar.config[CLUSTER][name]["type"] == "STRICT_DNS"
 
 
-def test_the_runner_is_told_what_to_publish() -> None:
+def test_runner_metrics_configuration_is_served_with_an_etag() -> None:
     found, body, (known, served) = document(measured(OTEL), "/meshmetric")
     metrics = found["observability"]["metrics"]
     assert metrics["backends"][0]["openTelemetry"]["refreshInterval"] == "30s"

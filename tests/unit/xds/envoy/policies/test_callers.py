@@ -218,7 +218,7 @@ def test_a_fault_for_one_server_name_is_not_injected_for_others() -> None:
     assert "555" not in str(leaving(ruled("MeshFaultInjection", (elsewhere, fault))))
 
 
-def test_requests_that_leave_are_limited_by_who_sends_them() -> None:
+def test_zone_egress_rate_limits_depend_on_the_caller() -> None:
     both = CALLER | TO_PAYPAL
     policies = ruled("MeshRateLimit", (both, limit(1)), (TO_PAYPAL, limit(3)), (None, limit(9)))
     manager = leaving(policies)["http_connection_manager"]

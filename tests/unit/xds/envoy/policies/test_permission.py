@@ -37,7 +37,7 @@ def exact(name: str) -> dict[str, Any]:
     return {"authenticated": {"principalName": {"exact": name}}}
 
 
-def test_nobody_gets_in_without_a_permission() -> None:
+def test_rbac_denies_all_without_a_permission() -> None:
     assert rbac(Sidecar())["rules"] == {}
 
 

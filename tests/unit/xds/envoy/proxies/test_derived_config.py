@@ -96,7 +96,7 @@ def test_there_is_no_snapshot_before_the_dataplane_is_known() -> None:
     assert web.stream.snapshot() is not None
 
 
-def test_an_endpoint_that_comes_or_goes_is_one_assignment() -> None:
+def test_an_endpoint_change_updates_only_its_load_assignment() -> None:
     world = World(mesh(), WEB, BACKEND_1)
     web = Follower(world.source, "web")
     world.put(BACKEND_2)
@@ -286,7 +286,7 @@ def test_a_closed_stream_gets_no_updates() -> None:
     assert other.changed() == {("ClusterLoadAssignment", "backend")}
 
 
-def test_a_dataplane_that_vanishes_leaves_its_proxy_what_it_has() -> None:
+def test_a_proxy_keeps_its_configuration_when_its_dataplane_is_deleted() -> None:
     world = World(mesh(), WEB, BACKEND_1)
     web = Follower(world.source, "web")
     before = web.json(LISTENER)

@@ -58,7 +58,7 @@ def test_transparent_proxy_metadata_is_parsed(told: Any, expected: Redirect | No
     assert client(transparentProxy=told).redirect == expected
 
 
-def test_readiness_is_told_at_a_port_or_a_socket() -> None:
+def test_readiness_address_is_a_port_or_a_unix_socket() -> None:
     assert client().readiness_address is None
     port = {"dataplane.readinessReporter.port": "9902"}
     assert client(**port).readiness_address == ("127.0.0.1", 9902)

@@ -131,7 +131,7 @@ def test_a_service_whose_ca_is_empty_is_left_out() -> None:
     assert f"default_paypal__{ZONE}_extsvc_443" not in config("web", service)[CLUSTER]
 
 
-def test_without_identities_the_sidecar_goes_out_itself() -> None:
+def test_without_identities_a_sidecar_dials_external_services_directly() -> None:
     found = config("web", external())
     cluster = found[CLUSTER][f"default_paypal__{ZONE}_extsvc_443"]
     assert cluster["type"] == "STRICT_DNS"

@@ -116,7 +116,7 @@ def test_rules_do_not_switch_a_denial_in_from_off() -> None:
         {"kind": "MeshServiceSubset", "name": "guest", "tags": {"version": "*"}},
     ],
 )
-def test_a_denial_names_what_certificates_contain(target: Json) -> None:
+def test_a_denied_service_is_matched_by_its_certificate_identity(target: Json) -> None:
     service = mesh_service("visitors", identities=[{"type": "ServiceTag", "value": "guest"}])
     sidecar = Sidecar(service | {"labels": {"trusted": "no"}}, by_tags((MESH, "Allow"), (target, "Deny")))
     assert [admits(sidecar, old(name, version="1")) for name in ("guest", "other")] == [False, True]

@@ -455,7 +455,7 @@ def test_a_service_without_a_port_may_be_a_resource_whose_proxies_have_no_such_t
     assert shares(config(documents({"port": 80, "protocol": "HTTP"}, routes=routes))) == {cluster: 1}
 
 
-def test_routes_that_serve_nobody_need_no_clusters() -> None:
+def test_routes_matching_no_listener_hostname_get_no_clusters() -> None:
     elsewhere = route("MeshHTTPRoute", HTTP_RULES, hostnames=["c.test"])
     listener = {"port": 80, "protocol": "HTTP", "hostname": "a.test"}
     assert CLUSTER not in config(documents(listener, routes=[elsewhere]))

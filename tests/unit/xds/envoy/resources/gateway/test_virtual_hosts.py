@@ -21,7 +21,7 @@ def test_routes_with_more_specific_host_names_are_first() -> None:
     }
 
 
-def test_a_listener_serves_what_it_has_in_common_with_its_routes() -> None:
+def test_virtual_hosts_are_the_intersection_of_listener_and_route_hostnames() -> None:
     routes = {"*.test": "wide", "x.a.test": "narrow", "b.test": "other"}
     assert hosts({"*.a.test": routes}) == {"*.a.test": ("wide",), "x.a.test": ("narrow", "wide")}
 
@@ -32,7 +32,7 @@ def test_a_less_specific_listener_leaves_requests_to_the_others() -> None:
     assert hosts({"*.test": wide, "*.a.test": narrow}) == expected
 
 
-def test_a_listener_that_nobody_else_would_serve_needs_no_virtual_host() -> None:
+def test_a_listener_without_routes_or_overlap_gets_no_virtual_host() -> None:
     assert hosts({"a.test": {"*": "a"}, "b.test": {}}) == {"a.test": ("a",)}
 
 
