@@ -25,7 +25,7 @@ from tests.support.howto.federation import (
 from tests.support.howto.pages import FENCED, Terminal
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.isolated(root=True), pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+pytestmark = [pytest.mark.isolated(root=True, timeout_s=1700), pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
 
 Hosts = dict[str, Terminal]
 
