@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import socket
 from typing import Any
 
@@ -18,6 +19,9 @@ from chaos.harness.machines import Machine
 from chaos.harness.proxies import STREAM_PATH, get, stream_forever
 
 CLIENT_TIMEOUT_S = 2
+MISSING_PATH = "/missing"
+_BURST = 9
+"""More consecutive errors than it takes to eject an instance."""
 _DELAYS_S = {"slow": 1, "hangs": 10}
 _METHOD = "/bench.Application/GetName"
 
@@ -32,6 +36,7 @@ class Application:
         self._port = port
         self._protocol = protocol
         self._fault = ""
+        self._bursts = itertools.cycle(["503"] * _BURST + ["200"] * 2 * _BURST)
 
     async def start(self) -> None:
         with self._machine.entered():
@@ -46,15 +51,20 @@ class Application:
         self._server.close()
 
     async def set_fault(self, fault: str) -> None:
-        """Switch to "dead", "slow", "hangs" or an HTTP status; or to "" for a healthy application."""
+        """Switch to "dead", "slow", "hangs", "bursts" of errors or an HTTP status; or to "" for no fault."""
         if self._fault == "dead":
             await self.start()
         if fault == "dead":
             self.close()
         self._fault = fault
 
+    def _status(self) -> str:
+        if self._fault == "bursts":
+            return next(self._bursts)
+        return self._fault if self._fault.isdecimal() else "200"
+
     async def _body(self) -> str:
-        body = "" if self._fault else self._machine.name
+        body = self._machine.name if self._fault in ("", "bursts") else ""
         await asyncio.sleep(_DELAYS_S.get(self._fault, 0))
         return body
 
@@ -63,7 +73,7 @@ class Application:
             request = await reader.readuntil(b"\r\n\r\n")
             if STREAM_PATH.encode() in request:
                 await stream_forever(writer)
-            status = self._fault if self._fault.isdecimal() else "200"
+            status = "404" if MISSING_PATH.encode() in request else self._status()
             body = await self._body()
             head = f"HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {len(body)}"
             writer.write(f"{head}\r\n\r\n{body}".encode())

@@ -63,7 +63,7 @@ class Case(NamedTuple):
     @property
     def placements(self) -> Sequence[Placement]:
         if self.is_whole_zone:
-            return MULTI_ZONE
+            return MULTI_ZONE if self.protocol == "http" else (Placement.FAILOVER,)
         return tuple(Placement) if self.protocol == "http" else (Placement.OWN, Placement.OTHER)
 
 
@@ -71,7 +71,8 @@ CASES = (
     *(Case("http", fault) for fault in ("", "dead", "503", "404", "hangs", "slow")),
     *(Case("grpc", fault) for fault in ("", "500", "hangs")),
     *(Case("tcp", fault) for fault in ("", "dead")),
-    *(Case("http", fault, is_whole_zone=True) for fault in ("dead", "503", "404")),
+    *(Case("http", fault, is_whole_zone=True) for fault in ("dead", "503", "404", "hangs", "slow")),
+    Case("grpc", "hangs", is_whole_zone=True),
 )
 Cell = tuple[Case, Placement]
 CELLS = tuple((case, placement) for case in CASES for placement in case.placements)
@@ -84,8 +85,9 @@ class TwoZones(contextlib.AsyncExitStack):
     east: Cluster
     west: Cluster
 
-    def __init__(self, harness: MeshHarness) -> None:
+    def __init__(self, harness: MeshHarness, cases: Sequence[Case] = CASES) -> None:
         super().__init__()
+        self._cases = cases
         self.harness = harness
         self.proxies: dict[str, Proxy] = {}
         self._applications: dict[tuple[Case, str], Application] = {}
@@ -98,7 +100,7 @@ class TwoZones(contextlib.AsyncExitStack):
             fields = {"routing": {"zoneEgress": True}, "meshServices": {"mode": "Exclusive"}}
         zones = await self.harness.two_zones(skipCreatingInitialPolicies=[], **fields)
         self.global_, self.east, self.west = zones
-        await self.global_.put(*map(_multi_zone_service, CASES))
+        await self.global_.put(*map(_multi_zone_service, self._cases))
         await self.east.put({**EVEN_OVER_ZONES, "labels": {ORIGIN: "zone"}})
         if has_egress:
             await self.harness.proxy(self.east, "egress-east")
@@ -109,7 +111,7 @@ class TwoZones(contextlib.AsyncExitStack):
             *(self._start_server(self.west, name) for name in WEST),
         )
         await asyncio.gather(self._start_caller(self.east), self._start_caller(self.west))
-        await self.until_all_serve(CELLS)
+        await self.until_all_serve([cell for cell in CELLS if cell[0] in self._cases])
 
     def outbound(self, cell: Cell) -> tuple[Proxy, int]:
         """Return the caller of a cell, and its port."""
@@ -117,9 +119,13 @@ class TwoZones(contextlib.AsyncExitStack):
 
     async def set_faults(self, *, active: bool) -> None:
         """Begin or end the faults of all cases."""
-        for case in CASES:
-            for name in WEST if case.is_whole_zone else WEST[:1]:
-                await self._applications[case, name].set_fault(case.fault if active else "")
+        for case in self._cases:
+            await self.set_fault(case, WEST if case.is_whole_zone else WEST[:1], case.fault if active else "")
+
+    async def set_fault(self, case: Case, instances: Sequence[str], fault: str) -> None:
+        """Give some instances of one service any fault of `Application.set_fault`."""
+        for name in instances:
+            await self._applications[case, name].set_fault(fault)
 
     async def send(self, cells: Sequence[Cell], duration_s: int) -> dict[Cell, Counter[str]]:
         """Send calls at random times, and count them by the serving instance; the harmed ones count under ""."""
@@ -173,7 +179,7 @@ class TwoZones(contextlib.AsyncExitStack):
     async def _start_server(self, zone: Cluster, name: str) -> None:
         server = await self._add_proxy(zone, name)
         inbounds = server.document["networking"]["inbound"] = []
-        for port, case in enumerate(CASES, _FIRST_APPLICATION_PORT):
+        for port, case in enumerate(self._cases, _FIRST_APPLICATION_PORT):
             application = self._applications[case, name] = Application(server, port, case.protocol)
             await application.start()
             self.callback(application.close)
@@ -190,7 +196,7 @@ class TwoZones(contextlib.AsyncExitStack):
         caller.document["networking"]["outbound"] = [
             {"port": port, "backendRef": _backend_ref(*cell)}
             for port, cell in enumerate(CELLS, FIRST_OUTBOUND_PORT)
-            if _caller_zone(cell) == zone.name
+            if cell[0] in self._cases and _caller_zone(cell) == zone.name
         ]
         await caller.start()
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 import pytest
 import yaml
 
+from chaos.harness.faulty_applications import MISSING_PATH
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.placement import (
     CELLS,
@@ -23,14 +24,19 @@ from chaos.harness.placement import (
     TwoZones,
     harmed_percent,
 )
-from chaos.harness.proxies import STREAM_PATH
+from chaos.harness.proxies import STREAM_PATH, get
 from chaos.waiting import eventually
+from mesh.resource import ORIGIN
 from tests.support.howto.pages import yaml_in
 
 pytestmark = [pytest.mark.isolated, pytest.mark.long]
 
 HEALTHY = [(case, placement) for case, placement in CELLS if not case.fault]
 REMOTE = [(case, placement) for case, placement in HEALTHY if placement is Placement.OTHER]
+LOCAL = [(case, placement) for case, placement in HEALTHY if placement is Placement.OWN]
+FAILED_OVER = [
+    (case, placement) for case, placement in CELLS if case.is_whole_zone and placement is Placement.FAILOVER
+]
 PING_S = 12
 """The time within which a caller gives up a connection to a dead host."""
 
@@ -46,7 +52,9 @@ def assert_bounds(results: Mapping[Cell, Counter[str]]) -> None:
     for cell, served in results.items():
         case, placement = cell
         if case.is_whole_zone:
-            assert served[EAST] > served.total() / 2, cell
+            # A zone's instances are avoided one by one if the calls are spread, and otherwise all at once.
+            share = 0.5 if placement is Placement.SPREAD else 0.8
+            assert served[EAST] > share * served.total(), cell
             continue
         assert harmed_percent(served) <= 2 * harmed_percent(results[case, Placement.OWN]) + 2, cell
         healthy = placement.instances[1:] if case.fault else placement.instances
@@ -91,17 +99,58 @@ async def test_bad_instances_and_ingresses_are_avoided_in_any_zone(harness: Mesh
             await zones.west.call("PUT", drain, {"drained": False})
         await zones.until_all_serve(CELLS)
 
+        async def have_returned() -> bool:
+            return not any(served[EAST] for served in (await zones.send(FAILED_OVER, 3)).values())
+
+        await eventually(have_returned, "all calls have returned to their own zone", 60)
+
         await ingress.kill()
         after_kill = await send(zones, REMOTE, 5, "killed ingress")
         await ingress.start()
         await zones.send(REMOTE, 5)
         await ingress.die()
-        await send(zones, REMOTE, PING_S, "ingress loses power")
+        during_loss = await send(zones, REMOTE, PING_S, "ingress loses power")
         after_loss = await send(zones, REMOTE, PING_S, "ingress without power")
 
         await asyncio.gather(*map(assert_flows, streams))
         assert not any(served[""] for served in (*after_kill.values(), *after_loss.values()))
         assert_bounds(results)
+
+        await zones.proxies[WEST[0]].die()
+        local_loss = await send(zones, LOCAL, PING_S, "local instance loses power")
+        remote_percent = harmed_percent(sum(during_loss.values(), Counter()))
+        assert remote_percent <= 2 * harmed_percent(sum(local_loss.values(), Counter())) + 2
+
+
+async def test_neither_bad_requests_nor_a_denying_zone_do_harm(harness: MeshHarness) -> None:
+    case = Case("http")
+    cells = [(case, placement) for placement in Placement]
+    async with TwoZones(harness, [case]) as zones:
+        await zones.start(has_egress=False)
+
+        async def send_bad_requests(cell: Cell) -> None:
+            for _ in range(200):
+                assert (await get(*zones.outbound(cell), MISSING_PATH))[0] == 404
+                await asyncio.sleep(0.02)
+
+        await zones.send(cells, 5)
+        good_requests = asyncio.create_task(send(zones, cells, 20, "bad requests"))
+        await asyncio.gather(*map(send_bad_requests, cells))
+        assert_bounds(await good_requests)
+        for name in ("caller-east", "caller-west"):
+            ejections = await zones.proxies[name].admin("/stats?filter=ejections_enforced_total")
+            assert {line.split()[-1] for line in ejections.splitlines()} == {"0"}, ejections
+
+        await zones.east.put({**harness.permission("denial", {"caller": "Deny"}), "labels": {ORIGIN: "zone"}})
+
+        async def is_denied() -> bool:
+            return (await get(*zones.outbound((case, Placement.SPREAD))))[0] == 403
+
+        await eventually(is_denied, "east denies the callers")
+        # Each burst ejects the instance, although it serves two of three requests.
+        await zones.set_fault(case, WEST, "bursts")
+        (served,) = (await send(zones, [(case, Placement.FAILOVER)] * 2, 40, "denied")).values()
+        assert harmed_percent(served) < 40
 
 
 async def test_spread_calls_survive_a_zone_that_loses_power(harness: MeshHarness) -> None:

@@ -33,6 +33,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
         keeps_address, keeps_http_version: Whether calls keep the address and HTTP version that the application chose
             (ADR 246).
         slot_counts, selects_zones, spreads_over_zones: See xds/envoy/resources/remote_instances.py.
+        has_zone_subsets: See xds/envoy/resources/zone_failover.py.
     """
 
     name: str
@@ -57,6 +58,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     slot_counts: tuple[tuple[str, int], ...] = ()
     selects_zones: bool = False
     spreads_over_zones: bool = False
+    has_zone_subsets: bool = False
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
@@ -71,6 +73,7 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
         proxy: The client's proxy-wide policy configs.
         client_tags: The client's tags, which are sent with requests for servers that inject faults by tags.
         kafka: Whether Kafka messages are counted, which requires an Envoy that supports it.
+        has_zone_subsets: Whether it has a single cluster, in which a request can select local or remote endpoints.
     """
 
     name: str
@@ -93,6 +96,7 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     kafka: bool = False
     counting: Counting = Counting.NONE
     lean_stats: bool = False
+    has_zone_subsets: bool = False
 
     @property
     def http(self) -> bool:

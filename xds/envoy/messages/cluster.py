@@ -141,6 +141,16 @@ def set_sni_by_zone(draft: Draft, names: Pairs) -> None:
         draft["transport_socket_matches"].append(match)
 
 
+def set_subsets(draft: Draft, tag: str) -> None:
+    """Let a request or connection select the endpoints with one value of a tag. If there are none, it gets any."""
+    draft["lb_subset_config"] = {"fallback_policy": "ANY_ENDPOINT", "subset_selectors": [{"keys": [tag]}]}
+    balancing = draft.setdefault("common_lb_config", {})
+    # By default, Envoy delays a change of tags for a second, during which callers already use them.
+    balancing["update_merge_window"] = seconds(0)
+    if "locality_weighted_lb_config" in balancing:
+        draft["lb_subset_config"]["locality_weight_aware"] = True
+
+
 def allow_unmeshed(draft: Draft) -> None:
     """Make an mTLS cluster use plain text for the endpoints that have no proxy."""
     match = {"name": "unmeshed", "match": Fields(UNMESHED), "transport_socket": plain_socket()}

@@ -7,6 +7,7 @@ from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.resources.external_service import external_endpoints
+from xds.envoy.resources.zone_failover import with_subset_tags
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.kubernetes_services import outside_endpoints, unmeshed_endpoints
@@ -31,6 +32,8 @@ def assignment(
         endpoints = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone, place.slots)
     for service in place.unmeshed:
         endpoints += in_subsets(unmeshed_endpoints(ctx, service), version_split(ctx, mesh, service.name))
+    if place.has_zone_subsets:
+        endpoints = tuple(with_subset_tags(endpoints, place.zone))
     return locality_assignment(cluster, _in_networks(endpoints, place.networks), place)
 
 

@@ -29,7 +29,7 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.policies import hooks
 from xds.envoy.policies.circuitbreaker import detects_outliers
 from xds.envoy.policies.healthcheck import sends_requests
-from xds.envoy.resources import assignments, remote_instances
+from xds.envoy.resources import assignments, remote_instances, zone_failover
 from xds.envoy.resources.external_service import (
     client_secret,
     client_secret_name,
@@ -212,6 +212,13 @@ class Backends:
         for items in self._items.values():
             yield from items
 
+    def has_zone_subsets(self) -> bool:
+        """Return whether there is only one cluster, and it has a local and a remote subset (ADR 274)."""
+        match [item.query.args for item in self.items() if item.type_url == CLUSTER]:
+            case [(Backend(has_zone_subsets=True),)]:
+                return True
+        return False
+
     def add_port(self, facts: Destination, port: DestinationPort, *, keeps_address: bool = False) -> str:
         """Add the cluster for a destination port, and return its name.
 
@@ -321,6 +328,8 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         backend, place = remote_instances.with_slots(ctx, backend, place, facts, port_number)
     may_eject = not external and remote_instances.may_eject(backend)
     backend, place = _with_fallbacks(profile, backend, place, may_eject=may_eject)
+    if kind == "MeshMultiZoneService":
+        backend, place = zone_failover.with_failover(backend, place)
     backend, place = with_split(backend, place, local_split(ctx, kind, profile.mesh, name, profile.zone))
     services = kubernetes_ports(ctx, facts, port_number)
     backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)

@@ -245,6 +245,7 @@ def unplaced_outbound(
         kafka=profile.kafka and port.protocol == "kafka",
         counting=profile.counting,
         lean_stats=profile.lean_stats,
+        has_zone_subsets=backends.has_zone_subsets(),
     )
     return outbound, tuple(backends.items())
 

@@ -16,7 +16,7 @@ from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats, transpar
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
-from xds.envoy.resources import remote_instances, split_clusters
+from xds.envoy.resources import remote_instances, split_clusters, zone_failover
 from xds.model.inputs.client import Counting
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, is_http
 from xds.model.outbound import Backend, Outbound
@@ -54,6 +54,8 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
     remote_instances.complete_cluster(draft, backend)
+    if backend.has_zone_subsets:
+        cluster.set_subsets(draft, zone_failover.SUBSET_TAG)
     if backend.tls is not None and backend.has_unmeshed:
         cluster.allow_unmeshed(draft)
     plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
@@ -104,6 +106,9 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     if outbound.counting is not Counting.NONE and outbound.protocol != "grpc":
         for manager in hcm.managers(draft):
             transparency.pool_upgrades_apart(manager)
+    if outbound.has_zone_subsets:
+        for manager in hcm.managers(draft):
+            zone_failover.add_filter(manager)
     addressed = outbound.route_config if outbound.resource else outbound.service
     traffic_stats.count_traffic(draft, outbound.counting, traffic_stats.OUTBOUND, addressed)
     if outbound.lean_stats and not outbound.kafka:  # statistics are the Kafka filter's purpose

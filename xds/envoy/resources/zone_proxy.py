@@ -125,12 +125,7 @@ def passed_cluster(ctx: Context, name: str, checked: bool, caps_rto: bool, subse
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
     if subset_tag:
         # A caller's knowledge may be outdated, for example while Global is down.
-        draft["lb_subset_config"] = {
-            "fallback_policy": "ANY_ENDPOINT",
-            "subset_selectors": [{"keys": [subset_tag]}],
-        }
-        # By default, Envoy delays a change of tags for a second, during which callers already use them.
-        draft["common_lb_config"] = {"update_merge_window": seconds(0)}
+        cluster.set_subsets(draft, subset_tag)
     transparency.complete_cluster(draft, caps_rto=caps_rto)
     plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
     return cluster.with_checks(plain) if checked else plain

@@ -60,6 +60,7 @@ class ClientLocality:
         keeps_removed: Whether it keeps using a removed endpoint while that passes its health checks.
         unmeshed: The Service ports at which it also calls pods without a sidecar.
         networks: Its container networks, outside of which it reaches no endpoint; () for any other client.
+        has_zone_subsets: Whether it needs its endpoints tagged as local or remote (ADR 274).
     """
 
     zone: str = ""
@@ -73,6 +74,7 @@ class ClientLocality:
     unmeshed: tuple[ServicePort, ...] = ()
     networks: tuple[str, ...] = ()
     slots: SlotUse = SlotUse.NONE
+    has_zone_subsets: bool = False
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:

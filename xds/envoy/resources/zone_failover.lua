@@ -1,0 +1,143 @@
+-- A circuit breaker for the caller's own zone (ADR 274). Each worker thread has its own state.
+-- zone_failover.py defines LB_METADATA, SUBSET_TAG and OUTCOME_HEADER.
+
+-- A subset is bad only if this many consecutive requests are, so one bad instance does not count.
+local WINDOW = 6
+local SLOW_FACTOR = 2
+local SLOW_MARGIN_MS = 200
+-- A short pause or a burst of bad requests moves no traffic.
+local GRACE_MS = 1000
+local HANG_MS = 5000
+local TRIAL_INTERVAL_MS = 10000
+local URGENT_TRIAL_INTERVAL_MS = 1000
+local REMOTE_EXPIRY_MS = 60000
+local FAILED = math.huge
+-- The statuses that Envoy's outlier detection also counts as errors.
+local GRPC_ERRORS = { ["2"] = true, ["4"] = true, ["12"] = true, ["13"] = true, ["14"] = true, ["15"] = true }
+local GRPC_PERMISSION_DENIED = "7"
+
+local function new_subset(name)
+  return { name = name, latencies = {}, unanswered = 0, skipped = WINDOW, tried_at = 0, used_at = 0 }
+end
+
+local home = new_subset("local")
+local remote = new_subset("remote")
+local baseline_ms = nil
+local bad_since = nil
+
+-- The clock may be set back.
+local function elapsed_ms(since, now)
+  return math.abs(now - since)
+end
+
+local function stall_ms(subset, now)
+  return subset.unanswered >= WINDOW and elapsed_ms(subset.stalled_at, now) or 0
+end
+
+-- Return the best recent latency, or the time for which responses have been missing; nil before the first response.
+local function latency_ms(subset, now)
+  if #subset.latencies == 0 then
+    return nil
+  end
+  return math.max(math.min(unpack(subset.latencies)), stall_ms(subset, now))
+end
+
+local function is_slower(latency, other)
+  return latency > SLOW_FACTOR * other + SLOW_MARGIN_MS
+end
+
+local function begin_trial(subset, interval_ms, now)
+  subset.skipped = subset.skipped + 1
+  -- At a low rate, the interval alone would make each request a trial.
+  if subset.skipped <= WINDOW or elapsed_ms(subset.tried_at, now) < interval_ms then
+    return false
+  end
+  subset.skipped = 0
+  subset.tried_at = now
+  return true
+end
+
+local function is_home_bad(home_ms, now)
+  -- A service that has always been slow is healthy.
+  if not is_slower(home_ms, baseline_ms or GRACE_MS) then
+    bad_since = nil
+    return false
+  end
+  bad_since = bad_since or now
+  return elapsed_ms(bad_since, now) >= GRACE_MS
+end
+
+-- Return the subset for a request; nil to leave the choice to Envoy's priorities.
+local function choose_subset(now)
+  local home_ms = latency_ms(home, now) or stall_ms(home, now)
+  local remote_ms = latency_ms(remote, now)
+  -- Ejections must not move requests to zones that serve none of them.
+  local default = remote_ms == FAILED and home or nil
+  if not is_home_bad(home_ms, now) then
+    return default
+  end
+  if remote_ms and is_slower(home_ms, remote_ms) then
+    return begin_trial(home, TRIAL_INTERVAL_MS, now) and home or remote
+  end
+  if is_slower(home_ms - HANG_MS, baseline_ms or 0) then
+    return begin_trial(remote, URGENT_TRIAL_INTERVAL_MS, now) and remote or default
+  end
+  -- A slow response is better than a trial that will probably fail.
+  if remote_ms ~= FAILED and begin_trial(remote, TRIAL_INTERVAL_MS, now) then
+    return remote
+  end
+  return default
+end
+
+local function has_failed(headers, subset)
+  local status = tonumber(headers:get(":status"))
+  local grpc_status = headers:get("grpc-status")
+  -- A denial at home must stand, so it is no reason to fail over.
+  local is_denied = subset == remote and (status == 403 or grpc_status == GRPC_PERMISSION_DENIED)
+  return status >= 500 or GRPC_ERRORS[grpc_status] or is_denied
+end
+
+local function record(subset, latency, now)
+  -- The latencies from before a stall would make a late response look like a recovery.
+  if stall_ms(subset, now) > SLOW_MARGIN_MS then
+    subset.latencies = {}
+  end
+  table.insert(subset.latencies, 1, latency)
+  subset.latencies[WINDOW + 1] = nil
+  subset.used_at = now
+  if subset == home and latency < (baseline_ms or FAILED) then
+    baseline_ms = latency
+  end
+end
+
+function envoy_on_request(request)
+  local now = request:timestamp()
+  if #remote.latencies > 0 and elapsed_ms(remote.used_at, now) > REMOTE_EXPIRY_MS then
+    remote = new_subset(remote.name)
+  end
+  local subset = choose_subset(now)
+  if subset then
+    request:streamInfo():dynamicMetadata():set(LB_METADATA, SUBSET_TAG, subset.name)
+  end
+  -- No script runs when a client gives up, so a request counts as unanswered from its start.
+  local intended = subset or home
+  intended.unanswered = intended.unanswered + 1
+  if intended.unanswered == WINDOW then
+    intended.stalled_at = now
+  end
+end
+
+function envoy_on_response(response)
+  local headers = response:headers()
+  local name, duration, mark = (headers:get(OUTCOME_HEADER) or ""):match("^(%a+),([^,]*),(.*)$")
+  headers:remove(OUTCOME_HEADER)
+  -- There is no name if the proxy has responded without choosing an endpoint.
+  if name then
+    local subset = name == remote.name and remote or home
+    local is_error = mark == "true" or has_failed(headers, subset)
+    record(subset, not is_error and tonumber(duration) or FAILED, response:timestamp())
+  end
+  local selector = response:streamInfo():dynamicMetadata():get(LB_METADATA) or {}
+  local intended = selector[SUBSET_TAG] == remote.name and remote or home
+  intended.unanswered = 0
+end

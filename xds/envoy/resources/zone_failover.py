@@ -1,0 +1,70 @@
+"""Moves the requests for a MeshMultiZoneService to other zones while those serve them better (ADR 274).
+
+Outlier detection notices neither a slow response nor a request that its client cancels, and it fails over even to a
+zone that denies the caller. So a filter, zone_failover.lua, compares the local endpoints with the remote ones, and
+selects one of these two subsets when Envoy's priorities would choose badly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from importlib import resources
+
+import msgspec
+
+from mesh.naming import FAILING_HEADER
+from mesh.work import spend
+from xds.encode import LB_METADATA, tagged_frame
+from xds.envoy.draft import Draft, named_extension
+from xds.envoy.messages import hcm
+from xds.envoy.policies.callers import LUA
+from xds.model.inputs.endpoints import Endpoint
+from xds.model.inputs.facts import is_http
+from xds.model.inputs.localities import ClientLocality, spreads_over_zones
+from xds.model.outbound import Backend
+
+FILTER = "raftmesh.zone_failover"
+SUBSET_TAG = "raftmesh.io/locality"
+OUTCOME_HEADER = "x-raftmesh-outcome"
+"""Passes a response's subset, latency and failure mark from the router to the filter, which removes it."""
+
+_WORK_PER_ENDPOINT = 10
+_OUTCOME = f"%UPSTREAM_METADATA({LB_METADATA}:{SUBSET_TAG})%,%RESPONSE_DURATION%,%RESP({FAILING_HEADER})%"
+_SCRIPT = f"""\
+local LB_METADATA = "{LB_METADATA}"
+local SUBSET_TAG = "{SUBSET_TAG}"
+local OUTCOME_HEADER = "{OUTCOME_HEADER}"
+{resources.files(__package__).joinpath("zone_failover.lua").read_text()}"""
+
+
+def with_failover(backend: Backend, place: ClientLocality) -> tuple[Backend, ClientLocality]:
+    """Enable the subsets of a MeshMultiZoneService, unless a policy has replaced the default failover."""
+    if not is_http(backend.protocol) or not place.ejects_by_default or spreads_over_zones(place):
+        return backend, place
+    return msgspec.structs.replace(backend, has_zone_subsets=True), replace(place, has_zone_subsets=True)
+
+
+def with_subset_tags(endpoints: Sequence[Endpoint], zone: str) -> Iterator[Endpoint]:
+    """Yield the endpoints, tagged as local or remote for clients in a zone."""
+    spend(_WORK_PER_ENDPOINT * len(endpoints))
+    for endpoint in endpoints:
+        # A subset would use these as soon as it had no others.
+        if endpoint.unreachable or endpoint.is_last_resort:
+            yield endpoint
+        else:
+            subset = "local" if endpoint.zone in ("", zone) else "remote"
+            yield endpoint._replace(frame=tagged_frame(endpoint.frame, SUBSET_TAG, subset))
+
+
+def add_filter(manager: Draft) -> None:
+    """Add the filter that selects a subset to an HTTP connection manager with inline routes."""
+    source = {"default_source_code": {"inline_string": _SCRIPT}}
+    hcm.insert_http_filter(manager, named_extension(FILTER, LUA, source))
+    outcome = {
+        "header": {"key": OUTCOME_HEADER, "value": _OUTCOME},
+        "append_action": "OVERWRITE_IF_EXISTS_OR_ADD",
+    }
+    # A virtual host adds its headers before the route configuration removes the failure mark.
+    for host in manager["route_config"]["virtual_hosts"]:
+        host.setdefault("response_headers_to_add", []).append(outcome)
