@@ -25,7 +25,12 @@ from tests.support.howto.federation import (
 from tests.support.howto.pages import FENCED, Terminal
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.isolated(root=True, timeout_s=1700), pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+pytestmark = [
+    pytest.mark.isolated(root=True, timeout_s=1700),
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.long,
+]
 
 Hosts = dict[str, Terminal]
 
@@ -39,8 +44,9 @@ INSIDE_WEST = ("west", 10002)
 TO_WEST = ("east", 10002)
 TO_ANY_ZONE = ("east", 10003)
 CALLS = (INSIDE_WEST, TO_WEST, TO_ANY_ZONE)
+# Requests are sequential, so only a short timeout lets a long stall count as several failures.
 SEND = (
-    "stdbuf -oL curl -s -m 20 --rate 10/s -H 'Connection: close' -o /dev/null -w '%{{http_code}} %{{time_total}}\\n' "
+    "stdbuf -oL curl -s -m 2 --rate 10/s -H 'Connection: close' -o /dev/null -w '%{{http_code}} %{{time_total}}\\n' "
     "'http://127.0.0.1:{port}/[1-30000]'"
 )
 
@@ -151,6 +157,7 @@ def test_three_zones_survive_successive_failures_and_move_to_a_new_global(hosts:
         for name in ("west", "global"):
             expect_doctor(hosts[name], "west-2")
     start_application(hosts["west-2"])
+    expect_doctor(hosts["west"])
 
     with within_bounds(hosts, "an ingress is lost"):
         run(hosts["edge"], "ip link set eth0 down")

@@ -15,12 +15,14 @@ from xds.engine import Context
 from xds.envoy.draft import Draft, Fields, copy_draft, seconds
 from xds.envoy.messages import cluster, sockets
 from xds.model.inputs.facts import Destination, is_http, mesh_facts
-from xds.model.inputs.localities import ClientLocality, SlotUse, spreads_over_zones
+from xds.model.inputs.localities import ClientLocality, SlotUse, priority_of, spreads_over_zones
 from xds.model.inputs.other_zones import remote_slot_counts
 from xds.model.outbound import Backend
 
 RECONNECT_S = 120
 """The age at which a connection takes no new requests. One that was opened to a vacant slot has another instance."""
+BACKUP_RECONNECT_S = 30
+"""The same for a connection that may have gone to a backup zone. Traffic returns to a lost zone within this time."""
 SPREAD_PANIC_PERCENT = 10
 """A bad zone may have most of the instances. With Envoy's 50%, panic mode would keep sending calls there."""
 
@@ -39,8 +41,22 @@ def with_slots(
         selects_zones=is_multi_zone and settings is not None and settings.zone_egress,
         spreads_over_zones=is_multi_zone and bool(counts) and spreads_over_zones(place),
     )
-    has_health_checks = "MeshHealthCheck" in dict(backend.configs)
-    return backend, replace(place, slots=SlotUse.PER_PATH if has_health_checks else SlotUse.PER_INSTANCE)
+    if "MeshHealthCheck" in dict(backend.configs):
+        return backend, replace(place, slots=SlotUse.PER_PATH)
+    if _are_zones_interchangeable(backend, place):
+        return msgspec.structs.replace(backend, has_backups=True), replace(place, slots=SlotUse.WITH_BACKUPS)
+    return backend, replace(place, slots=SlotUse.PER_INSTANCE)
+
+
+def _are_zones_interchangeable(backend: Backend, place: ClientLocality) -> bool:
+    """Return whether a connection that is meant for one of the other zones may go to any of them (ADR 274)."""
+    if len(backend.slot_counts) < 2 or backend.tls is None or backend.selects_zones:
+        return False
+    zones = [zone for zone, _ in backend.slot_counts]
+    server_names = {dict(backend.tls.sni_by_zone).get(zone, backend.tls.sni) for zone in zones}
+    # Failover rules may rank zones, or exclude some.
+    priorities = {priority_of(zone, place) for zone in zones}
+    return len(server_names) == len(priorities) == 1
 
 
 def may_eject(backend: Backend) -> bool:
@@ -68,14 +84,15 @@ def complete_cluster(draft: Draft, backend: Backend) -> None:
         if count > 1 or backend.selects_zones:
             sni = dict(backend.tls.sni_by_zone).get(zone, backend.tls.sni)
             matches += [_socket_match(draft, zone, slot, sni) for slot in range(count)]
-    if not matches:
-        return
-    # The first match wins, and the others name only a zone.
-    draft["transport_socket_matches"] = [*matches, *draft.get("transport_socket_matches", ())]
-    if is_http(backend.protocol):
+    if matches:
+        # The first match wins, and the others name only a zone.
+        draft["transport_socket_matches"] = [*matches, *draft.get("transport_socket_matches", ())]
+    if is_http(backend.protocol) and (matches or backend.has_backups):
         options = cluster.http_options(draft)["common_http_protocol_options"]
         if not any(options.get("max_connection_duration", {}).values()):
-            options["max_connection_duration"] = seconds(RECONNECT_S)
+            options["max_connection_duration"] = seconds(
+                BACKUP_RECONNECT_S if backend.has_backups else RECONNECT_S
+            )
 
 
 def _socket_match(draft: Draft, zone: str, slot: int, sni: str) -> Draft:

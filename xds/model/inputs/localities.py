@@ -39,11 +39,13 @@ class SlotUse(IntEnum):
         NONE: It has one endpoint for each zone proxy.
         PER_INSTANCE: It has one for each slot.
         PER_PATH: It has one for each slot and zone proxy, because its health checks probe only one address.
+        WITH_BACKUPS: It has one for each slot, which connects to another zone if its own does not respond.
     """
 
     NONE = 0
     PER_INSTANCE = 1
     PER_PATH = 2
+    WITH_BACKUPS = 3
 
 
 @dataclass(frozen=True, slots=True)

@@ -314,6 +314,8 @@ def _by_slot(
         remote: The zone proxies through which the destination is reached, grouped by zone.
         members: The zone and the stored name of each of its MeshServices.
     """
+    remote = list(remote)
+    candidates = [proxy for proxy in remote if use is SlotUse.WITH_BACKUPS and not proxy.unreachable]
     for zone, group in itertools.groupby(remote, key=lambda proxy: proxy.zone):
         proxies = list(group)
         services = [
@@ -331,7 +333,8 @@ def _by_slot(
         else:
             # Slots seldom divide evenly among the proxies, so each service begins with another one.
             first = zlib.crc32(services[0].encode()) % len(addresses)
-            yield from slot_endpoints(zone, tables, addresses[first:] + addresses[:first])
+            backups = [(proxy.address, proxy.port) for proxy in candidates if proxy.zone != zone]
+            yield from slot_endpoints(zone, tables, addresses[first:] + addresses[:first], backups)
 
 
 @derivation

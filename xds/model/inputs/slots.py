@@ -25,6 +25,7 @@ from xds.model.inputs.endpoints import Endpoint
 _WORK_PER_ENDPOINT = 10
 # A connection to a dead instance tries all addresses of its endpoint.
 _ADDRESSES_MAX = 4
+_BACKUPS_MAX = 2
 
 
 @derivation
@@ -53,26 +54,39 @@ def with_slot_tags(endpoints: tuple[Endpoint, ...], table: SlotTable) -> Iterato
 
 
 def slot_endpoints(
-    zone: str, tables: Sequence[SlotTable], proxies: Sequence[tuple[str, int]]
+    zone: str,
+    tables: Sequence[SlotTable],
+    proxies: Sequence[tuple[str, int]],
+    backups: Sequence[tuple[str, int]] = (),
 ) -> Iterator[Endpoint]:
     """Yield a caller's endpoint for each occupied slot of another zone.
 
     Args:
         tables: Those of the destination's MeshServices in that zone. At least one slot is occupied.
         proxies: The address and port of each zone proxy that leads there. Each endpoint begins with another one.
+        backups: The ingresses of other zones, for connections that none of `proxies` accepts.
     """
     slots = list(itertools.zip_longest(*tables, fillvalue=VACANT))
     occupied = [slot for slot, entries in enumerate(slots) if set(entries) != {VACANT}]
     # With fewer instances than proxies, each instance has several endpoints, so that all proxies share the load.
     copies = math.ceil(len(proxies) / len(occupied))
     for slot, copy in itertools.product(occupied, range(copies)):
-        spend(_WORK_PER_ENDPOINT + len(proxies))
+        spend(_WORK_PER_ENDPOINT + len(proxies) + len(backups))
         # By the slot and not by its rank, so that an instance keeps its endpoint while others come and go.
-        first = (slot * copies + copy) % len(proxies)
-        addresses = [*proxies[first:], *proxies[:first]][:_ADDRESSES_MAX]
+        first = slot * copies + copy
+        addresses = _rotated(proxies, first)[:_ADDRESSES_MAX]
+        if backups and len(addresses) == 1:
+            # Each attempt delays the next by 300 ms. After only one, a near zone would outrun a distant one.
+            addresses *= 2
+        addresses += _rotated(backups, first)[:_BACKUPS_MAX]
         # Envoy identifies an endpoint by its first address. A new instance must not inherit connections or ejections.
         address, port = placeholder_address(repr((zone, slot, slots[slot], addresses)))
         tags = ((ZONE_TAG, zone), (SLOT_TAG, str(slot)))
         frame = socket_endpoint_frame(address, port, endpoint_rest(tags, ()))
         frame = forwarded_frame(frame, addresses)
         yield Endpoint(zone, frame, tags, address, port)
+
+
+def _rotated(addresses: Sequence[tuple[str, int]], steps: int) -> list[tuple[str, int]]:
+    first = steps % len(addresses) if addresses else 0
+    return [*addresses[first:], *addresses[:first]]
