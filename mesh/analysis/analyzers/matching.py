@@ -26,6 +26,7 @@ from mesh.analysis.status.hazards import HAZARD_CODES, Hazards
 from mesh.analysis.status.overrides import Effect, Element, Rivalry
 from mesh.analysis.status.population import Group, Population
 from mesh.analysis.status.references import Missing, References
+from mesh.documents.federation import KEPT_FROM
 from mesh.kinds.base import required
 from mesh.limits import STATUS_FINDINGS_MAX
 from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, TLS, binding_policies, describe
@@ -111,7 +112,7 @@ def check_selection(resource: Resource, context: AnalysisContext) -> Iterator[Di
         problem = replace(
             problem, message=message, detail=missing.name, remedy=_hint(missing) or problem.remedy
         )
-    if _is_from_global(resource, context):
+    if _was_written_for_all_zones(resource, context):
         yield replace(problem, severity="info", remedy=_OF_GLOBAL)
     elif is_mesh_wide or not _has_proxies(context, resource.mesh):
         yield replace(problem, severity="info")
@@ -131,7 +132,7 @@ def check_references(resource: Resource, context: AnalysisContext) -> Iterator[D
             resource, "unresolved-reference", f"names {missing.what}, in {missing.path}", missing.name
         )
         breaks_calls = missing.role == "backend" and reach_of(resource, context).affected
-        if _is_from_global(resource, context) and not breaks_calls:
+        if _was_written_for_all_zones(resource, context) and not breaks_calls:
             yield replace(problem, severity="info", remedy=_OF_GLOBAL)
             continue
         # A client may be denied before it exists, so that is only suspicious if it looks like a typo.
@@ -149,6 +150,11 @@ def _is_reapplied(policy: Resource, context: AnalysisContext) -> bool:
 
 def _has_proxies(context: AnalysisContext, mesh: str) -> bool:
     return bool(context.view.list("Dataplane", mesh))
+
+
+def _was_written_for_all_zones(resource: Resource, context: AnalysisContext) -> bool:
+    # A zone that leaves its Global keeps these policies as its own.
+    return _is_from_global(resource, context) or KEPT_FROM in resource.labels
 
 
 def _is_from_global(resource: Resource, context: AnalysisContext) -> bool:
