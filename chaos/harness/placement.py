@@ -192,7 +192,7 @@ class TwoZones(contextlib.AsyncExitStack):
 
     async def _start_caller(self, zone: Cluster) -> None:
         caller = await self._add_proxy(zone, f"caller-{zone.name}")
-        caller.options.append("--concurrency=2")
+        caller.options += ["--concurrency=2", f"--work-dir={caller.work_dir}"]
         caller.document["networking"]["outbound"] = [
             {"port": port, "backendRef": _backend_ref(*cell)}
             for port, cell in enumerate(CELLS, FIRST_OUTBOUND_PORT)
