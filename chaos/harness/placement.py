@@ -88,6 +88,7 @@ class TwoZones(contextlib.AsyncExitStack):
     def __init__(self, harness: MeshHarness, cases: Sequence[Case] = CASES) -> None:
         super().__init__()
         self._cases = cases
+        self.cells = [(case, placement) for case, placement in CELLS if case in cases]
         self.harness = harness
         self.proxies: dict[str, Proxy] = {}
         self._applications: dict[tuple[Case, str], Application] = {}
@@ -111,7 +112,7 @@ class TwoZones(contextlib.AsyncExitStack):
             *(self._start_server(self.west, name) for name in WEST),
         )
         await asyncio.gather(self._start_caller(self.east), self._start_caller(self.west))
-        await self.until_all_serve([cell for cell in CELLS if cell[0] in self._cases])
+        await self.until_all_serve(self.cells)
 
     def outbound(self, cell: Cell) -> tuple[Proxy, int]:
         """Return the caller of a cell, and its port."""
@@ -196,7 +197,7 @@ class TwoZones(contextlib.AsyncExitStack):
         caller.document["networking"]["outbound"] = [
             {"port": port, "backendRef": _backend_ref(*cell)}
             for port, cell in enumerate(CELLS, FIRST_OUTBOUND_PORT)
-            if cell[0] in self._cases and _caller_zone(cell) == zone.name
+            if cell in self.cells and _caller_zone(cell) == zone.name
         ]
         await caller.start()
 

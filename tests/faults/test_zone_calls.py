@@ -14,6 +14,7 @@ import yaml
 from chaos.harness.faulty_applications import MISSING_PATH
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.placement import (
+    CASES,
     CELLS,
     DURATION_S,
     EAST,
@@ -34,9 +35,6 @@ pytestmark = [pytest.mark.isolated, pytest.mark.long]
 HEALTHY = [(case, placement) for case, placement in CELLS if not case.fault]
 REMOTE = [(case, placement) for case, placement in HEALTHY if placement is Placement.OTHER]
 LOCAL = [(case, placement) for case, placement in HEALTHY if placement is Placement.OWN]
-FAILED_OVER = [
-    (case, placement) for case, placement in CELLS if case.is_whole_zone and placement is Placement.FAILOVER
-]
 PING_S = 12
 """The time within which a caller gives up a connection to a dead host."""
 
@@ -53,7 +51,9 @@ def assert_bounds(results: Mapping[Cell, Counter[str]]) -> None:
         case, placement = cell
         if case.is_whole_zone:
             # A zone's instances are avoided one by one if the calls are spread, and otherwise all at once.
-            share = 0.5 if placement is Placement.SPREAD else 0.8
+            # Least request only raises east's share from a quarter to about half if the others are slow.
+            spread_share = 0.4 if case.fault == "slow" else 0.5
+            share = spread_share if placement is Placement.SPREAD else 0.8
             assert served[EAST] > share * served.total(), cell
             continue
         assert harmed_percent(served) <= 2 * harmed_percent(results[case, Placement.OWN]) + 2, cell
@@ -79,15 +79,16 @@ async def assert_flows(stream: socket.socket) -> None:
 
 @pytest.mark.parametrize("route", ["direct", "egress"])
 async def test_bad_instances_and_ingresses_are_avoided_in_any_zone(harness: MeshHarness, route: str) -> None:
-    async with TwoZones(harness) as zones:
+    # Least request counts open streams, so these use a service whose shares are not checked. It gets ejections.
+    ejected = (Case("http", "503", is_whole_zone=True), Placement.SPREAD)
+    cases = [case for case in CASES if not case.is_whole_zone or case == ejected[0]]
+    async with TwoZones(harness, cases) as zones:
         await zones.start(has_egress=route == "egress")
-        # Least request counts open streams, so these use a service whose shares are not checked. It gets ejections.
-        ejected = (Case("http", "503", is_whole_zone=True), Placement.SPREAD)
         cells = [(Case("tcp"), Placement.OTHER), *[ejected] * 8]
         streams = await asyncio.gather(*(open_stream(zones, cell) for cell in cells))
         streams[0].shutdown(socket.SHUT_WR)
         await zones.set_faults(active=True)
-        results = await send(zones, list(CELLS), DURATION_S, "bad instances")
+        results = await send(zones, zones.cells, DURATION_S, "bad instances")
         await zones.set_faults(active=False)
 
         # A drain vacates a slot, and a new ingress replaces all endpoints. The streams must survive both.
@@ -97,12 +98,7 @@ async def test_bad_instances_and_ingresses_are_avoided_in_any_zone(harness: Mesh
             await zones.west.call("PUT", drain, {"drained": True})
             await zones.send(REMOTE, 2)
             await zones.west.call("PUT", drain, {"drained": False})
-        await zones.until_all_serve(CELLS)
-
-        async def have_returned() -> bool:
-            return not any(served[EAST] for served in (await zones.send(FAILED_OVER, 3)).values())
-
-        await eventually(have_returned, "all calls have returned to their own zone", 60)
+        await zones.until_all_serve(zones.cells)
 
         await ingress.kill()
         after_kill = await send(zones, REMOTE, 5, "killed ingress")
@@ -120,6 +116,26 @@ async def test_bad_instances_and_ingresses_are_avoided_in_any_zone(harness: Mesh
         local_loss = await send(zones, LOCAL, PING_S, "local instance loses power")
         remote_percent = harmed_percent(sum(during_loss.values(), Counter()))
         assert remote_percent <= 2 * harmed_percent(sum(local_loss.values(), Counter())) + 2
+
+
+@pytest.mark.parametrize("route", ["direct", "egress"])
+async def test_calls_leave_a_bad_zone_and_return(harness: MeshHarness, route: str) -> None:
+    async with TwoZones(harness, [case for case in CASES if case.is_whole_zone]) as zones:
+        await zones.start(has_egress=route == "egress")
+        at_home = [cell for cell in zones.cells if cell[1] is Placement.FAILOVER]
+        stream = await open_stream(zones, (Case("http", "hangs", is_whole_zone=True), Placement.FAILOVER))
+
+        async def are_at_home() -> bool:
+            return not any(served[EAST] for served in (await zones.send(at_home, 4)).values())
+
+        await eventually(are_at_home, "all calls stay in their own zone", 60)
+        await zones.set_faults(active=True)
+        results = await send(zones, zones.cells, DURATION_S, "bad zone")
+        await zones.set_faults(active=False)
+        await zones.until_all_serve(zones.cells)
+        await eventually(are_at_home, "all calls have returned to their own zone", 60)
+        await assert_flows(stream)
+        assert_bounds(results)
 
 
 async def test_neither_bad_requests_nor_a_denying_zone_do_harm(harness: MeshHarness) -> None:
