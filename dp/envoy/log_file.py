@@ -34,7 +34,7 @@ async def bound(path: Path, limit_bytes: int = BYTES_MAX) -> None:
             try:
                 await asyncio.to_thread(shutil.copyfile, path, path.with_suffix(".log.1"))
             except OSError as error:
-                log.error("%s: is not kept: %s", path, error.strerror)
+                log.error("%s: cannot be copied before it is truncated: %s", path, error.strerror)
             os.truncate(path, 0)
         await asyncio.sleep(CHECK_S)
 

@@ -104,7 +104,7 @@ class ReadmissionFlags:
     valid_for: str = flag(
         "--valid-for", default="1h", help="how long the expired tokens are accepted and can be renewed"
     )
-    yes: bool = flag("-y", "--yes", is_flag=True, help="do not ask")
+    yes: bool = flag("-y", "--yes", is_flag=True, help="do not ask for confirmation")
 
 
 @readmit.command()

@@ -214,7 +214,11 @@ def _print_outcome(output: str, response: ClusterStatus, done: str) -> None:
 )
 @click.option("--node-id", default="", metavar="ID", help="valid only for the replica with this raft.nodeId")
 @click.option(
-    "--valid-for", "valid_s", type=DURATION, default="1h", help="e.g. 10m; at most 7d (default: 1h)"
+    "--valid-for",
+    "valid_s",
+    type=DURATION,
+    default="1h",
+    help="how long the token is valid, e.g. 10m; at most 7d (default: 1h)",
 )
 @output_option()
 @connection_options

@@ -67,7 +67,9 @@ generate.add_command(tls_certificate)
 class SigningFlags:
     """How long a token is valid, and what signs it."""
 
-    valid_s: float = flag("--valid-for", type=LIFETIME, required=True, help="e.g. 12h or 30d")
+    valid_s: float = flag(
+        "--valid-for", type=LIFETIME, required=True, help="how long the token is valid, e.g. 12h or 30d"
+    )
     signing_key_path: str = flag(
         "--signing-key-path", type=FILE, default="", help="sign with this key, without the API"
     )

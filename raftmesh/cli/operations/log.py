@@ -21,7 +21,9 @@ from raftstore.log import Line, dump
 from raftstore.replica import offline_recovery
 from raftstore.types import Delete, DeleteScope, Put
 
-_directory_argument = click.argument("data_dir", type=PATH, metavar="DIR", help="a raft.dataDir")
+_directory_argument = click.argument(
+    "data_dir", type=PATH, metavar="DIR", help="a replica's data directory (raft.dataDir)"
+)
 
 
 @group("log")

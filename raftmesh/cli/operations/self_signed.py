@@ -38,8 +38,8 @@ COMMON_NAME_CHARS_MAX = 64
 @click.option(
     "--key-type", type=click.Choice(("rsa", "ecdsa")), default="rsa", help="the algorithm of the key"
 )
-@click.option("--key-file", type=FILE, default="key.pem", help="- for standard output")
-@click.option("--cert-file", type=FILE, default="cert.pem", help="- for standard output")
+@click.option("--key-file", type=FILE, default="key.pem", help="the file to write; - for standard output")
+@click.option("--cert-file", type=FILE, default="cert.pem", help="the file to write; - for standard output")
 def tls_certificate(
     usage: str, hostnames: Sequence[str], key_type: KeyType, key_file: str, cert_file: str
 ) -> None:

@@ -416,7 +416,10 @@ def _local(url: str) -> tuple[Address, str]:
 
 @command()
 @click.option(
-    "--url", default=f"http://localhost:{READINESS_PORT}/ready", show_default=True, help="its readiness"
+    "--url",
+    default=f"http://localhost:{READINESS_PORT}/ready",
+    show_default=True,
+    help="the URL of the proxy's readiness endpoint",
 )
 @click.option(
     "--timeout", "timeout_s", type=SECONDS, default="180s", show_default=True, help="how long to wait"

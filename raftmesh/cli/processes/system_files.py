@@ -85,7 +85,12 @@ def systemd(directory: str, given_program: str, overwrite: bool, output: str) ->
 
 @command()
 @click.option(
-    "--dir", "directory", type=FILE, default="/usr/local/share/man", show_default=True, help="where man1 is"
+    "--dir",
+    "directory",
+    type=FILE,
+    default="/usr/local/share/man",
+    show_default=True,
+    help="the directory that contains man1",
 )
 @output_option()
 def man(directory: str, output: str) -> None:

@@ -68,7 +68,12 @@ class Chosen(NamedTuple):
 @click.option(
     "-a", "--include-admin", is_flag=True, help="include secrets; the federation profiles always do"
 )
-@click.option("-n", "--system-namespace", default="kuma-system", help="with --format kubernetes")
+@click.option(
+    "-n",
+    "--system-namespace",
+    default="kuma-system",
+    help="with --format kubernetes: the control plane's namespace",
+)
 @at_option
 @connection_options
 def export(

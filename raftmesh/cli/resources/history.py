@@ -57,7 +57,7 @@ _since_option = click.option(
     help="a kind, such as meshtimeout, or TYPE/NAME (default: the latest changes by users)",
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
-@mesh_option("", "(default: default, for one resource; else all)")
+@mesh_option("", "the name of the mesh (default: all; for one resource: default)")
 @click.option(
     "--all", "is_all", is_flag=True, help="all changes of all resources, also those of the control plane"
 )
@@ -243,7 +243,11 @@ def _document(client: Client, kind: Kind, mesh: str, name: str) -> Any:
 
 @command(cls=SelectingCommand)
 @click.argument(
-    "kind_name", metavar="[KIND]", default="", shell_complete=complete_kinds, help="(default: all kinds)"
+    "kind_name",
+    metavar="[KIND]",
+    default="",
+    shell_complete=complete_kinds,
+    help="a kind, such as meshtimeout (default: all kinds)",
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option("", "without KIND: all resources of the mesh (default: of all meshes)")

@@ -41,7 +41,12 @@ from raftmesh_api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, REV
     shell_complete=complete_references,
     help="a kind, such as meshtimeout; or TYPE/NAME",
 )
-@click.argument("name", default="", shell_complete=complete_names(), help="(default: all of the kind)")
+@click.argument(
+    "name",
+    default="",
+    shell_complete=complete_names(),
+    help="the name of a resource (default: all of the kind)",
+)
 @click.option(
     "--to", type=MOMENT, required=True, help="the log index or time to restore, or an age such as 5m"
 )

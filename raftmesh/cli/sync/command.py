@@ -51,7 +51,9 @@ _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the va
 )
 @var_option
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="show the plan and the drift, and write nothing")
-@click.option("--check", is_flag=True, help=f"the same, and exit with status {CHANGES} if anything differs")
+@click.option(
+    "--check", is_flag=True, help=f"like --dry-run, but exit with status {CHANGES} if anything differs"
+)
 @pass_flags(Consent)
 @in_batches_option
 @safeguard_options

@@ -219,7 +219,11 @@ def join_token(
 @zone_group.command()
 @zone_argument
 @click.option(
-    "--valid-for", "valid_s", type=LIFETIME, default=TOKEN_VALID_FOR, help="e.g. 30d (default: a year)"
+    "--valid-for",
+    "valid_s",
+    type=LIFETIME,
+    default=TOKEN_VALID_FOR,
+    help="how long the token is valid, e.g. 30d (default: a year)",
 )
 @output_option(TABLE)
 @connection_options
