@@ -1,8 +1,10 @@
 -- A circuit breaker for the caller's own zone (ADR 274). Each worker thread has its own state.
 -- zone_failover.py defines LB_METADATA, SUBSET_TAG and OUTCOME_HEADER.
 
--- A subset is bad only if this many consecutive requests are, so one bad instance does not count.
-local WINDOW = 6
+-- A subset is bad only if this many consecutive responses are. A single failing instance is ejected sooner, after eight.
+local WINDOW = 10
+local UNANSWERED_MIN = 6
+local REQUESTS_BETWEEN_TRIALS = 6
 local SLOW_FACTOR = 2
 local SLOW_MARGIN_MS = 200
 -- A short pause or a burst of bad requests moves no traffic.
@@ -17,7 +19,7 @@ local GRPC_ERRORS = { ["2"] = true, ["4"] = true, ["12"] = true, ["13"] = true, 
 local GRPC_PERMISSION_DENIED = "7"
 
 local function new_subset(name)
-  return { name = name, latencies = {}, unanswered = 0, skipped = WINDOW, tried_at = 0, used_at = 0 }
+  return { name = name, latencies = {}, unanswered = 0, skipped = math.huge, tried_at = 0, used_at = 0 }
 end
 
 local home = new_subset("local")
@@ -31,7 +33,7 @@ local function elapsed_ms(since, now)
 end
 
 local function stall_ms(subset, now)
-  return subset.unanswered >= WINDOW and elapsed_ms(subset.stalled_at, now) or 0
+  return subset.unanswered >= UNANSWERED_MIN and elapsed_ms(subset.stalled_at, now) or 0
 end
 
 -- Return the best recent latency, or the time for which responses have been missing; nil before the first response.
@@ -49,7 +51,7 @@ end
 local function begin_trial(subset, interval_ms, now)
   subset.skipped = subset.skipped + 1
   -- At a low rate, the interval alone would make each request a trial.
-  if subset.skipped <= WINDOW or elapsed_ms(subset.tried_at, now) < interval_ms then
+  if subset.skipped <= REQUESTS_BETWEEN_TRIALS or elapsed_ms(subset.tried_at, now) < interval_ms then
     return false
   end
   subset.skipped = 0
@@ -122,7 +124,7 @@ function envoy_on_request(request)
   -- No script runs when a client gives up, so a request counts as unanswered from its start.
   local intended = subset or home
   intended.unanswered = intended.unanswered + 1
-  if intended.unanswered == WINDOW then
+  if intended.unanswered == UNANSWERED_MIN then
     intended.stalled_at = now
   end
 end
