@@ -102,6 +102,7 @@ class TwoZones(contextlib.AsyncExitStack):
         zones = await self.harness.two_zones(skipCreatingInitialPolicies=[], **fields)
         self.global_, self.east, self.west = zones
         await self.global_.put(*map(_multi_zone_service, self._cases))
+        await eventually(lambda: self.east.names("/meshes"), "east has the mesh", START_S, poll_s=0.2)
         await self.east.put({**EVEN_OVER_ZONES, "labels": {ORIGIN: "zone"}})
         if has_egress:
             await self.harness.proxy(self.east, "egress-east")
