@@ -3,25 +3,32 @@
 Unreachable endpoints, whose proxies have lost their xDS stream (ADR 65), rank below all others and so get no traffic.
 If they make up more than half of the highest priority, the others may not be enough. They then keep their priority, and
 the assignment's name gets the suffix CHECKED. Its cluster has health checks, by which each client finds the live ones.
+
+An instance whose application has stopped may return while no control plane can announce that. So it stays as a backup
+at the lowest priority, which a client uses only after it has ejected most of the others (ADR 263).
 """
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from xds.encode import LocalityEndpoints, encode_assignment
 from xds.envoy.draft import serialized, wrap_value
 from xds.model.inputs.endpoints import Endpoint, merge_addresses, preferred_endpoints
-from xds.model.inputs.localities import ClientLocality, localities_of, overprovisioning
+from xds.model.inputs.localities import ClientLocality, localities_of, overprovisioning, priority_of
 from xds.model.inputs.versions import weigh_subsets
 from xds.types import CHECKED, Encoded
 
 ASSIGNMENT = "envoy.config.endpoint.v3.ClusterLoadAssignment"
 # Envoy's default, in percent; and a limit at which its product with a number of endpoints still has 32 bits.
 OVERPROVISIONING, OVERPROVISIONING_MAX = 140, 100_000
+# With this factor, backups get traffic only where panic mode would begin: below 50% of healthy endpoints.
+BACKUP_OVERPROVISIONING = 200
+# Envoy replaces a host whose locality changes. So an instance that returns is rid of its last ejection.
+BACKUP_SUB_ZONE = "unready"
 
 
 def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality) -> Encoded:
@@ -29,25 +36,65 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
 
     It is named after the cluster, with the suffix CHECKED if the clients must health-check unreachable endpoints.
     """
-    endpoints = merge_addresses(weigh_subsets(preferred_endpoints(tuple(endpoints)), place))
+    candidates = tuple(endpoints)
+    endpoints = merge_addresses(weigh_subsets(preferred_endpoints(candidates), place))
+    backups = _backups(candidates, endpoints, place)
     factor = overprovisioning(place)
     localities = localities_of((endpoint for endpoint in endpoints if not endpoint.unreachable), place)
     unreachable = localities_of((endpoint for endpoint in endpoints if endpoint.unreachable), place)
     if not unreachable:
-        return encode_assignment(cluster, localities, _policy(factor))
+        return _encode(cluster, localities, factor, backups)
     heard, total = _sizes(localities), _sizes([*localities, *unreachable])
     last_resort = _at_priority(max(heard) + 1, unreachable) if heard else unreachable
     if heard and place.ejects_by_default:
         last_resort = []  # each ejection would move traffic to these endpoints, which are probably dead
-    unchecked = encode_assignment(cluster, [*localities, *last_resort], _policy(factor))
+    unchecked = _encode(cluster, [*localities, *last_resort], factor, backups)
     if not _needs_checks(heard, total, place):
         return unchecked
     # Unreachable endpoints that fail their checks must not cause a failover or panic mode, as they would not if
     # deleted.
     ratio = max(count / max(heard[priority], 1) for priority, count in total.items())
     factor = min(math.ceil((factor or OVERPROVISIONING) * ratio), OVERPROVISIONING_MAX)
-    checked = encode_assignment(cluster + CHECKED, localities_of(endpoints, place), _policy(factor))
+    checked = _encode(cluster + CHECKED, localities_of(endpoints, place), factor, backups)
     return checked._replace(fallback=unchecked)
+
+
+def _backups(
+    candidates: Sequence[Endpoint], active: Sequence[Endpoint], place: ClientLocality
+) -> list[Endpoint]:
+    """Return the unready endpoints that may serve again. A client without outlier detection would never use them."""
+    unready = [endpoint for endpoint in candidates if endpoint.may_return and not endpoint.unreachable]
+    if not unready or not (place.ejects or place.ejects_by_default):
+        return []
+    taken = {(endpoint.address, endpoint.port) for endpoint in active}
+    backups = []
+    for endpoint in merge_addresses(unready):
+        # Versions and zones that the operator has excluded stay excluded.
+        has_share = endpoint.subset is None or endpoint.subset.percent > 0
+        is_allowed = has_share and priority_of(endpoint.zone, place) is not None
+        if is_allowed and (endpoint.address, endpoint.port) not in taken:
+            backups.append(endpoint)
+    return backups
+
+
+def _encode(
+    name: str, localities: Sequence[LocalityEndpoints], factor: int | None, backups: Sequence[Endpoint]
+) -> Encoded:
+    """Encode an assignment, with the backup endpoints below all others."""
+    if backups:
+        priorities = {locality.priority for locality in localities}
+        # With several priorities, the factor is the threshold for a failover, which must not move.
+        if len(priorities) == 1:
+            factor = max(factor or OVERPROVISIONING, BACKUP_OVERPROVISIONING)
+        lowest = LocalityEndpoints(
+            tuple(endpoint.frame for endpoint in backups),
+            zone=backups[0].zone,
+            sub_zone=BACKUP_SUB_ZONE,
+            priority=max(priorities, default=-1) + 1,
+            weight=1,
+        )
+        localities = [*localities, lowest]
+    return encode_assignment(name, localities, _policy(factor))
 
 
 def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:

@@ -76,6 +76,7 @@ class Endpoint(NamedTuple):
         subset: Its version, if its service has a version split (xds/model/inputs/versions.py).
         is_last_resort: Whether it is not ready but may serve, and so gets requests if there is no other endpoint.
         dataplane: The name of its Dataplane, if it has one.
+        may_return: Whether it is a last resort that can become ready again, unlike a terminating pod.
     """
 
     zone: str
@@ -88,6 +89,7 @@ class Endpoint(NamedTuple):
     subset: Subset | None = None
     is_last_resort: bool = False
     dataplane: str = ""
+    may_return: bool = False
 
 
 @derivation
@@ -105,9 +107,10 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
         if inbound.port in taken or not selector.takes(inbound):
             continue
         closed = closed_ports(ctx, "Dataplane", mesh, name)
-        is_last_resort = closed.is_leaving and facts.is_pod and not _is_revoked_pod(ctx, mesh, name)
+        is_terminating = closed.is_leaving and facts.is_pod and not _is_revoked_pod(ctx, mesh, name)
         unready = closed.at(inbound.port)
-        is_last_resort = is_last_resort or (unready is not None and unready.may_serve)
+        may_return = unready is not None and unready.may_serve
+        is_last_resort = is_terminating or may_return
         if unready is None or is_last_resort:
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
@@ -126,6 +129,7 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
                     labels=facts.labels,
                     is_last_resort=is_last_resort,
                     dataplane=name,
+                    may_return=may_return,
                 )
             )
     return tuple(endpoints)

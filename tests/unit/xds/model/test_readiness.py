@@ -12,10 +12,13 @@ from mesh.overview import Status, dataplane_status
 from tests.support.mesh.instances import STOPPED, instance_documents
 from tests.support.xds.envoy.worlds import resource, view_of
 from xds.engine import Engine
+from xds.envoy.messages.load_assignment import ASSIGNMENT, locality_assignment
 from xds.model.inputs.addresses.kubernetes import Reach
 from xds.model.inputs.addresses.names import Names
 from xds.model.inputs.addresses.stopped_services import stopped_services
 from xds.model.inputs.endpoints import preferred_endpoints, service_endpoints
+from xds.model.inputs.localities import ClientLocality
+from xds.proto import msg
 
 
 def engine_of(*documents: dict[str, Any]) -> Engine:
@@ -75,3 +78,25 @@ def test_a_service_is_listed_as_stopped_unless_an_instance_or_a_route_serves_it(
     assert listed() == (("241.0.0.1", 80, (("10.0.0.1", 80),)),)
     assert listed(*instance_documents(2)) == ()
     assert listed(route) == ()
+
+
+@pytest.mark.parametrize(
+    ("fields", "ejects", "expected"),
+    [
+        ({"instance": STOPPED}, True, [(0, "10.0.0.2"), (1, "10.0.0.1")]),
+        ({"instance": STOPPED}, False, [(0, "10.0.0.2")]),
+        ({"instance": STOPPED, "drain": {"actor": "ada"}}, True, [(0, "10.0.0.2")]),
+    ],
+)
+def test_a_stopped_instance_is_a_backup_for_callers_with_outlier_detection(
+    fields: dict[str, Any], ejects: bool, expected: list[tuple[int, str]]
+) -> None:
+    engine = engine_of(*instance_documents(1, **fields), *instance_documents(2))
+    endpoints = engine.get(service_endpoints, "default", "api", 80)
+    encoded = locality_assignment("api", endpoints, ClientLocality(ejects_by_default=ejects))
+    found = [
+        (locality.priority, entry.endpoint.address.socket_address.address)
+        for locality in msg(ASSIGNMENT).FromString(encoded.body).endpoints
+        for entry in locality.lb_endpoints
+    ]
+    assert found == expected
