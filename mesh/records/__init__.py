@@ -154,6 +154,8 @@ ZONE_NAME = Record("zone-name", ZoneName, cached=1)
 GLOBAL_LINK = Record("zone-link-global", GlobalLink, unreadable=GlobalLink(()))
 # The KDS URLs of Global's replicas, as last reported. Unlike a change of the link, this causes no reconnect.
 GLOBAL_REPLICAS = Record("zone-link-global-replicas", list[str], unreadable=None)
+# By mesh: the other zones whose ingresses the leader cannot connect to (cp/services/ingress_probes.py).
+UNREACHABLE_ZONES = Record("unreachable-zones.", list[str], unreadable=None)
 # By shard: fingerprints of the states that a Global of Kuma has left behind (kds/apply/retired.py).
 RETIRED_STATES = Record("zone-link-retired.", str)
 

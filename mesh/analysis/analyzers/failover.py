@@ -28,6 +28,7 @@ from mesh.proxies.identity import caller_name, services_of, valid_id
 from mesh.proxies.ingress_addresses import resolved_hosts
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
+from mesh.records import UNREACHABLE_ZONES
 from mesh.resource import Resource
 from mesh.wording import NAMED_MAX, some_of
 from mesh.work import spend
@@ -164,6 +165,12 @@ def _path_obstacles(context: AnalysisContext, mesh: str, zone: str) -> Iterator[
         yield _Obstacle(
             f"its ingress name {min(hosts)} does not resolve",
             f"add the DNS record, or run `{_RUN_INGRESS} --advertise HOST:PORT` in zone {zone}",
+        )
+    elif zone in (UNREACHABLE_ZONES.get(context.view, mesh) or ()):
+        yield _Obstacle(
+            f"this zone's control plane cannot connect to its ingress at {min(hosts)}",
+            "open the ingress's port for this zone's proxies and replicas, or run "
+            f"`{_RUN_INGRESS} --advertise HOST:PORT` in zone {zone}",
         )
 
 

@@ -12,6 +12,7 @@ from mesh.admission.labels import ControlPlane
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.runner import ViewAnalysis
 from mesh.proxies.identity import PATH_BY_SERVICE
+from mesh.records import UNREACHABLE_ZONES
 from mesh.resource import DISPLAY_NAME, Resource
 from mesh.view import View
 from tests.support.identity.documents import identity, permission
@@ -97,3 +98,11 @@ def test_a_zone_reports_an_unresolved_ingress_but_not_the_permissions_of_others(
     named["networking"]["advertisedAddress"] = "west.test"
     assert "west.test does not resolve" in warnings(at=east, ingress=in_zone("west", named))
     assert not warnings(ingress=in_zone("west", named))
+
+
+def test_a_zone_reports_an_ingress_that_its_control_plane_cannot_reach() -> None:
+    analysis = ViewAnalysis()
+    east = ControlPlane(mode="zone", zone="east")
+    assert not warnings(analysis, east)
+    warning = warnings(analysis, east, probed=UNREACHABLE_ZONES.resource(["west"], "default"))
+    assert "cannot connect to its ingress" in warning and "--advertise" in warning
