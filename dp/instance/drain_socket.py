@@ -54,5 +54,5 @@ def request_drain(work_dir: Path, request: Mapping[str, Any]) -> str:
             "retry, or use the API with `raftmesh dp drain NAME`"
         ) from None
     if response["error"]:
-        raise NoControlPlane(f"the control plane has not confirmed the change: {response['error']}")
+        raise NoControlPlane(f"the request to the control plane failed: {response['error']}")
     return str(response["name"])

@@ -185,8 +185,13 @@ def _of_readiness(proxy: ProxySummary) -> Iterator[Diagnostic]:
     unready = [port for port in proxy.unready_reasons if port.reason not in _REPORTED_ELSEWHERE]
     if not unready:
         return
+    # A drain also matters while the proxy is disconnected, because it still applies when that returns.
     if unready[0].reason == Reason.DRAINED:
-        yield diagnostic("instance-drained", subject, f"was {unready[0].message}")
+        drain = diagnostic("instance-drained", subject, f"was {unready[0].message}")
+        mesh_flag = "" if proxy.mesh == "default" else f" --mesh {proxy.mesh}"
+        yield replace(drain, remedy=drain.remedy.replace("NAME", proxy.name + mesh_flag))
+        return
+    if proxy.status == "offline" or proxy.rejections:
         return
     ports = ", ".join(str(port.port) for port in unready)
     detail = "; ".join(dict.fromkeys(port.message for port in unready))
@@ -206,8 +211,7 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
         yield diagnostic(
             "proxy-offline", subject, "is disconnected" if proxy.since else "has never connected"
         )
-    elif not proxy.rejections:
-        yield from _of_readiness(proxy)
+    yield from _of_readiness(proxy)
     duplicate = proxy.duplicate
     if duplicate is not None and duplicate.refused and duplicate.age_s(now_s) <= DUPLICATE_VALID_S:
         message = (
