@@ -20,6 +20,7 @@ import pytest
 from chaos.commands import CommandFailed
 from chaos.harness.namespaces import entered
 from chaos.trials import RigFailed
+from tests.support.envoy_crashes import assert_no_crash_in_pods
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes, unavailable
 
@@ -100,7 +101,10 @@ def _on_the_node(cluster: Kubernetes) -> Iterator[Kubernetes]:
     with entered(cluster.network), pytest.MonkeyPatch.context() as patch:
         patch.setenv("KUBECONFIG", str(cluster.kubeconfig))
         yield cluster
-    asyncio.run(cluster.delete_namespaces())
+    try:
+        assert_no_crash_in_pods(cluster.directory / "log/pods")
+    finally:
+        asyncio.run(cluster.delete_namespaces())
 
 
 @pytest.fixture(scope="session")

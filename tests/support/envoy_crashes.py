@@ -25,6 +25,12 @@ def assert_no_crash(directory: Path) -> None:
     assert not found, f"Envoy has crashed: {'; '.join(found)}"
 
 
+def assert_no_crash_in_pods(directory: Path) -> None:
+    """Check kubelet's directory of pod logs. Envoy's own log stays in the container, but its runner reports crashes."""
+    found = [str(path) for path in directory.glob("*/*/*.log") if "envoy: crashed while" in _text_of(path)]
+    assert not found, f"Envoy has crashed: {'; '.join(found)}"
+
+
 def _may_crash_at_exit(path: Path) -> bool:
     """Only the current runner avoids that crash. The Envoy of kuma-dp logs to its runner's output."""
     # The harness takes long to import.
