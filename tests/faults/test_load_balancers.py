@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from pathlib import Path
 from urllib.parse import urljoin
 
 import aiohttp
@@ -185,6 +187,25 @@ async def check_paging(operator: Operator) -> None:
     assert listed == names
 
 
+async def check_commands(operator: Operator, directory: Path) -> None:
+    """Run the commands that send several dependent requests, or download a file. Each request meets another replica."""
+    policy = directory / "policy.json"
+    policy.write_text(json.dumps(document("by-command", "v")))
+    expected = {
+        f"apply -f {policy}": "by-command",
+        "get meshtimeout by-command": "by-command",
+        "delete meshtimeout by-command --yes": "by-command",
+        "status": "default",
+        "mesh status": "default",
+        "cluster members": "leader",
+        "doctor": "",
+        "generate join-token --service web": "",
+        f"backup -o {directory}/cluster.backup": "cluster.backup",
+    }
+    for command, text in expected.items():
+        assert text in await operator.command(*command.split()), command
+
+
 async def check_clients(operator: Operator, visitor: Visitor, watches: list[Process], name: str) -> None:
     """Write a policy, which all kinds of clients must see, and delete it."""
     client = operator.client()
@@ -228,6 +249,7 @@ async def test_clients_outlast_a_partition_and_a_failover(
         await spawn(program, balancer_command(cluster, program, tls))
         operator = await stack.enter_async_context(operator_at(cluster, url))
         await check_paging(operator)
+        await check_commands(operator, harness.directory)
         # With round robin, these reach one replica each.
         streams = [await operator.http.get(f"{url}/meshes?watch=true") for _ in cluster.replicas]
         for stream in streams:
