@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import ctypes
 import logging
+import os
 import socket
 import struct
 import threading
@@ -68,7 +69,9 @@ class Refuser:
         self._loop.run_forever()
 
     async def _serve(self) -> None:
-        listening = unix_socket(str(status.socket_path()), 0o666)
+        listening = unix_socket(str(status.socket_path()))
+        # Other users could keep this thread from its probes by connecting all the time.
+        os.chown(status.socket_path(), self._uid, -1)
         await asyncio.start_unix_server(self._follow_runner, sock=listening, limit=STATE_BYTES_MAX)
         queue = PacketQueue(PROBE_QUEUE)
         await asyncio.gather(answer_queue(queue, self._is_closed), _feed_watchdog())

@@ -86,7 +86,16 @@ def preserves_addresses_by_default() -> bool:
         # The application's access rules may depend on the addresses that it has seen so far.
         installed = load((DIRECTORY / "transparent-proxy.yaml").read_text())
         return bool(installed["redirect"]["inbound"].get("preserveClientAddress"))
-    return not units.marks_need_net_admin()
+    return not units.marks_need_net_admin() and not _docker_lacks_userland_proxy()
+
+
+def _docker_lacks_userland_proxy() -> bool:
+    """Return whether Docker publishes ports only by DNAT, which connections from a client's address do not pass."""
+    try:
+        # Docker sets this on its bridge only with `"userland-proxy": false`.
+        return Path("/proc/sys/net/ipv4/conf/docker0/route_localnet").read_text() == "1\n"
+    except OSError:
+        return False
 
 
 def create_directory(wanted: Installation) -> Path:

@@ -31,6 +31,8 @@ ExecStop=-/usr/bin/redis-cli -h {peer} rpush calls last
 [Install]
 WantedBy=multi-user.target
 """
+# Docker changes settings of its network namespaces, but /proc/sys is read-only in a container of systemd-nspawn.
+ALLOW_NETWORK_SYSCTLS = "mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net"
 _NFTABLES = """flush ruleset
 table inet filter {
     chain input {

@@ -94,11 +94,6 @@ async def lose_power(hosts: Hosts, host: SystemdMachine) -> None:
     assert await _boot(hosts, host, host.die) == ["first"]
 
 
-async def enable_forwarding(hosts: Hosts, host: SystemdMachine) -> None:
-    """Docker would do this itself, but /proc/sys is read-only in a container of systemd-nspawn."""
-    await host.run("sysctl", "net.ipv4.ip_forward=1")
-
-
 async def call_published_port(hosts: Hosts, host: SystemdMachine) -> None:
     await until_prints(
         hosts.site.outsider, "PONG", "redis-cli", "-h", host.address, "-p", str(PUBLISHED_PORT), "ping"
@@ -161,7 +156,7 @@ EVENTS = {
     ),
     "docker": Event(
         [
-            enable_forwarding,
+            debian_hosts.ALLOW_NETWORK_SYSCTLS,
             _RUN_CONTAINER,
             call_published_port,
             "systemctl restart docker",

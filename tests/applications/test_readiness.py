@@ -21,6 +21,8 @@ from chaos.harness.systemd import SystemdMachine
 from chaos.harness.traffic import Traffic, request
 from chaos.trials import DEADLINE_S
 from chaos.waiting import eventually
+from dp.host.status import socket_path
+from tests.applications.debian_hosts import ALLOW_NETWORK_SYSCTLS
 from tests.applications.servers import install
 from tests.support.paths import ROOT
 from tests.support.runners.systemd_site import UNITS, finish_boot
@@ -39,12 +41,21 @@ TCP_PORT = 9000
 MAPPED_PORT = 9001
 ACTIVATED_PORT = 7000
 SOURCE_PORT = 20000
+SSH_PORT = 22
 NAME = "api.svc.mesh.local"
 SERVER = f"/usr/bin/python3 {ROOT}/tests/applications/programs/named_server.py {NAME}"
 API_UNIT = f"""[Service]
 ExecStart={SERVER} :{HTTP_PORT} :{TCP_PORT} :9101
 [Install]
 WantedBy=multi-user.target
+"""
+CONTAINER = """
+mkdir -p /etc/docker
+groupadd --force docker
+echo '{{"userland-proxy": {userland_proxy}, "storage-driver": "vfs"}}' > /etc/docker/daemon.json
+systemctl start docker
+tar -C / -c lib lib64 | docker import - empty
+docker run -d -v /usr:/usr -p 8080:80 empty /usr/bin/python3 -m http.server 80
 """
 POSTGRESQL = """
 version=$(ls /usr/lib/postgresql | tail -1)
@@ -93,22 +104,33 @@ async def start_api(server: SystemdMachine) -> None:
     await server.shell("systemctl start api; until ss -Hlnt sport = 9101 | grep -q .; do sleep 0.02; done")
 
 
-async def install_host(
-    harness: MeshHarness, cluster: Cluster, name: str, unit: str, flags: str
-) -> SystemdMachine:
-    service = name.partition("-")[0]
+async def boot_host(harness: MeshHarness, name: str) -> SystemdMachine:
     host = await harness.machine(SystemdMachine, name)
     host.create_disk()
     host.write(f"{UNITS}/api.service", API_UNIT)
     host.write(f"{UNITS}/web.service", f"[Service]\nExecStart={SERVER} activated\n")
     host.write(f"{UNITS}/web.socket", f"[Socket]\nListenStream={ACTIVATED_PORT}\n")
-    host.write("/root/token", await cluster.raftmesh("generate", "join-token", f"--service={service}"))
-    host.write("/root/ca.pem", cluster.ca_path.read_text())
     await host.boot()
     await host.enable_networkd()
-    await host.shell(f"systemctl enable --now {unit}; chmod 600 /root/token")
+    return host
+
+
+async def join(host: SystemdMachine, cluster: Cluster, flags: str) -> None:
+    service = host.name.partition("-")[0]
+    host.write("/root/token", await cluster.raftmesh("generate", "join-token", f"--service={service}"))
+    host.write("/root/ca.pem", cluster.ca_path.read_text())
     credentials = "--join-token-file /root/token --ca-cert-file /root/ca.pem"
-    await host.shell(f"raftmesh dp install {service} --name {name} {credentials} {flags}")
+    await host.shell(
+        f"chmod 600 /root/token; raftmesh dp install {service} --name {host.name} {credentials} {flags}"
+    )
+
+
+async def install_host(
+    harness: MeshHarness, cluster: Cluster, name: str, unit: str, flags: str
+) -> SystemdMachine:
+    host = await boot_host(harness, name)
+    await host.shell(f"systemctl enable --now {unit}")
+    await join(host, cluster, flags)
     return host
 
 
@@ -246,6 +268,60 @@ async def test_a_drained_host_stays_drained_through_a_reboot(site: Site) -> None
         assert server.name not in {sent.served_by for sent in traffic.since(drained_at)}
         await server.shell("raftmesh dp drain --end")
         await traffic.served_by(server)
+
+
+async def test_a_rolling_restart_of_two_instances_continues_after_the_control_plane_is_lost(
+    site: Site,
+) -> None:
+    first, second, spare = site.servers
+    async with site.traffic() as traffic:
+        await spare.shell("raftmesh dp drain")
+        stopped_at = time.monotonic()
+        await first.shell("systemctl stop api")
+        await traffic.avoids(first, stopped_at)
+
+        async def is_recorded() -> bool:
+            return "does not listen" in await site.cluster.raftmesh("get", "dataplanes")
+
+        await eventually(is_recorded, "the control plane knows of the stop", poll_s=0.2)
+        await site.cluster.kill()
+        await start_api(first)
+        stopped_at = time.monotonic()
+        await second.shell("systemctl stop api")
+        print(f"avoided after {await traffic.avoids(second, stopped_at):.1f} s")
+        await traffic.served_by(first)
+        await site.cluster.start()
+        await start_api(second)
+        await spare.shell("raftmesh dp drain --end")
+        await traffic.served_by(second, spare)
+
+
+async def test_ssh_is_not_probed_because_firewalls_limit_its_connection_attempts(site: Site) -> None:
+    outsider = site.cluster.replicas[0]
+    assert await is_refused(site.web, outsider.address, SSH_PORT + 1)
+    assert not await is_refused(site.web, outsider.address, SSH_PORT)
+
+
+async def test_an_unprivileged_user_cannot_reach_the_reconciler(site: Site) -> None:
+    path = await site.web.shell(f"ls {socket_path().parent}/*.sock")
+    assert (
+        await site.web.shell(f"setpriv --reuid=4321 test -w {path} && echo open || echo closed") == "closed"
+    )
+
+
+@pytest.mark.skipif(bool(missing(["dockerd"])), reason="needs dockerd")
+@pytest.mark.parametrize("userland_proxy", ["true", "false"])
+async def test_an_application_in_a_container_is_served_at_its_published_port(
+    site: Site, userland_proxy: str
+) -> None:
+    service = f"container{userland_proxy}"
+    host = await boot_host(site.harness, f"{service}-1")
+    await host.shell(ALLOW_NETWORK_SYSCTLS)
+    await host.shell(CONTAINER.format(userland_proxy=userland_proxy))
+    await join(host, site.cluster, f"--port {HTTP_PORT}")
+    call = f"curl -sf --max-time 2 {service}.svc.mesh.local:{HTTP_PORT}"
+    await eventually(partial(site.web.shell, call, check=False), "the container responds", poll_s=0.5)
+    await host.kill()
 
 
 async def test_callers_avoid_a_stopped_application_without_a_control_plane(site: Site) -> None:
