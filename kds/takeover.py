@@ -178,7 +178,7 @@ class Takeovers:
         return known is not None and known.state != "unknown"
 
     async def record(self, zone: str, takeover: Takeover) -> None:
-        """Store a zone's takeover state, unless it is already decided.
+        """Store whether Global may sync to a new zone and so overwrite its meshes, unless that is already decided.
 
         Create a missing Zone, so that its link is shown.
         """

@@ -93,7 +93,10 @@ def is_lost(live: LiveViews, watermark: Watermark) -> bool:
 
 
 def epoch_after(live: LiveViews, watermark: Watermark | None) -> Txn | None:
-    """Return the transaction that begins a new epoch if a watermark proves a new loss. The view must be current."""
+    """Return the transaction that records a rollback of this log, if a peer's signed position is missing from it.
+
+    Each rollback begins one restore epoch. The view must be current.
+    """
     view = live.view
     # A loss counts once, so that a peer cannot disturb the others by presenting its watermark again.
     if watermark is None or watermark.reverts < revert_count(view) or not is_lost(live, watermark):

@@ -45,7 +45,7 @@ class PodSidecars(Model, frozen=True):
     """A list of pods, sorted by namespace and name. It may be truncated; `total` is its full length.
 
     Attributes:
-        refusing: The namespaces in which such pods cannot even be created.
+        refusing: The namespaces whose new pods are rejected because of the injected sidecar.
     """
 
     total: int

@@ -57,7 +57,7 @@ async def reconcile(scaling: Scaling, key: None, view: View, now: float) -> floa
                     log.info("StatefulSet with %d replicas: %s %s", len(pods), step.op, step.name)
                     return now + NEXT_STEP_S
             except StoreError as error:
-                log.info("cannot %s %s yet: %s", step.op, step.name, error)
+                log.info("Raft membership: cannot %s %s yet: %s", step.op, step.name, error)
     except ApiFailure as failure:
         if failure.code != 409:
             raise RetryLater(str(failure)) from failure

@@ -122,7 +122,7 @@ class Profiles:
         return bool(self._profiles)
 
     def reclassify(self, edges: Mapping[Edge, Values]) -> dict[Edge, Values]:
-        """Apply `Profile.reclassify` to each edge."""
+        """Return each edge's rates, with its expected HTTP and gRPC statuses counted as successes."""
         return {edge: self.for_edge(edge, values).reclassify(values) for edge, values in edges.items()}
 
     def for_edge(self, edge: Edge, values: Values) -> Profile:

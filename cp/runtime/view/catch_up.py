@@ -139,7 +139,7 @@ class CatchUp:
             raise _stale(self._live.stale_reason)
 
     async def until_cut_off(self) -> None:
-        """Return once the worker is cut off."""
+        """Wait until this worker is cut off from the Raft quorum."""
         await asyncio.shield(self._cut_off)
 
     async def _current(self, until: float | None, *unless: asyncio.Future[None]) -> bool:

@@ -55,7 +55,7 @@ def _enforced(context: WriteContext | AnalysisContext, mesh: str) -> list[Item]:
 
 
 def needed_rights(context: WriteContext, edit: Edit) -> Iterator[Needed]:
-    """Yield the need for administrator rights if an edit affects a binding policy or a resource that one relies on."""
+    """Require administrator rights for an edit of a policy that others cannot override, or of a resource it uses."""
     versions = [resource for resource in edit if resource is not None]
     for resource in versions:
         # This label alone decides, because a zone may interpret the other labels differently than Global.

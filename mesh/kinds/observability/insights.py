@@ -334,7 +334,7 @@ class DataplaneInsight(Model):
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether the newest subscription is marked as unreachable."""
+        """Whether the proxy has not reconnected to a control plane in time, although it may still be running."""
         return bool(self.subscriptions) and self.subscriptions[-1].silent
 
 
@@ -359,7 +359,7 @@ class ZoneProxyInsight(Model):
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether the newest subscription is marked as unreachable."""
+        """Whether the proxy has not reconnected to a control plane in time, although it may still be running."""
         return bool(self.subscriptions) and self.subscriptions[-1].silent
 
 

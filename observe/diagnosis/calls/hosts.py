@@ -131,7 +131,10 @@ class _Host(NamedTuple):
 def explain_by_hosts(
     evidence: Evidence, inferred: Sequence[ProbableCause]
 ) -> tuple[list[ProbableCause], list[ProbableCause]]:
-    """Return a cause for each host condition, and those of the `inferred` causes that no condition explains."""
+    """Return a cause for each problem that a proxy's host reports, such as a full conntrack table.
+
+    Causes that were inferred from traffic are kept, unless such a problem explains them.
+    """
     hosts = list(_hosts(evidence))
     servers: dict[tuple[str, str], list[_Host]] = defaultdict(list)
     callers: dict[tuple[str, str], list[_Host]] = defaultdict(list)

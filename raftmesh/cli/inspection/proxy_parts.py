@@ -46,7 +46,7 @@ class Part:
 
 
 def is_about_a_part(aspect: str, part: Part) -> bool:
-    """Return whether the arguments ask for a part of a proxy, which `part_text` prints."""
+    """Return whether the arguments select a proxy's layout, rules, routes or loading mode, or one of its listeners."""
     return aspect in ASPECTS or bool(part.inbound or part.outbound or part.route)
 
 

@@ -69,7 +69,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         ),
         f"{_MEMBERS}test_requirements": "constraints.dataplaneProxy.requirements[].tags",
         f"{_MEMBERS}test_restrictions_win_over_requirements": "constraints.dataplaneProxy.restrictions[].tags",
-        "tests/unit/xds/envoy/observability/test_mesh_metrics.py::test_where_prometheus_scrapes": (
+        "tests/unit/xds/envoy/observability/test_mesh_metrics.py::test_a_dataplane_overrides_the_mesh_scrape_port": (
             "metrics.backends[].name"
         ),
         "tests/unit/mesh/admission/test_defaults.py::test_policies_can_be_skipped": "skipCreatingInitialPolicies[]",

@@ -50,11 +50,12 @@ def find_item(engine: Engine, plan: Query, type_url: str, name: str) -> Item | N
 
 
 class Within(NamedTuple):
-    """The part of a shared group that contains an Envoy resource, such as the outbound for one destination.
+    """Locates an Envoy resource in a set that proxies share, so that it can be recomputed without the whole set.
 
     Attributes:
-        group: The group's derivation.
-        part: A query that the group reads. Both have the same first argument, on which all parts depend.
+        group: The derivation that computes the set.
+        part: The query that yields the resource, such as one destination's outbound.
+            Both have the same first argument, on which all parts depend.
     """
 
     group: Derivation[Any, Any]

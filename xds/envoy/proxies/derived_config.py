@@ -397,7 +397,10 @@ class DerivedConfigSource:
         return (proxy.query for key in keys for proxy in self._by_dataplane.get(key, ()))
 
     def _dispatch(self, changed: Iterable[Query]) -> None:
-        """Update the layers that hold changed results; changed plans and groups are queued."""
+        """Apply recomputed Envoy resources to the proxies' configurations.
+
+        A change to the set of resources that a proxy or a shared group has is queued for the scheduler.
+        """
         for query in changed:
             if query in self._proxies:
                 applied = self._proxies[query].plan

@@ -213,7 +213,7 @@ def test_zones_with_equal_abilities_share_their_copies() -> None:
     assert EAST.convert(policy, EMPTY) is not ToZone(kuma_3_0("north")).convert(policy, EMPTY)
 
 
-def test_a_trust_that_a_zone_makes_itself_is_withheld() -> None:
+def test_global_withholds_its_mesh_trust_from_a_kuma_zone_that_generates_one_of_that_name() -> None:
     """Kuma ends the connection if it already has a MeshTrust of that name, again and again."""
     bundled = {
         "type": "Bundled",

@@ -64,7 +64,7 @@ def test_the_certificates_of_a_cluster(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("key", "is_client"), [("ecdsa", False), ("rsa", False), ("ecdsa", True)])
-def test_a_self_signed_certificate(key: KeyType, is_client: bool) -> None:
+def test_a_self_signed_certificate_passes_pkilint(key: KeyType, is_client: bool) -> None:
     names = [] if is_client else ["localhost", "cp.example.com", "::1"]
     pair = self_signed("raftmesh control plane", names, time.time(), key_type=key, is_client=is_client)
     assert pkilint_findings(pair.certificate) == []

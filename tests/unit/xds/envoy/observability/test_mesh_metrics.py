@@ -61,7 +61,9 @@ def scraped(found: Json) -> tuple[int, str, str]:
         ),
     ],
 )
-def test_where_prometheus_scrapes(conf: Json, own: Json | None, expected: tuple[int, str, str]) -> None:
+def test_a_dataplane_overrides_the_mesh_scrape_port(
+    conf: Json, own: Json | None, expected: tuple[int, str, str]
+) -> None:
     assert scraped(config(conf, own)) == expected
 
 

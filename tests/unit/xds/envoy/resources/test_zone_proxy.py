@@ -31,7 +31,7 @@ DIRECT = {"labels": {"raftmesh.io/direct": "true"}}
 # --- identities ----------------------------------------------------------------------------------
 
 
-def test_no_plain_text_is_sent_until_an_identity_is_ready() -> None:
+def test_a_sidecars_outbound_uses_tls_even_before_its_mesh_identity_is_ready() -> None:
     service = mesh_service("web", 8080, "tcp", vip="241.0.0.1")
     found = config("web", service, identity(ready=False), trust())
     assert "transportSocket" in found[CLUSTER][f"default_web__{ZONE}_msvc_8080"]
