@@ -40,6 +40,7 @@ nav:
   - start/cluster.md
   - start/template.md
   - start/services.md
+  - start/running-application.md
   - start/kuma-zones.md
   - start/installation.md
   - start/compose-test.md

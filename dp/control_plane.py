@@ -304,7 +304,10 @@ async def _from_any(
             )
         refused = any(isinstance(failure, _TokenRefused) for failure in errors.values())
         if refused and clock() - started >= options.refusals_s:
-            raise BootstrapRefused("; ".join(reasons))
+            # Replicas that agree are not repeated.
+            raise BootstrapRefused(
+                "; ".join(dict(zip(map(str, errors.values()), reasons, strict=True)).values())
+            )
         pause_s = backoff.failed()
         if clock() + pause_s > deadline:
             suspect = (

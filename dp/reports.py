@@ -59,6 +59,7 @@ NAME_IN_USE: Final = (
 )
 # Envoy counts the end of each xDS stream as a failed update.
 _STREAM_ENDS: Final = "cluster_manager.cds.update_failure"
+_LISTENER_UPDATES: Final = "listener_manager.listener_modified"
 # While an application is stopped, the runner asks this often whether the Dataplane has moved it to another port.
 REFRESH_S: Final = 30.0
 
@@ -140,6 +141,7 @@ class Reports:
     ) -> None:
         self._instance = instance
         self._stream_ends = ""
+        self._listener_updates = ""
         self._options = options
         self._conditions = conditions
         self._omitted_sni = omitted_sni
@@ -155,8 +157,10 @@ class Reports:
         log.info("control plane: removed this proxy from the endpoints")
         return True
 
-    async def change_drain(self, request: Mapping[str, Any], timeout_s: float) -> str:
-        """Send a DrainRequest for this instance. Returns why it was not recorded, or ""."""
+    async def change_drain(self, request: Mapping[str, Any] | None, timeout_s: float) -> str:
+        """Send the instance's current status, and a DrainRequest if given. Returns why it was not recorded, or ""."""
+        if self._instance is not None:
+            self._instance.check()
         try:
             recorded = await _retry(partial(self._report, deregisters=False, drain=request), timeout_s)
         except NotRecorded as error:
@@ -176,6 +180,8 @@ class Reports:
         watches = [self._watch_host(admin, on_problem, is_adopted=is_adopted)]
         if self._instance is not None:
             watches.append(self._watch_instance(self._instance))
+            if self._instance.connections is not None:
+                watches.append(self._instance.connections.run(admin))
         await race(*watches)
 
     async def _watch_host(self, admin: Admin, on_problem: Callable[[str], None], *, is_adopted: bool) -> None:
@@ -214,15 +220,21 @@ class Reports:
                 told, is_adopted = None, False
 
     async def _read_rejections(self, admin: Admin) -> str:
-        """Return Envoy's counters of rejections, and note whether it has lost its stream. Raises Failed."""
-        _, text = await admin.request("GET", f"{REJECTED}|^{_STREAM_ENDS}$")
-        before, _, rest = text.partition(_STREAM_ENDS)
-        stream_ends, _, after = rest.partition("\n")
-        if stream_ends != self._stream_ends and self._instance is not None:
+        """Return Envoy's counters of rejections, and note a lost stream or an updated listener. Raises Failed."""
+        _, text = await admin.request("GET", f"{REJECTED}|^{_STREAM_ENDS}$|^{_LISTENER_UPDATES}$")
+        stream_ends, text = _take_counter(text, _STREAM_ENDS)
+        listener_updates, text = _take_counter(text, _LISTENER_UPDATES)
+        instance = self._instance
+        if stream_ends != self._stream_ends and instance is not None:
             # The control plane may return with an older status, from a backup.
-            self._instance.must_report.set()
+            instance.must_report.set()
+        if listener_updates != self._listener_updates and instance and instance.connections:
+            instance.connections.listeners_changed.set()
+            # The response says whether a port has become strict.
+            instance.must_report.set()
         self._stream_ends = stream_ends
-        return before + after
+        self._listener_updates = listener_updates
+        return text
 
     async def _watch_instance(self, instance: InstanceMonitor) -> None:
         """Report each new status of the instance, until cancelled. This does not wait for an Envoy that hangs."""
@@ -379,6 +391,13 @@ async def _retry(report: Callable[[], Awaitable[Recorded]], timeout_s: float) ->
                     failure = error
                 await asyncio.sleep(RETRY_S)
     raise failure
+
+
+def _take_counter(statistics: str, name: str) -> tuple[str, str]:
+    """Return the rest of a counter's line in Envoy's statistics, and all other lines."""
+    before, _, rest = statistics.partition(name)
+    value, _, after = rest.partition("\n")
+    return value, before + after
 
 
 def _printable_name(name: str) -> str:

@@ -48,6 +48,7 @@ class Feature(Gate):
     ZONE_REVOCATIONS = 4, "revoking an instance in a zone"
     KEY_ROTATION = 4, "replacing all keys"
     DRAINS = 5, "draining an instance"
+    DIRECT_ACCESS = 5, "learning the services that hosts call by address"
     FORMER_KEYS = 5, "accepting the tokens of both a former and a new Global"
 
 

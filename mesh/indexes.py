@@ -93,6 +93,11 @@ def inbound_addresses(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
         yield dataplane.mesh, address, str(inbound.port)
 
 
+def _by_host(dataplane: Resource) -> Iterable[Parts]:
+    if dataplane.spec.networking is not None and not is_pod(dataplane):
+        yield dataplane.mesh, dataplane.spec.networking.address
+
+
 def _by_workload(dataplane: Resource) -> Iterable[Parts]:
     if workload := workload_name(dataplane.labels):
         yield dataplane.mesh, workload
@@ -255,6 +260,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("dataplane_by_service_shard", ("mesh", "shard"), _DATAPLANE, _by_service_shard),
             Index("dataplane_by_outbound_tag", ("mesh", "tag", "value"), _DATAPLANE, _by_outbound_tag),
             Index("dataplane_by_address", ("mesh", "address", "port"), _DATAPLANE, inbound_addresses),
+            Index("dataplane_by_host", ("mesh", "address"), _DATAPLANE, _by_host),
             Index("dataplane_by_workload", ("mesh", "name"), _DATAPLANE, _by_workload),
             Index(
                 "by_headless_address", ("mesh", "address"), _DATAPLANE | {"MeshService"}, _by_headless_address

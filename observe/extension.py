@@ -24,6 +24,7 @@ from observe.tap.streams import TapStreams
 from observe.tap.taps import TAP, Taps
 from observe.traffic.history.keeper import COPY_HISTORIES
 from observe.traffic.metrics import TrafficMetrics
+from observe.traffic.plaintext.learning import learn_direct_access
 from observe.traffic.service import WORKER_TRAFFIC, Traffic
 from observe.zones.ended_calls import ENDED_CALLS, ZoneChecks
 from observe.zones.traffic import ZONE_TRAFFIC, GlobalTraffic, respond_to_global
@@ -53,6 +54,10 @@ def _collect_traffic(worker: Worker) -> None:
     traffic = worker.services.get(Traffic)
     worker.metrics.registry.register(TrafficMetrics(traffic.collector, worker.config.traffic.metrics_edges))
     traffic.start(worker.background)
+    learn = partial(
+        learn_direct_access, traffic.collector, worker.config, lambda: worker.live.view, worker.store
+    )
+    worker.background.keep("learning direct access", learn)
     worker.on_stop(traffic.save)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Literal
 
 from raftmesh_api.endpoint import NO_BODY, Document, Endpoint, Model
 
@@ -232,6 +233,57 @@ class Suggestions(Model, frozen=True):
     warnings: list[str]
 
 
+Need = Literal["proxy", "port", "permission", "direct-access", "redirection", "reconnection"]
+
+
+class PlaintextCaller(Model, frozen=True):
+    """A client that calls a service's port without mTLS.
+
+    Attributes:
+        address: Its IP address; empty for all further clients of a port that has very many.
+        caller: The service of the installed host at that address, if there is one.
+        predates_proxy: Whether it has an open connection from before the installation of the server's proxy.
+        need: Its requirement for strict mTLS, which `remedy` explains. Only "reconnection" is met automatically.
+    """
+
+    mesh: str
+    service: str
+    port: int
+    address: str
+    caller: str
+    last_seen: str | None
+    predates_proxy: bool
+    need: Need
+    remedy: str
+
+    @property
+    def client(self) -> str:
+        """The client's name in messages."""
+        return f"{self.caller} ({self.address})" if self.caller else self.address or "further clients"
+
+
+class PortMode(Model, frozen=True):
+    """Whether a service's port requires mTLS.
+
+    Attributes:
+        observed_seconds: For a permissive port, the time during which its proxies have reported their callers.
+    """
+
+    service: str
+    port: int
+    mode: Literal["Strict", "Permissive"]
+    observed_seconds: int
+
+
+class Plaintext(Model, frozen=True):
+    """The ports of a mesh in this zone, and their plaintext callers. `warnings` says why callers may be missing."""
+
+    ports: list[PortMode]
+    callers: list[PlaintextCaller]
+    warnings: list[str]
+
+
+GET_PLAINTEXT = Endpoint("GET /traffic/plaintext", NO_BODY, Plaintext)
 GET_TRAFFIC = Endpoint("GET /traffic", NO_BODY, Traffic)
 LIST_CALLS = Endpoint("GET /traffic/calls", NO_BODY, ObservedCalls)
 LIST_SUGGESTIONS = Endpoint("GET /traffic/suggestions", NO_BODY, Suggestions)

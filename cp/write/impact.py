@@ -184,6 +184,11 @@ class Derivation:
         self._follow()
         return self._paths()
 
+    def paths_of(self, proxies: Sequence[ResourceKey]) -> Paths:
+        """Return the paths that calls can take between these proxies."""
+        self._follow(proxies)
+        return self._paths()
+
     def _paths(self) -> Paths:
         streams = (followed.stream for key, followed in self._followed.items() if key.kind == "Dataplane")
         return Paths(self._source.engine, (stream.proxy.query for stream in streams if stream is not None))

@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dp.control_plane import fetch_bootstrap
+from dp.control_plane import Bootstrap, fetch_bootstrap
 from dp.envoy.process import envoy_version, find_envoy
 from dp.errors import BadInput
 from dp.options import Options
@@ -154,10 +154,10 @@ def check_program(program: str, user_id: int) -> None:
         raise BadInput(f"{program}: the proxy's user cannot run it ({error}); {remedy}") from None
 
 
-def check_control_plane(options: Options) -> None:
-    """Raises RunnerError with the reason if no control plane takes this proxy: a wrong address, CA, or token."""
+def check_control_plane(options: Options) -> Bootstrap:
+    """Return the proxy's bootstrap. Raises RunnerError if no control plane accepts its address, CA and token."""
     logging.getLogger("raftmesh.dp").setLevel(
         logging.ERROR
     )  # the error at the end tells what each attempt met
     version = envoy_version(find_envoy(options.envoy_path))
-    asyncio.run(fetch_bootstrap(options, version, time.monotonic))
+    return asyncio.run(fetch_bootstrap(options, version, time.monotonic))

@@ -1,70 +1,80 @@
-"""Closes connections from other machines that reached an application without passing its proxy."""
+"""Find the connections that bypass the proxy, and close connections between two requests (ADR 277)."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from ipaddress import IPv4Address, IPv6Address, ip_address, ip_interface
-from typing import Final, NamedTuple
+import time
+from collections.abc import Collection, Iterable, Sequence
+from ipaddress import ip_interface
+from typing import Final
 
-from dp.transparent_proxy.programs import call, find
+from dp.host import sockets
+from dp.host.sockets import ESTABLISHED, LISTEN, Socket
 
-# ss compiles its filter for the kernel, which limits the length.
-BATCH_SIZE: Final = 100
-
-
-class Endpoint(NamedTuple):
-    """One end of a TCP connection."""
-
-    address: IPv4Address | IPv6Address
-    port: int
-
-    def __str__(self) -> str:
-        return f"[{self.address}]:{self.port}" if self.address.version == 6 else f"{self.address}:{self.port}"
+# How long a connection's pauses are measured before one of them is used.
+MEASURE_S: Final = 3.0
+# A connection with only fast requests may never have a pause that is certain.
+CERTAINTY_S: Final = 10.0
+PATIENCE_S: Final = 30.0
+_POLL_S: Final = 0.004
 
 
-def close_bypassing(ports: Collection[int], excluded_sources: Sequence[str]) -> int:
-    """Reset the connections to these ports that bypass the proxy, and return their number. Raises CannotInstall."""
-    ss = [find("ss") or "ss", "--tcp", "--numeric", "--no-header"]
-    at_ports = " or ".join(f"sport = :{port} or dport = :{port}" for port in ports)
-    listed = call([*ss, "state", "connected", at_ports])
-    matches = [
-        f"( sport = :{port} and dst {peer} )" for port, peer in bypassing(listed, ports, excluded_sources)
-    ]
-    for start in range(0, len(matches), BATCH_SIZE):
-        call([*ss, "--kill", " or ".join(matches[start : start + BATCH_SIZE])])
-    return len(matches)
-
-
-def bypassing(
-    listed: str, ports: Collection[int], excluded_sources: Sequence[str]
-) -> list[tuple[int, Endpoint]]:
-    """Return the local port and the peer of each connection that bypasses the proxy.
-
-    Args:
-        listed: The output of ss, with lines such as `ESTAB 0 0 10.0.0.8:8080 10.0.0.9:41234`.
-        ports: The application's ports. A redirected connection has Envoy's port instead.
-        excluded_sources: The addresses and ranges that may bypass the proxy.
-    """
-    states = {}
-    for line in listed.splitlines():
-        state, _, _, local_text, peer_text, *_ = line.split()
-        states[_parse(local_text), _parse(peer_text)] = state
-    networks = [ip_interface(source).network for source in excluded_sources]
+def from_other_hosts(listed: Sequence[Socket], ports: Collection[int]) -> list[Socket]:
+    """Return the connections that other hosts have opened to some ports. A redirected one has Envoy's port instead."""
+    pairs = {(connection.local, connection.peer) for connection in listed}
     found = []
-    for (local, peer), state in states.items():
-        if state != "ESTAB" or local.port not in ports:
+    for connection in listed:
+        local, peer = connection.local, connection.peer
+        if connection.state == LISTEN or local.port not in ports or not peer.port:
             continue
         # Envoy may connect from the client's address, but then the other socket is on this host, too.
-        if peer.address.is_loopback or (peer, local) in states:
-            continue
-        if not any(peer.address in network for network in networks):
-            found.append((local.port, peer))
+        if not (peer.address.is_loopback or peer.address == local.address or (peer, local) in pairs):
+            found.append(connection)
     return found
 
 
-def _parse(text: str) -> Endpoint:
-    host, _, port = text.rpartition(":")
-    address = ip_address(host.partition("%")[0].strip("[]"))
-    if isinstance(address, IPv6Address) and address.ipv4_mapped:
-        return Endpoint(address.ipv4_mapped, int(port))
-    return Endpoint(address, int(port))
+def bypassing(
+    listed: Sequence[Socket], ports: Collection[int], excluded_sources: Sequence[str]
+) -> list[Socket]:
+    """Return the open connections that reach an application's ports without passing the proxy.
+
+    Args:
+        excluded_sources: The addresses and ranges that may bypass the proxy.
+    """
+    networks = [ip_interface(source).network for source in excluded_sources]
+    return [
+        connection
+        for connection in from_other_hosts(listed, ports)
+        if connection.state == ESTABLISHED
+        and not any(connection.peer.address in network for network in networks)
+    ]
+
+
+def is_good_moment(idle_ms: int, longest_pause_ms: int) -> bool:
+    """Return whether a connection is probably between two requests, and not just before the next one.
+
+    The short pauses are those within a transaction, so only the early part of a long pause counts.
+    """
+    if idle_ms >= MEASURE_S * 1000:
+        return True
+    return 0 < longest_pause_ms / 4 <= idle_ms <= longest_pause_ms / 2
+
+
+def close_when_idle(connections: Iterable[Socket]) -> None:
+    """Reset each server-side socket during a pause of its client, or else after PATIENCE_S. Raises OSError."""
+    started = time.monotonic()
+    longest_pauses = dict.fromkeys(connections, 0)
+    while longest_pauses:
+        elapsed_s = time.monotonic() - started
+        for connection, longest_ms in list(longest_pauses.items()):
+            current = sockets.refresh(connection)
+            if current is None:
+                del longest_pauses[connection]
+                continue
+            idle_ms = 0 if current.is_ambiguous and elapsed_s < CERTAINTY_S else current.idle_ms
+            is_due = elapsed_s >= MEASURE_S and is_good_moment(idle_ms, longest_ms)
+            if is_due or elapsed_s >= PATIENCE_S:
+                sockets.reset(connection)
+                del longest_pauses[connection]
+            else:
+                longest_pauses[connection] = min(max(longest_ms, idle_ms), int(MEASURE_S * 1000))
+        time.sleep(_POLL_S)

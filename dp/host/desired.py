@@ -36,3 +36,16 @@ def without_proxy(settings: Settings) -> Settings:
         inbound = replace(inbound, enabled=False, preserve_client_address=False)
     outbound = Outbound(enabled=False, port=settings.redirect.outbound.port)
     return replace(settings, redirect=Redirect(inbound, outbound, Dns(port=settings.redirect.dns.port)))
+
+
+def without_redirection(settings: Settings) -> Settings:
+    """Return the settings for a host that leaves the mesh. Their rules only keep the redirected connections alive."""
+    redirect = without_proxy(settings).redirect
+    inbound = replace(settings.redirect.inbound, enabled=False)
+    return replace(settings, redirect=replace(redirect, inbound=inbound))
+
+
+def excluded_sources(settings: Settings) -> list[str]:
+    """Return the addresses and ranges whose connections are not redirected."""
+    excluded = list(settings.redirect.inbound.exclude_ports_for_ips)
+    return [*excluded, "::/0"] if settings.ip_family_mode == "ipv4" else excluded

@@ -5,6 +5,7 @@ One process does so every second. The proxy's unit adds a single pass when the p
 
     installed-rules  our rules as the packet filters listed them right after their installation
     joining          written by a first `dp install`, and deleted when rules are lost for the first time
+    leaving          written by `dp uninstall`, which then stops redirecting new connections
 """
 
 from __future__ import annotations
@@ -23,14 +24,21 @@ import msgspec
 from msgspec.structs import replace
 
 from dp.errors import BadInput, RunnerError
-from dp.host import names, status, units
-from dp.host.connections import close_bypassing
-from dp.host.desired import inbound_ports, with_protected_ports, without_proxy
+from dp.host import names, sockets, status, units
+from dp.host.connections import bypassing
+from dp.host.desired import (
+    excluded_sources,
+    inbound_ports,
+    with_protected_ports,
+    without_proxy,
+    without_redirection,
+)
 from dp.host.firewall import FirewallTable
 from dp.host.logins import release_logins
 from dp.host.notification import notify
 from dp.host.owned_table import OwnedTable
 from dp.host.refuser import Refuser
+from dp.host.status import JOINING, LEAVING
 from dp.http.client import Address, Failed, request
 from dp.transparent_proxy import installation, record, routes
 from dp.transparent_proxy.checks import Listening, is_proxy_listening, list_listening
@@ -50,7 +58,6 @@ LOOKUP_INTERVAL_S: Final = 5.0
 # Single lookups also fail while the runner restarts, or just before a repair.
 LOOKUP_ATTEMPTS: Final = 4
 INSTALLED_RULES: Final = record.DIRECTORY / "installed-rules"
-JOINING: Final = record.DIRECTORY / "joining"
 LOCK: Final = record.DIRECTORY / "lock"
 _UNSUPPORTED: Final = (
     "the redirection rules cannot be reconciled with comments.disabled, storeFirewalld or dryRun; "
@@ -132,6 +139,8 @@ class Reconciler:
         self.obstacles = []
         with _locked():
             current = _recorded_settings()
+            if current is not None and current == without_redirection(current) and LEAVING.exists():
+                return
             is_redirected = current is not None and current != without_proxy(current)
             keeps_settings = is_redirected and not reload
             settings = self._complete(current if current and keeps_settings else self._read_settings())
@@ -286,6 +295,21 @@ class Reconciler:
             _close_bypassing(settings)
 
 
+def stop_redirecting() -> tuple[int, ...]:
+    """Let new connections bypass the proxy, and return Envoy's ports, where the others go on. Raises RunnerError."""
+    with _locked():
+        current = _recorded_settings()
+        if current is None:
+            return ()
+        installation.install(
+            without_redirection(current),
+            user_id(current.kuma_dp_user),
+            [],
+            protection=Protection.NEW_CONNECTIONS,
+        )
+    return current.redirect.inbound.port, current.redirect.outbound.port
+
+
 def runner_status(runner: Address, path: str) -> int | None:
     """Return the HTTP status of the runner's response; None if that is not complete in time."""
     try:
@@ -309,14 +333,13 @@ def _close_bypassing(settings: Settings) -> None:
 
     The rules already drop their packets, so a failure opens nothing.
     """
-    ports = declared_ports(settings)
-    excluded = list(settings.redirect.inbound.exclude_ports_for_ips)
-    if settings.ip_family_mode == "ipv4":
-        excluded.append("::/0")
     try:
-        if ports and (count := close_bypassing(ports, excluded)):
-            log.warning("closed %d connections that had bypassed the proxy", count)
-    except CannotInstall as error:
+        connections = bypassing(sockets.list_sockets(), declared_ports(settings), excluded_sources(settings))
+        for connection in connections:
+            sockets.reset(connection)
+        if connections:
+            log.warning("closed %d connections that had bypassed the proxy", len(connections))
+    except OSError as error:
         log.warning("connections that bypassed the proxy are blocked, but not closed: %s", error)
 
 

@@ -45,12 +45,14 @@ class RunnerState(msgspec.Struct, frozen=True):
         stopped: The inbound port of each stopped application of this host, with the application's address and port.
         stopped_services: The virtual IP and port of each service without a ready instance, with its instances.
         virtual_ips: The virtual IPs that look like the addresses of hosts, and must not be probed.
+        closing: The cookies of the application's sockets that are to be closed between two requests.
     """
 
     is_starting: bool = False
     stopped: tuple[tuple[_Port, _Address, _Port], ...] = ()
     stopped_services: tuple[tuple[_Address, _Port, tuple[tuple[_Address, _Port], ...]], ...] = ()
     virtual_ips: tuple[_Address, ...] = ()
+    closing: frozenset[str] = frozenset()
 
 
 def ruleset(name: str, settings: Settings, state: RunnerState) -> str:

@@ -18,14 +18,17 @@ from typing import Final
 import msgspec
 
 from dp.host import status
+from dp.host.connections import close_when_idle
 from dp.host.notification import notify
 from dp.host.owned_table import OwnedTable
 from dp.host.refusals import RunnerState, ruleset
+from dp.host.sockets import list_sockets
 from dp.http.server import unix_socket
 from dp.transparent_proxy.model import PROBE_QUEUE
 from dp.transparent_proxy.packet_queue import PacketQueue
 from dp.transparent_proxy.port_probes import answer_queue, is_refused
 from dp.transparent_proxy.programs import CannotInstall
+from dp.transparent_proxy.rules import declared_ports
 from dp.transparent_proxy.settings import Settings
 
 log = logging.getLogger("raftmesh.dp")
@@ -91,9 +94,24 @@ class Refuser:
             self._use(msgspec.structs.replace(self._state, is_starting=False))
 
     def _use(self, state: RunnerState) -> None:
+        if cookies := state.closing - self._state.closing:
+            self._loop.run_in_executor(None, self._close, cookies)
         self._state = state
         self._instances = {(ip, port): instances for ip, port, instances in state.stopped_services}
         self._update_rules()
+
+    def _close(self, cookies: frozenset[str]) -> None:
+        assert self._settings is not None
+        # The runner has no privileges, so it may only name connections that belong to the proxy's ports.
+        ports = declared_ports(self._settings)
+        try:
+            connections = [
+                found for found in list_sockets() if found.cookie in cookies and found.local.port in ports
+            ]
+            log.info("closing %d connections, each when it is idle", len(connections))
+            close_when_idle(connections)
+        except OSError as error:
+            log.warning("cannot close connections (%s); make their clients reconnect", error)
 
     def _update_rules(self) -> None:
         assert self._settings is not None

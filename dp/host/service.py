@@ -22,6 +22,7 @@ import yaml
 
 from dp.errors import BadInput
 from dp.host import firewall, names, reconciler, status, units
+from dp.host.desired import inbound_ports
 from dp.transparent_proxy import record
 from dp.transparent_proxy.installation import DEFAULT_UID, DEFAULT_USER, uninstall
 from dp.transparent_proxy.programs import CannotInstall, call, find
@@ -73,11 +74,19 @@ def installed_name(service: str) -> str:
     """Return the name of the proxy that is installed for a service; "" if there is none."""
     with contextlib.suppress(OSError, YamlError, KeyError, TypeError):
         dataplane = load((DIRECTORY / "dataplane.yaml").read_text())
-        if any(
-            inbound["tags"]["kuma.io/service"] == service for inbound in dataplane["networking"]["inbound"]
-        ):
+        services = [
+            inbound["tags"]["kuma.io/service"] for inbound in dataplane["networking"].get("inbound", ())
+        ]
+        if service in (services or [dataplane["labels"]["kuma.io/workload"]]):
             return str(dataplane["name"])
     return ""
+
+
+def installed_ports() -> list[int]:
+    """Return the ports that an installed proxy declares."""
+    with contextlib.suppress(OSError, YamlError, KeyError, TypeError, AttributeError, ValueError):
+        return inbound_ports(load((DIRECTORY / "dataplane.yaml").read_text())["networking"])
+    return []
 
 
 def preserves_addresses_by_default() -> bool:
@@ -244,7 +253,8 @@ def start(wait_until_ready: Callable[[int], None], *, is_first: bool) -> None:
     if is_first:
         record.DIRECTORY.mkdir(exist_ok=True)
         record.DIRECTORY.chmod(0o755)  # whatever the umask: the proxy's user reads it
-        reconciler.JOINING.touch()
+        status.JOINING.touch()
+    status.LEAVING.unlink(missing_ok=True)
     _remove_units([units.LEGACY_PATH_UNIT])
     call([systemctl, "daemon-reload"])
     # Unlike `enable`, this also deletes the links of earlier releases.
@@ -281,7 +291,8 @@ def remove(*, keeps_enrollment: bool = False) -> bool:
         call([systemctl_path(), "daemon-reload"])
     for path in (
         reconciler.INSTALLED_RULES,
-        reconciler.JOINING,
+        status.JOINING,
+        status.LEAVING,
         reconciler.LOCK,
         status.path(),
         status.socket_path(),

@@ -9,6 +9,10 @@ from typing import Final
 from dp.transparent_proxy import record
 from raftstore.private_files import write_private
 
+# Written by a first `dp install`, and deleted when rules are lost for the first time.
+JOINING: Final = record.DIRECTORY / "joining"
+# Written by `dp uninstall`.
+LEAVING: Final = record.DIRECTORY / "leaving"
 STALE_S: Final = 30.0
 STOPPED: Final = (
     "this host's redirection rules are no longer maintained, because `raftmesh dp reconcile` has stopped; "

@@ -39,8 +39,12 @@ async def serve_drains(options: Options, reports: Reports) -> AsyncIterator[None
         yield
 
 
-def request_drain(work_dir: Path, request: Mapping[str, Any]) -> str:
-    """Have a runner begin or end its drain, and return the name of its Dataplane. Raises RunnerError."""
+def request_drain(work_dir: Path, request: Mapping[str, Any] | None) -> str:
+    """Have a runner begin or end its drain, and return the name of its Dataplane. Raises RunnerError.
+
+    Args:
+        request: None only waits until the control plane has the instance's current status.
+    """
     try:
         with socket.socket(socket.AF_UNIX) as runner:
             runner.settimeout(2 * RECORD_S)

@@ -10,11 +10,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from dp.host.status import socket_path
+from dp.host import status as host_status
 from dp.instance.applications import SocketCheck, parse_applications
 from dp.instance.status import METADATA_KEY, Status
 
 if TYPE_CHECKING:
+    from dp.instance.connections import ConnectionMonitor
     from dp.redirection import Redirection
 
 log = logging.getLogger("raftmesh.dp")
@@ -33,6 +34,7 @@ class InstanceMonitor:
 
     Attributes:
         must_report: Set whenever the control plane may lack the current status.
+        connections: None unless the host has a reconciler.
     """
 
     def __init__(
@@ -47,11 +49,16 @@ class InstanceMonitor:
         self._is_pending = self._is_redirected
         self._sockets = SocketCheck(is_redirected=self._is_redirected)
         self._reconciler = _ReconcilerLink()
+        self.connections = _monitor_connections(redirection)
+        # An application that has run without the mesh does not need its names, and must not be refused meanwhile.
+        self._has_joined = self.connections is not None and self.connections.transition() == "joining"
         self.watch([])
 
     def watch(self, applications: Sequence[Mapping[str, Any]]) -> None:
         """Replace the applications by those that the control plane lists."""
         self._applications = parse_applications(applications, is_redirected=self._is_redirected)
+        if self.connections is not None:
+            self.connections.applications = applications
 
     def node_metadata(self) -> dict[str, str]:
         """Return the metadata with which a new Envoy presents the current status."""
@@ -72,7 +79,14 @@ class InstanceMonitor:
         are_stopped = {
             application: self._sockets.is_stopped(application) for application in self._applications
         }
-        if self.status.observe(are_stopped, self._redirection_state(), time.monotonic()):
+        connections = self.connections
+        host_facts = {}
+        if connections is not None:
+            host_facts = {
+                "transition": connections.transition(),
+                "bypassing": connections.bypassing_callers(),
+            }
+        if self.status.observe(are_stopped, self._redirection_state(), time.monotonic(), **host_facts):
             self.must_report.set()
         for application in sorted(before.symmetric_difference(self.status.stopped).intersection(are_stopped)):
             verb = "listens" if application in before else "does not listen"
@@ -81,7 +95,8 @@ class InstanceMonitor:
             names = self._redirection.names
             self._reconciler.publish(
                 {
-                    "is_starting": self._is_pending,
+                    "is_starting": self._is_pending and not self._has_joined,
+                    "closing": connections.closing() if connections else [],
                     "stopped": self.status.stopped,
                     "stopped_services": names.server.table.stopped_services if names else [],
                     "virtual_ips": names.server.table.routable_addresses if names else [],
@@ -103,6 +118,15 @@ class InstanceMonitor:
         return None
 
 
+def _monitor_connections(redirection: Redirection) -> ConnectionMonitor | None:
+    options = redirection.options
+    if options.redirection is None or not host_status.path().exists():
+        return None
+    from dp.instance.connections import ConnectionMonitor  # which other proxies need not load
+
+    return ConnectionMonitor(options.redirection, options.drain_time_s)
+
+
 class _ReconcilerLink:
     """Sends each new `dp.host.refusals.RunnerState` to `raftmesh dp reconcile`, if the host runs that."""
 
@@ -115,7 +139,7 @@ class _ReconcilerLink:
             if self._socket is None:
                 self._socket = socket.socket(socket.AF_UNIX)
                 self._socket.settimeout(SEND_S)
-                self._socket.connect(str(socket_path()))
+                self._socket.connect(str(host_status.socket_path()))
             # Sending nothing fails if the reconciler has ended. Its successor needs the state again.
             self._socket.sendall(b"" if state == self._sent else json.dumps(state).encode() + b"\n")
             self._sent = state

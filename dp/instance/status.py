@@ -12,6 +12,7 @@ from mesh.tasks.token_bucket import TokenBucket
 # In the metadata of Envoy's node: the status at its start, as JSON, so that it is never an endpoint too early.
 METADATA_KEY: Final = "instanceStatus"
 APPLICATIONS_MAX: Final = 256
+BYPASSING_MAX: Final = 256
 # A reload may close its socket and bind again. Retries bridge that gap, so it is not reported.
 GRACE_S: Final = 0.7
 # An application that flaps returns to the endpoints only this often, which bounds the writes to the log.
@@ -60,8 +61,14 @@ class Status:
         self._histories: dict[Application, _History] = {}
         self._facts: dict[str, Any] = {} if is_adopted else {"redirection": None, "stopped": []}
 
-    def observe(self, are_stopped: Mapping[Application, bool], redirection: str | None, now: float) -> bool:
-        """Take the result of a check at a monotonic time in seconds, and return whether the report has changed."""
+    def observe(
+        self, are_stopped: Mapping[Application, bool], redirection: str | None, now: float, **host_facts: Any
+    ) -> bool:
+        """Take the result of a check at a monotonic time in seconds, and return whether the report has changed.
+
+        Args:
+            host_facts: The fields that only an installed host reports.
+        """
         self._histories = {key: self._histories.get(key) or _History() for key in are_stopped}
         for application, history in self._histories.items():
             history.observe(are_stopped[application], now)
@@ -70,7 +77,7 @@ class Status:
             {"address": key.address, "port": key.port, "hasListened": self._histories[key].has_listened}
             for key in self.stopped
         ]
-        facts = {"redirection": redirection, "stopped": listed}
+        facts = {"redirection": redirection, "stopped": listed, **host_facts}
         if facts == self._facts:
             return False
         self._facts = facts

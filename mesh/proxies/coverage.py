@@ -6,6 +6,7 @@ Only specs are read, not statuses, so that Global and `raftmesh plan` reach the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import NamedTuple
 
 from mesh.formats.go_templates import TemplateError
@@ -14,7 +15,7 @@ from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.policy.binding import TLS, binding_policies, in_force, requiring_mtls
-from mesh.policy.matching.proxy import Endpoint, Proxy, item_of
+from mesh.policy.matching.proxy import Endpoint, Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import Bindings, consider, match_proxy
 from mesh.policy.merging.inbound import inbound_rules
 from mesh.policy.metadata import Meta
@@ -156,6 +157,18 @@ def accepts_plain_text(
     switched on do not count: they would only delay the end of these calls, and hide it from the plan of that change.
     """
     return is_open_to_plain_text(reader, proxy_for(mesh, labels, port))
+
+
+def permissive_ports(reader: Reader, dataplane: Resource) -> set[int]:
+    """Return the ports of a Dataplane's inbounds that accept plaintext."""
+    if dataplane.spec.networking is None or not dataplane.spec.networking.inbound:
+        return set()
+    proxy = proxy_in(reader, dataplane)
+    return {
+        inbound.port
+        for inbound in proxy.endpoints
+        if is_open_to_plain_text(reader, replace(proxy, endpoints=(inbound,)))
+    }
 
 
 def is_open_to_plain_text(reader: Reader, proxy: Proxy) -> bool:

@@ -109,6 +109,8 @@ def closed_ports_in(proxy: Resource | None, insight: Resource | None) -> ClosedP
     if last.state:
         is_leaving = last.state == "goodbye" and insight.spec.is_online and not last.refused_ports
         return ClosedPorts(_STOPPING, is_leaving=is_leaving)
+    if last.instance is not None and last.instance.transition:
+        return ClosedPorts(_STOPPING if last.instance.transition == "leaving" else _REDIRECTIONS["pending"])
     if last.instance is not None and last.instance.redirection:
         return ClosedPorts(_REDIRECTIONS[last.instance.redirection])
     ports = (*((port, _REJECTED) for port in last.refused_ports), *_stopped_ports(proxy, last))

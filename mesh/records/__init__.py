@@ -25,6 +25,7 @@ from mesh.records.tokens import IssuedToken
 from mesh.records.values import (
     Called,
     ChargedPolicies,
+    DirectAccess,
     DrainedInstance,
     Epoch,
     Failure,
@@ -116,6 +117,8 @@ IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
 CHARGED_POLICIES = Record("charged-policies.", ChargedPolicies)
 # By a hash of the workload: its learned destinations, which its proxies load at startup (mesh/records/loading.py).
 CALLED = Record("called.", Called, unreadable=None, cached=1024)
+# By the same hash: the services that its hosts call by address (mesh/proxies/installed_hosts.py).
+DIRECT_ACCESS = Record("direct-access.", DirectAccess, unreadable=None, cached=1024)
 
 # --- Kubernetes --------------------------------------------------------------------------------
 # By SERVICE.NAMESPACE: its cluster IPs, separated by spaces, for meshes whose services are known by tags.

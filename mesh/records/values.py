@@ -64,6 +64,25 @@ class Called(msgspec.Struct, frozen=True):
     is_observed: bool = False
 
 
+class DirectGrant(msgspec.Struct, frozen=True):
+    """A workload's learned direct access to one service.
+
+    Attributes:
+        since_s: When it was granted, in Unix seconds.
+        addresses: The addresses that the service's instances have proven to be theirs.
+    """
+
+    since_s: int
+    addresses: tuple[str, ...]
+
+
+class DirectAccess(msgspec.Struct, frozen=True):
+    """The services that a workload calls by address (ADR 276). `caller` has the fields of its `Caller`."""
+
+    caller: tuple[str, ...]
+    services: dict[str, DirectGrant] = {}
+
+
 class JoinTokenUses(msgspec.Struct, frozen=True, omit_defaults=True):
     """How often a join token was used. Times are Unix seconds.
 

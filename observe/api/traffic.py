@@ -29,17 +29,20 @@ from observe.traffic.coverage import coverage_document, gaps
 from observe.traffic.documents import by_importance, call_documents, gaps_document
 from observe.traffic.edges import ProxyKey, Query, timestamp
 from observe.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIES_MAX, STEP_S, STEPS
+from observe.traffic.plaintext.needs import plaintext_callers, port_modes
 from observe.traffic.reachability import Reachability
 from observe.traffic.service import Traffic as TrafficService
 from observe.traffic.suggestions import SUGGESTIONS, Suggestion
 from observe.traffic.summary import Summary
 from observe.zones.traffic import document_of_zones
 from raftmesh_api.traffic import (
+    GET_PLAINTEXT,
     GET_TRAFFIC,
     LIST_CALLS,
     LIST_SUGGESTIONS,
     ObservedCall,
     ObservedCalls,
+    Plaintext,
     Suggestions,
     Traffic,
 )
@@ -160,6 +163,25 @@ async def list_suggestions(request: web.Request, context: Context) -> Suggestion
             suggestion = await asyncio.to_thread(_suggest, context, what, summary, view, mesh)
     warnings = list(gaps(summary, view, [mesh], context.zone))
     return Suggestions(suggestion.items, suggestion.notes, coverage_document(summary), warnings)
+
+
+@route(
+    GET_PLAINTEXT,
+    right=Right.READ,
+    scope=Scope.MESH,
+    tag="inspection",
+    parameters=(query("mesh", TEXT, "the mesh (default: default)"), _SINCE),
+)
+async def get_plaintext(request: web.Request, context: Context) -> Plaintext:
+    """The ports that accept plaintext, and the clients that have sent it in the last days."""
+    view = context.live.view
+    mesh = _mesh(request, context, "default")
+    if not own_zone(context):
+        raise Problem(409, "Conflict", "plaintext callers are known by zone; ask the control plane of a zone")
+    summary = await _summary(request, context, Query(_since(request, context), mesh, window_s=0))
+    ports = await asyncio.to_thread(port_modes, summary, view, mesh)
+    callers = await asyncio.to_thread(list, plaintext_callers(summary, view))
+    return Plaintext(ports, callers, summary.warnings)
 
 
 def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:

@@ -43,6 +43,7 @@ from observe.traffic.coverage import gaps
 from observe.traffic.edges import Query
 from observe.traffic.ended_calls import ended_calls, proxies_to_examine
 from observe.traffic.limits import CALLS_DEFAULT_S
+from observe.traffic.plaintext.needs import rejected_callers, rejection_document
 from observe.traffic.reachability import Reachability
 from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
@@ -324,11 +325,13 @@ def _effects(
     worker: Worker, seen: Summary, impact: Impact, view: View, changes: Sequence[Change], meshes: set[str]
 ) -> tuple[list[Json], list[Announcement]]:
     """Return the calls that would fail, and the drains in some meshes."""
-    if impact.paths is None:
-        return [], []
     zone = zone_name(worker.config, view)
+    changed = view.with_changes(view.index, changes)[0]
+    # This needs no derived proxies, so it also covers those outside a sample.
+    ended = [rejection_document(caller, zone) for caller in rejected_callers(seen, view, changed)]
+    if impact.paths is None:
+        return ended, []
     before = Reachability(view, impact.paths[0], zone)
-    after = Reachability(view.with_changes(view.index, changes)[0], impact.paths[1], zone)
-    return ended_calls(seen, before, after, zone), announce_drains(
-        before, *impact.resources, seen, meshes, zone
-    )
+    after = Reachability(changed, impact.paths[1], zone)
+    ended += ended_calls(seen, before, after, zone)
+    return ended, announce_drains(before, *impact.resources, seen, meshes, zone)

@@ -80,6 +80,35 @@ class Target(NamedTuple):
 Edge = tuple[Source, Target]
 
 
+class PlaintextCall(NamedTuple):
+    """A client that calls a service's port without mTLS. The address "" stands for all that exceed a limit."""
+
+    mesh: str
+    service: str
+    port: int
+    address: str
+
+
+class Sighting(NamedTuple):
+    """When a plaintext client was last seen in each way; 0 for never.
+
+    Attributes:
+        active: It had an open connection, or sent a request.
+        connected: It opened a new connection.
+        bypassing: It had a connection from before the installation of the server's proxy.
+        rejected: A strict port rejected it.
+    """
+
+    active: float = 0.0
+    connected: float = 0.0
+    bypassing: float = 0.0
+    rejected: float = 0.0
+
+    def merged(self, other: Sighting | None) -> Sighting:
+        """Return the later of each time."""
+        return self if other is None else Sighting(*map(max, self, other))
+
+
 def is_gateway_listener(source: Source, target: Target) -> bool:
     """Return whether an edge counts the TLS connections of a gateway's clients. A gateway has no other inbounds."""
     return target.kind == INBOUND and source.kind == "Gateway"
@@ -425,6 +454,7 @@ class Part(msgspec.Struct):
         degraded: If requested, the names of the destinations and inbounds with recent failed, retried or slow calls.
         seen: When each edge was last seen, by position in `targets`.
         revisions, aliases, coverage: Sent with `degraded`; see `Survey`.
+        plaintext: The plaintext callers; only if the query has no rate window.
     """
 
     workers: int = 1
@@ -443,6 +473,7 @@ class Part(msgspec.Struct):
     revisions: dict[str, float] | None = None
     aliases: list[tuple[str, str]] = []
     coverage: int = 0
+    plaintext: list[tuple[PlaintextCall, Sighting]] = []
 
     def edges(self) -> Iterator[tuple[Source, Target, Values]]:
         for source, rows in self.rows:

@@ -25,6 +25,7 @@ from observe.traffic.edges import Edge, Source, Target, Values, edge_document, t
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
 from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Upstream
+from xds.envoy.resources.redirection.direct_access import address_in
 
 UNREACHABLE = "unreachable"
 _WORDS_MAX = 1_000
@@ -152,6 +153,8 @@ def _reasons(
         for socket, path, upstream in before.paths_to(mesh, old, target):
             if not before.paths.arrives(old, upstream):
                 continue
+            if socket not in new.paths and address_in(upstream.cluster):
+                continue  # without direct access, the call passes through to that address
             upstreams = new.paths[socket].upstreams if socket in new.paths else ()
             known = {other.cluster for other in path.upstreams}
             # The call goes where it went, or to what the routes have gained.

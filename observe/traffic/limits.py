@@ -14,6 +14,10 @@ CALLS_DEFAULT_S = 7 * 86_400
 EDGES_MAX = 20_000
 EDGES_PER_SOURCE_MAX = 2_000
 SOURCES_MAX = 5_000
+# The plaintext callers that are known by address. Further ones of a port share one entry.
+PLAINTEXT_MAX = 50_000
+PLAINTEXT_PER_SERVICE_MAX = 2_000
+OUTSIDERS_PER_PORT_MAX = 50
 # Periods in which a service reported. Beyond this the shortest are forgotten, which understates the coverage.
 SPANS_MAX = 32
 # A shorter gap between two reports is the jitter of their delivery.

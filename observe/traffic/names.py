@@ -15,7 +15,7 @@ from mesh import naming
 from mesh.admission.zone_naming import current_name
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.kinds.proxies.pods import is_of_headless, name_in_zone
+from mesh.kinds.proxies.pods import is_of_headless, is_pod, name_in_zone
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.external_access import is_open_to_all, services_open_to
 from mesh.proxies.identity import announced_ids, caller_name, services_of
@@ -30,6 +30,7 @@ from xds.envoy.draft import stat_name
 from xds.envoy.resources.backends import shared_cluster_name
 from xds.envoy.resources.cross_mesh import cross_mesh_cluster_name
 from xds.envoy.resources.external_service import egresses
+from xds.envoy.resources.redirection.direct_access import address_in
 from xds.model.inputs.cross_mesh_listeners import cross_mesh_listeners
 from xds.model.inputs.endpoints import multi_zone_members, service_selector
 from xds.model.inputs.facts import DESTINATION_KINDS, destination, is_http
@@ -124,6 +125,12 @@ class Names:
                 if mesh_name
             )
             return next(filter(None, targets), None)
+        if (socket := address_in(cluster)) is not None:
+            keys = self.lookup("dataplane_by_address", mesh, socket[0], str(socket[1]))
+            servers = (required(self.get(*key)) for key in keys)
+            return next(
+                (self.direct_target(server, socket[1]) for server in servers if not is_pod(server)), None
+            )
         plain = _HASH.sub("", cluster)
         target = self._resource(mesh, cluster) or self._tagged(mesh, cluster)
         if target is None and plain != cluster:
@@ -133,6 +140,11 @@ class Names:
         if target is None or target.zone:
             return target
         return target._replace(zone=locality if self._is_other_zone(locality) else self._zone)
+
+    def direct_target(self, server: Resource[Dataplane], port: int) -> Target | None:
+        """Return the destination under which a call to an instance's own address is counted."""
+        served = [target for target in self.served_by(server, port) if target.kind in ("MeshService", TAGGED)]
+        return min(served)._replace(zone=self._zone, protocol="tcp") if served else None
 
     def served_by(self, dataplane: Resource[Dataplane], port: int) -> Iterator[Target]:
         """Yield the destinations that lead to an inbound, as callers address them."""

@@ -270,7 +270,7 @@ class Traffic:
 
     async def _maintain(self) -> None:
         table, loop = self.collector.table, asyncio.get_running_loop()
-        due, saved = loop.time(), table.added
+        due, saved = loop.time(), table.added + table.plaintext.added
         while True:
             await asyncio.sleep(limits.SAVE_NEW_S)
             if self.collector.is_large():
@@ -284,9 +284,9 @@ class Traffic:
                 if self._number == 0 and self._workers is not None:
                     await self.copy_calls()
                 table.expire_calls(self.clock())
-            elif table.added == saved and not has_episodes:
+            elif table.added + table.plaintext.added == saved and not has_episodes:
                 continue
-            saved = table.added
+            saved = table.added + table.plaintext.added
             await self.save(with_histories=is_due or not self.collector.is_large())
 
     def _write(self, snapshot: Collector, with_histories: bool) -> None:

@@ -20,9 +20,11 @@ from observe.traffic.edges import (
     ZONE_PROXIES,
     Edge,
     Part,
+    PlaintextCall,
     ProxyKey,
     Query,
     Reporting,
+    Sighting,
     Source,
     Span,
     Target,
@@ -64,6 +66,7 @@ class Summary:
     zones: dict[str, Summary] = field(default_factory=dict)
     unknown_zones: dict[str, str] = field(default_factory=dict)
     seen: dict[Target, dict[Source, float]] = field(default_factory=dict)
+    plaintext: dict[PlaintextCall, Sighting] = field(default_factory=dict)
 
     def add(self, query: Query, part: Part) -> None:
         """Add the response of one worker."""
@@ -80,6 +83,8 @@ class Summary:
             for position, time in times.items():
                 if time > callers[position].get(source, 0.0):
                     callers[position][source] = time
+        for call, sighting in part.plaintext:
+            self.plaintext[call] = sighting.merged(self.plaintext.get(call))
         for source, spans in part.observed:
             self.observed.setdefault(source, []).extend(spans)
         for key, heard in part.reporting:
@@ -97,7 +102,7 @@ class Summary:
         meshes = {
             source.mesh for source in chain(self.observed, self.proxies, (edge[0] for edge in self.edges))
         }
-        meshes |= {key[1] for key in self.reporting}
+        meshes |= {key[1] for key in self.reporting} | {call.mesh for call in self.plaintext}
         kept = set(filter(is_kept, meshes))
         if kept != meshes:
             for zone in self.zones.values():
@@ -108,6 +113,7 @@ class Summary:
                 {source: count for source, count in self.proxies.items() if source.mesh in kept}
             )
             self.reporting = {key: report for key, report in self.reporting.items() if key[1] in kept}
+            self.plaintext = {call: seen for call, seen in self.plaintext.items() if call.mesh in kept}
 
     def calls(self) -> Iterator[tuple[Edge, Values]]:
         """Yield the edges between services, sorted."""

@@ -44,10 +44,12 @@ from observe.traffic.edges import Edge, Query, Source, Target
 from observe.traffic.ended_calls import call_document, ending_calls, proxies_to_examine
 from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.names import Names, source_of
+from observe.traffic.plaintext.needs import rejected_callers, rejection_document
 from observe.traffic.reachability import Reachability
 from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
 from observe.zones.traffic_reports import ROWS_MAX
+from raftmesh_api.traffic import PlaintextCaller
 from xds.envoy.explain.paths import DENIED, Caller, Paths, Upstream
 from xds.model.identity.provider import Identity
 from xds.model.inputs.dataplanes import dataplane_facts
@@ -87,6 +89,7 @@ class _Result(Struct):
     denied: Annotated[set[int], Meta(max_length=ROWS_MAX)] = set()
     left_out: int = 0
     drains: Annotated[list[Announcement], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
+    rejected: Annotated[list[PlaintextCaller], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
 
 
 ENDED_CALLS = queries.Query("ended-calls", _Check, _Result)
@@ -156,7 +159,14 @@ async def ended_in_zones(
         for zone, response in known.items()
         if response.left_out > 0
     ]
-    return ended, list(_drains_of(known, meshes)), unchecked
+    return [*_rejections_of(known, meshes), *ended], list(_drains_of(known, meshes)), unchecked
+
+
+def _rejections_of(results: Mapping[str, _Result], meshes: Collection[str]) -> Iterator[dict[str, Any]]:
+    for zone, result in results.items():
+        for caller in result.rejected:
+            if caller.mesh in meshes:
+                yield rejection_document(caller, zone, names_zone=True)
 
 
 def _drains_of(results: Mapping[str, _Result], meshes: Collection[str]) -> Iterator[Announcement]:
@@ -248,6 +258,8 @@ class ZoneChecks:
             states = [Reachability(*state, self._zone) for state in zip(views, impact.paths, strict=True)]
             before, after = reversed(states) if is_applied else states
             result.ended, result.denied = await asyncio.to_thread(self._compare, check, seen, before, after)
+            rejected = rejected_callers(seen, before.view, after.view)
+            result.rejected = await asyncio.to_thread(list, islice(rejected, ANNOUNCEMENTS_MAX))
             old, new = reversed(impact.resources) if is_applied else impact.resources
             result.drains = await asyncio.to_thread(
                 announce_drains, before, old, new, seen, check.meshes, self._zone

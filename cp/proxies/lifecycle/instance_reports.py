@@ -6,18 +6,24 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from dp.instance.status import APPLICATIONS_MAX, METADATA_KEY
+from dp.instance.status import APPLICATIONS_MAX, BYPASSING_MAX, METADATA_KEY
 from mesh.kinds.observability.insights import InstanceStatus
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.container_networks import NETWORK_TAG
+from mesh.proxies.coverage import permissive_ports
+from mesh.reader import Reader
 from mesh.resource import Resource
 from xds.config_source import NodeInfo
+from xds.model.inputs.facts import is_http
 
 
-class _Stopped(msgspec.Struct, frozen=True, rename="camel"):
+class _Socket(msgspec.Struct, frozen=True, rename="camel"):
     address: Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Fa-f.:]{2,45}\Z")]
     port: Annotated[int, msgspec.Meta(ge=1, le=65535)]
+
+
+class _Stopped(_Socket, frozen=True):
     has_listened: bool = False
 
 
@@ -27,6 +33,8 @@ class InstanceReport(msgspec.Struct, frozen=True):
     sequence: Annotated[int, msgspec.Meta(ge=0, lt=1 << 53)]
     redirection: Literal["pending", "lost"] | None = None
     stopped: Annotated[tuple[_Stopped, ...], msgspec.Meta(max_length=APPLICATIONS_MAX)] = ()
+    transition: Literal["joining", "leaving"] | None = None
+    bypassing: Annotated[tuple[_Socket, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
 
 
 def newer_status(recorded: InstanceStatus | None, report: InstanceReport | None) -> InstanceStatus | None:
@@ -48,11 +56,12 @@ def initial_status(node: NodeInfo) -> InstanceStatus | None:
         return None
 
 
-def watched_applications(proxy: Resource | None) -> list[dict[str, str | int]]:
+def watched_applications(reader: Reader, proxy: Resource | None) -> list[dict[str, str | int]]:
     """Return the applications that a proxy's runner watches, in the form that `dp.instance.applications` reads."""
     if proxy is None or not DATAPLANE.owns(proxy) or proxy.spec.networking is None or is_pod(proxy):
         return []
     networking = proxy.spec.networking
+    permissive = permissive_ports(reader, proxy)
     applications: list[dict[str, str | int]] = []
     for inbound in networking.inbound[:APPLICATIONS_MAX]:
         # In a container network, callers choose an instance by its address, and not every declared port is in use.
@@ -61,6 +70,13 @@ def watched_applications(proxy: Resource | None) -> list[dict[str, str | int]]:
         address, port = networking.application_of(inbound, is_redirected=False)
         redirected, _ = networking.application_of(inbound, is_redirected=True)
         applications.append(
-            {"inboundPort": inbound.port, "address": address, "redirectedAddress": redirected, "port": port}
+            {
+                "inboundPort": inbound.port,
+                "address": address,
+                "redirectedAddress": redirected,
+                "port": port,
+                "permissive": inbound.port in permissive,
+                "http": is_http(inbound.app_protocol),
+            }
         )
     return applications

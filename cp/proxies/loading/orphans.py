@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.kinds.mesh import MESH
-from mesh.records import CALLED
+from mesh.records import CALLED, DIRECT_ACCESS
 from mesh.records.loading import Caller, has_proxies
+from mesh.records.record import Record
+from mesh.records.values import Called, DirectAccess
 from mesh.resource import Resource
 from mesh.transactions import require_unchanged
 from mesh.view import View
@@ -19,26 +23,31 @@ LOOK_S = 600.0
 
 
 def outdated(view: View, oldest_ms: float) -> list[Resource]:
-    """Return the learned-destination records without a Dataplane that are too old, over the limit, or have no Mesh."""
+    """Return the learned records without a Dataplane that are too old, over the limit, or have no Mesh."""
+    # Direct access is never renewed, so its age does not tell for how long the workload has been gone.
+    return [*_outdated(view, CALLED, oldest_ms), *_outdated(view, DIRECT_ACCESS, 0)]
+
+
+def _outdated(view: View, record_type: Record[Any], oldest_ms: float) -> list[Resource]:
     orphans = sorted(
-        (record for record in CALLED.all(view) if _is_orphan(view, record)),
+        (record for record in record_type.all(view) if _is_orphan(view, record_type.value_of(record))),
         key=lambda orphan: -orphan.modified_ms,
     )
     return [
         orphan
         for rank, orphan in enumerate(orphans)
-        if rank >= ORPHANS_MAX or orphan.modified_ms < oldest_ms or _lacks_mesh(view, orphan)
+        if rank >= ORPHANS_MAX
+        or orphan.modified_ms < oldest_ms
+        or _lacks_mesh(view, record_type.value_of(orphan))
     ]
 
 
-def _lacks_mesh(view: View, record: Resource) -> bool:
-    called = CALLED.value_of(record)
-    return called is not None and MESH.get(view, "", called.caller[0]) is None
+def _lacks_mesh(view: View, learned: Called | DirectAccess | None) -> bool:
+    return learned is not None and MESH.get(view, "", learned.caller[0]) is None
 
 
-def _is_orphan(view: View, record: Resource) -> bool:
-    called = CALLED.value_of(record)
-    return called is None or not has_proxies(view, Caller(*called.caller[:3]))
+def _is_orphan(view: View, learned: Called | DirectAccess | None) -> bool:
+    return learned is None or not has_proxies(view, Caller(*learned.caller[:3]))
 
 
 def reconcile(context: Context, key: None, view: View, now: float) -> Result:

@@ -50,6 +50,7 @@ from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import EARLY_DENIAL_FEATURE, KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR
+from mesh.reader import NoResources, Reader
 from mesh.records.loading import DELTA_FEATURE, loading_of
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
@@ -152,10 +153,21 @@ class BootstrapResponse:
 
 
 class Bootstrap:
-    """Handles bootstrap requests, based on the current view."""
+    """Handles bootstrap requests, based on the current view.
 
-    def __init__(self, settings: Settings, find: Find, admission: Authenticator) -> None:
+    Args:
+        policies: Returns the view whose policies tell a runner which of its ports are permissive.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        find: Find,
+        admission: Authenticator,
+        policies: Callable[[], Reader] = NoResources,
+    ) -> None:
         self._settings = settings
+        self._policies = policies
         self._admission = admission
         self._find = find
         self._certificate = x509.load_pem_x509_certificate(settings.cert_pem)
@@ -238,7 +250,7 @@ class Bootstrap:
         }
         if proxy_type == SIDECAR and request.cp_addresses is not None:  # our own runner
             sidecar["dataplaneNetworking"] = _redirected_networking(resource.spec.networking)
-            if applications := watched_applications(resource):
+            if applications := watched_applications(self._policies(), resource):
                 sidecar["dataplaneNetworking"]["applications"] = applications
             if is_proxyless(resource.labels):
                 sidecar["dataplaneNetworking"][PROXYLESS_FEATURE] = True

@@ -152,7 +152,7 @@ class RunnerReports:
             return web.Response(status=HTTP_STATUS.get(refused.code, 422), text=refused.detail)
         except (StoreError, TimeoutError) as error:
             return web.Response(status=503, text=str(error) or "the report was not recorded in time; retry")
-        applications = watched_applications(self._live.view.get(*key))
+        applications = watched_applications(self._live.view, self._live.view.get(*key))
         return web.json_response(
             {"state": stream.state or "", "refusedPorts": stream.refused_ports, "applications": applications}
         )

@@ -221,7 +221,7 @@ class Proxies:
         )
         app = web.Application()
         admission = RecordingAuthenticator(BootstrapAdmission(self._admission), self.refusals)
-        app.add_routes(Bootstrap(settings, self._find, admission).routes())
+        app.add_routes(Bootstrap(settings, self._find, admission, lambda: self._live.view).routes())
         app.add_routes(self._renewal.routes())
         app.middlewares.append(_audit_refusals(RefusalLog()))
         app.add_routes(Enroller(self._config, self._store, self._live, self.refusals).routes())

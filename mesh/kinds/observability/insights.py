@@ -197,6 +197,18 @@ class StoppedApplication(Model):
     has_listened: bool = False
 
 
+class BypassingCaller(Model):
+    """A client whose open connection is older than the proxy, and so bypasses it.
+
+    Attributes:
+        address: The client's IP address.
+        port: The port of the inbound.
+    """
+
+    address: str = ""
+    port: UInt32 = 0
+
+
 class InstanceStatus(Model):
     """The state of a proxy's host and application, as its runner reported it.
 
@@ -205,11 +217,16 @@ class InstanceStatus(Model):
         redirection: `pending` until the application can resolve and call mesh names, and `lost` if the host's rules
             were removed afterwards. It is absent otherwise.
         stopped: The applications that do not listen.
+        transition: `joining` during the first `dp install`, and `leaving` during `dp uninstall`. Calls to the host's
+            address may then reach the application itself, so they do not use mTLS.
+        bypassing: The clients with a connection from before the installation.
     """
 
     sequence: int = 0
     redirection: Literal["pending", "lost"] | None = None
     stopped: tuple[StoppedApplication, ...] = ()
+    transition: Literal["joining", "leaving"] | None = None
+    bypassing: tuple[BypassingCaller, ...] = ()
 
 
 class Drain(Model):

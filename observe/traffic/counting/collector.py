@@ -14,6 +14,7 @@ from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from mesh.admission.zone_naming import alias_of_default
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.proxies.installed_hosts import is_installed
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.records.loading import Caller, Place, caller_of, is_on_demand
 from mesh.resource import SERVICE_TAG, UNNAMED_ZONE, Resource
@@ -40,6 +41,7 @@ from observe.traffic.edges import (
 )
 from observe.traffic.failures import Failure, Reason
 from observe.traffic.names import Names, NamesCache, inbound_of, places_of, source_of, tagged_service
+from observe.traffic.plaintext.sightings import COUNTER_PREFIX
 from xds.config_source import NodeInfo
 from xds.limits import STAT_SERIES_MAX
 from xds.server.load_reports import FailedProbe, Load
@@ -170,6 +172,7 @@ class Collector:
             reporter.active += [
                 (series, level) for series in known.get(name) or self._read(reporter, reader, name, start)
             ]
+        self.table.plaintext.note_bypassing(self._view(), reader.proxy, self.clock())
         self._end(reporter, start, sums, is_capped=wanted > room)
 
     def _read(self, reporter: Reporter, reader: Reader, name: bytes, start: float) -> tuple[Series, ...]:
@@ -181,12 +184,21 @@ class Collector:
             reporter.capped_at = self.clock()
             return ()
         text = name.decode("ascii", "replace")
+        if text.startswith(COUNTER_PREFIX):
+            self.table.plaintext.note_counter(self._view(), reader.proxy, text, self.clock())
+            return ()
         if text.startswith(_GAUGE_START) and text.endswith(_GAUGE_END):
             cluster = self._names.cluster_of(reader.proxy, text[len(_GAUGE_START) : -len(_GAUGE_END)])
             keys: list[Key] | None = self._of_cluster(reader, cluster, "", _SEEN)
         else:
             keys = self._keys(reader, name)
         series = self._series(reporter, keys or (), start)
+        failure = keys[0].outcome.failure if keys else None
+        if keys and failure is not None and failure.reason == Reason.CALLER_WITHOUT_MTLS:
+            view = self._view()
+            self.table.plaintext.note_rejection(view, reader.proxy, keys[0].target.port, failure.peer, start)
+            if is_installed(view, reader.proxy):
+                return series  # not cached, because the client may have got a proxy by its next call
         # Do not cache a name that may resolve to a destination, or find room in the table, the next time.
         is_final = keys == [found.key for found in series if found.key.target.kind != UNROUTED]
         if is_final and len(reporter.series) < 2 * STAT_SERIES_MAX:

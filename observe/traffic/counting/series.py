@@ -20,6 +20,7 @@ from observe.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, R
 from observe.traffic.names import inbound_at, version_of
 from xds import demand_requests
 from xds.envoy.messages import traffic_stats as sides
+from xds.envoy.resources.redirection.direct_access import address_in
 from xds.server.load_reports import FailedProbe
 from xds.types import STAT_SCOPE
 
@@ -93,6 +94,8 @@ class Reader(NamedTuple):
             return self._inbound(fields[0], Outcome(counts=False), None, "")
         if kind == "copy":
             return self._sent(sides.OUTBOUND, "", fields[0], "", Outcome(counts=False), "http")
+        if kind == "open":
+            return self._sent(sides.OUTBOUND, "", fields[0], "", Outcome(counts=False), "tcp")
         if kind == "empty":
             return self._empty(fields[0], fields[-1])
         if len(fields) < _FIELDS:
@@ -100,7 +103,8 @@ class Reader(NamedTuple):
         if kind == "tls":
             return self._handshake(fields[0], outcomes.of_gateway_client(*fields[1:]))
         side, named, cluster, endpoint, peer, logged = ("" if field == "-" else field for field in fields)
-        is_held = side == sides.PASSTHROUGH and (peer if kind == "dial" else named) in _HOLDING_CHAINS
+        listener = (peer if kind == "dial" else named) if side == sides.PASSTHROUGH else ""
+        is_held = listener in _HOLDING_CHAINS
         has_upstream = bool(endpoint if side == sides.INBOUND else cluster)
         outcome = _outcome(kind, side, logged, has_upstream=has_upstream, is_named=bool(named))
         if outcome is None or (is_held and cluster):  # once released, its destination's listener counts it
@@ -118,6 +122,8 @@ class Reader(NamedTuple):
         elif side == sides.PASSTHROUGH:
             address, peer = peer, ""
         protocol = "http" if kind in ("rq", "timed", "try") else "tcp"
+        if address_in(listener) and self.target(self.proxy.mesh, listener, "") is not None:
+            return self._sent(sides.OUTBOUND, "", listener, "", outcome, protocol, (address, peer))
         return self._sent(side, named, cluster, endpoint, outcome, protocol, (address, peer))
 
     def probe_keys(self, probe: FailedProbe) -> list[Key]:

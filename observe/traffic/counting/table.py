@@ -37,6 +37,7 @@ from observe.traffic.edges import (
 )
 from observe.traffic.failures import Reason
 from observe.traffic.history.histories import Histories, SavedHistory
+from observe.traffic.plaintext.sightings import Sightings
 
 Totals = dict[int, Counter[Outcome]]
 """The count of each outcome, without failure details, by table row."""
@@ -54,6 +55,7 @@ class Table:
     def __init__(self, edges_max: int = limits.EDGES_MAX) -> None:
         self.added = self.dropped = 0
         self.histories = Histories()
+        self.plaintext = Sightings()
         self.shifted_at: dict[str, float] = {}
         self._edges_max = edges_max
         self._rows: dict[Source, dict[Target, int]] = {}
@@ -184,8 +186,14 @@ class Table:
         for source, spans in part.observed:
             self._observe(source, spans)
         for source, target, values in part.edges():
-            if (row := self._row(source, target, values.first_seen, values.last_seen)) is not None:
-                self._last[row] = max(self._last[row], values.last_seen)
+            self.note_call(source, target, values.first_seen, values.last_seen)
+        for call, sighting in part.plaintext:
+            self.plaintext.note(call, sighting)
+
+    def note_call(self, source: Source, target: Target, first_seen: float, last_seen: float) -> None:
+        """Learn that an edge exists, without counting anything."""
+        if (row := self._row(source, target, first_seen, last_seen)) is not None:
+            self._last[row] = max(self._last[row], last_seen)
 
     def restore(self, saved: SavedHistory) -> None:
         """Learn the history of an edge from another worker, or from an earlier process."""
@@ -222,6 +230,7 @@ class Table:
         services that have come and gone would keep new ones out for a month.
         """
         self._counts.expire(now)
+        self.plaintext.expire(now - limits.CALLS_KEPT_S)
         observed_until = _expired_until(
             [spans[-1][1] for spans in self._observed.values()], limits.SOURCES_MAX, now
         )
@@ -260,6 +269,7 @@ class Table:
         table._errors_resumed = self._errors_resumed[:]
         table._last_drained = self._last_drained[:]
         table._backlogs = self._backlogs.copy()
+        table.plaintext = self.plaintext.snapshot()
         return table
 
     def respond(
@@ -310,6 +320,7 @@ class Table:
             targets=list(positions),
             rows=list(rows.items()),
             seen=seen,
+            plaintext=[] if query.window_s else self.plaintext.since(query.seen_after, query.mesh),
             observed=[entry for entry in self._observed.items() if query.mesh in ("", entry[0].mesh)],
         )
 

@@ -16,6 +16,7 @@ from raftmesh.cli.identity.allow import allow
 from raftmesh.cli.identity.following import instruction, resume_hint, step_titles
 from raftmesh.cli.identity.init import init
 from raftmesh.cli.identity.rollout import StartFlags, limited, rollout_group, start_or_continue
+from raftmesh.cli.identity.tls import tls
 from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import (
@@ -40,6 +41,7 @@ def mesh_group() -> None:
 
 mesh_group.add_command(init)
 mesh_group.add_command(allow)
+mesh_group.add_command(tls)
 mesh_group.add_command(update_defaults)
 mesh_group.add_command(rollout_group)
 

@@ -116,6 +116,8 @@ readmit expired-tokens  # after hosts were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have
+mesh tls permissive api db  # let two services accept callers without a proxy
+mesh tls  # who still calls in plaintext
 mesh allow api --to web  # let one more service of this zone call web
 mesh allow api --to web --remove  # take that permission away
 mesh allow web@west --to backend  # let a service of another zone call one of this zone

@@ -189,7 +189,11 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
     help="for Dataplanes with this one's type, labels and tags",
 )
 @click.option(
-    "--service", help="for sidecars of this service, as `dp run SERVICE` and `dp install` create them"
+    "--service",
+    "services",
+    multiple=True,
+    help="for sidecars of this service, as `dp run SERVICE` and `dp install` create them; repeat it for a host "
+    "with several",
 )
 @click.option(
     "--label", "labels", multiple=True, metavar="K=V", help="with --service: a label that they must have"
@@ -217,7 +221,7 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
 @connection_options
 def join_token(
     dataplane_file: str | None,
-    service: str | None,
+    services: Sequence[str],
     labels: Sequence[str],
     ingress: bool,
     pairs: Sequence[str],
@@ -230,8 +234,10 @@ def join_token(
     connection: Connection,
 ) -> None:
     """Create a token with which new hosts obtain their own dataplane tokens."""
-    exclusive({"--dataplane-file": dataplane_file, "--service": service, "--ingress": ingress}, required=True)
-    if labels and not service:
+    exclusive(
+        {"--dataplane-file": dataplane_file, "--service": services, "--ingress": ingress}, required=True
+    )
+    if labels and not services:
         raise CommandError("--label: requires --service")
     if ingress:
         if pairs or mesh or name_prefix is not None:
@@ -240,7 +246,10 @@ def join_token(
         _print_token(connection.client().request(CREATE_INGRESS_JOIN_TOKEN, request).token, output)
         return
     tags = {key: [value] for key, value in parse_labels(labels).items()}
-    body: dict[str, Any] = {"mesh": mesh or DEFAULT_MESH, "tags": {**tags, SERVICE_TAG: [service]}}
+    body: dict[str, Any] = {"mesh": mesh or DEFAULT_MESH, "tags": {**tags, SERVICE_TAG: list(services)}}
+    if len(services) > 1 and name_prefix is None:
+        # A proxy is named after its first service.
+        name_prefix = f"{services[0].lower()}-"
     if dataplane_file:
         body = {"dataplane": outline(_dataplane_in_file(dataplane_file, pairs, mesh))}
     elif pairs:

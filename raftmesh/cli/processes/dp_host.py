@@ -6,6 +6,7 @@ What they need is imported when they run: `raftmesh dp run` imports this module,
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import sys
@@ -17,13 +18,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from dp.errors import BadInput
+from dp.errors import BadInput, RunnerError
 from dp.http.client import Address, Failed, request
 from dp.options import TOKEN_FILE_BYTES_MAX, Options, check_addresses, read_limited, token_in_file
 from mesh.errors import Invalid
 from mesh.formats.durations import format_s
 from raftmesh.cli.command import command
-from raftmesh.cli.errors import CommandError
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.output import Progress, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.processes.dp_access import read_join_token
@@ -37,6 +38,7 @@ from raftmesh.cli.processes.dp_dataplane import (
 from raftmesh.cli.processes.dp_flags import SECONDS
 
 if TYPE_CHECKING:
+    from dp.control_plane import Bootstrap
     from dp.host.service import Installation
 
 READINESS_PORT = 9902
@@ -67,9 +69,9 @@ class InstallFlags:
     ports: Sequence[str] = flag(
         "--port",
         multiple=True,
-        required=True,
         metavar=PORT_SYNTAX,
-        help="a port on which the service listens, such as 8080 or etcd-peer=2380/tcp; can be repeated",
+        help="a port on which the service listens, such as 8080 or etcd-peer=2380/tcp; can be repeated, or "
+        "omitted on a host that only calls",
     )
     protocol: str = flag("--protocol", default="http", help="http (default), http2, grpc, tcp, kafka")
     cp_addresses: Sequence[str] = flag(
@@ -135,6 +137,7 @@ class InstallFlags:
         help="let the service see the client's address, not 127.0.0.6 (default: as installed, or on since Linux 5.17)",
     )
     no_cache: bool = flag("--no-cache", is_flag=True, help="keep no configuration or certificate on disk")
+    yes: bool = flag("-y", "--yes", is_flag=True, help="install even if that locks out current callers")
 
 
 @command()
@@ -143,12 +146,7 @@ class InstallFlags:
 @output_option()
 def install(service: str, flags: InstallFlags, output: str) -> None:
     """Install a proxy for a service of this host (systemd)."""
-    from dp.host.checks import (
-        check_control_plane,
-        check_own_address,
-        check_owned_by_root,
-        check_program,
-    )
+    from dp.host.checks import check_control_plane, check_own_address, check_owned_by_root, check_program
     from dp.host.service import (
         check_other,
         check_packages,
@@ -178,17 +176,19 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     installation = installation_from(service, flags)
     _warn_of_defaults(service, flags, installation)
     check_own_address(installation.dataplane["networking"]["address"])
+    _check_listeners(service, flags, installation)
     check_owned_by_root(installation.program)
     is_there = check_other(installation)
     installation = replace(
         installation, token=token_to_install(installation, flags.join_token_file, flags.join_token)
     )
-    check_control_plane(options_of(installation))
-    create_user()
-    check_program(installation.program, user_id(DEFAULT_USER))
     # If systemd listens for an SSH daemon, no process shows its port after a boot.
     ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
-    write_files(replace(installation, redirection=with_open_ssh(installation.redirection, ports)))
+    installation = replace(installation, redirection=with_open_ssh(installation.redirection, ports))
+    _check_callers(service, flags, installation, check_control_plane(options_of(installation)))
+    create_user()
+    check_program(installation.program, user_id(DEFAULT_USER))
+    write_files(installation)
     try:
         start(_wait_until_redirected, is_first=not is_there)
     except BaseException:
@@ -211,6 +211,49 @@ def _warn_of_defaults(service: str, flags: InstallFlags, installation: Installat
     is_preserved = installation.redirection.redirect.inbound.preserve_client_address
     if flags.preserve_client_address is None and not is_preserved:
         print(_ADDRESSES_HIDDEN, file=sys.stderr)
+
+
+def _check_listeners(service: str, flags: InstallFlags, installation: Installation) -> None:
+    """Raise BadInput if the proxy could not reach a running application."""
+    from dp.host.sockets import list_sockets
+    from dp.host.survey import check_reachable
+
+    app_ports = [port.app_port for port in parse_ports(service, flags.ports, flags.protocol)]
+    with contextlib.suppress(OSError):  # `_check_callers` reports it
+        check_reachable(list_sockets(), installation.dataplane["networking"]["address"], app_ports)
+
+
+def _check_callers(
+    service: str, flags: InstallFlags, installation: Installation, bootstrap: Bootstrap
+) -> None:
+    """Print the effect on each listening port. Raises HarmfulWrite if current callers would fail, unless --yes."""
+    from dp.host.service import installed_ports
+    from dp.host.survey import DeclaredPort, Finding, find_callers, findings
+
+    applications = (bootstrap.networking or {}).get("applications", ())
+    modes = {entry["inboundPort"]: entry.get("permissive") for entry in applications}
+    ports = parse_ports(service, flags.ports, flags.protocol)
+    # Repeating an installation changes nothing for the callers of the ports that stay declared.
+    unaffected = set(installed_ports()) & {port.app_port for port in ports}
+    unaffected.update(installation.redirection.redirect.inbound.exclude_ports)
+    ports = [port for port in ports if port.app_port not in unaffected]
+    declared = [DeclaredPort(port.service, port.port, port.app_port, modes.get(port.port)) for port in ports]
+    try:
+        callers = find_callers(unaffected)
+    except OSError as error:
+        found = [
+            Finding(f"this host's callers are unknown, because its sockets cannot be listed: {error}", True)
+        ]
+    else:
+        found = list(findings(declared, callers, flags.mesh))
+        running = [port for port in ports if port.app_port in callers]
+        found += [Finding(warning, True) for warning in protocol_warnings(running)]
+    harmful = [finding.text for finding in found if finding.locks_out and not flags.yes]
+    for finding in found:
+        if finding.text not in harmful:
+            print(finding.text, file=sys.stderr)
+    if harmful:
+        raise HarmfulWrite("\n".join([*harmful, "Nothing was installed. If these calls may fail, add --yes"]))
 
 
 def _wait_until_redirected(pid: int) -> None:
@@ -239,6 +282,8 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     join_token = read_join_token(
         flags.join_token, "--join-token-file" if flags.join_token_file else "--join-token"
     )
+    if join_token is not None:
+        _check_services(join_token.credential, service, flags)
     addresses = check_addresses(flags.cp_addresses or (join_token.addresses if join_token else ()))
     ca_cert = join_token.ca_cert.encode() if join_token else None
     if flags.ca_cert_file:
@@ -251,11 +296,13 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
             f"--address: specify this host's address for other proxies, as {address} only works on this host"
         )
     networking = _networking(service, address, flags)
+    # Without an inbound, this label gives the proxy its identity.
+    identity = {} if flags.ports else {"kuma.io/workload": service}
     document = {
         "type": "Dataplane",
         "mesh": flags.mesh,
         "name": flags.name or installed_name(service) or name_on_host(service),
-        "labels": parse_labels(flags.labels),
+        "labels": parse_labels(flags.labels) | identity,
         "networking": networking,
     }
     try:
@@ -287,6 +334,26 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         discovers_replicas=not flags.cp_addresses,
         follows_address=not flags.address,
     )
+
+
+def _check_services(credential: str, service: str, flags: InstallFlags) -> None:
+    """Raise BadInput, with the command for a fitting join token, if this one is for other services."""
+    from raftmesh_api.transport.join_token import unverified_claims
+
+    try:
+        admitted = unverified_claims(credential)["Join"]["claims"]["Tags"]["kuma.io/service"]
+    except (KeyError, TypeError):
+        return
+    ports = parse_ports(service, flags.ports, flags.protocol)
+    services = dict.fromkeys([service, *(port.service for port in ports)])
+    if missing := [name for name in services if name not in admitted]:
+        options = [f"--service {name}" for name in services] + [f"--label {label}" for label in flags.labels]
+        if flags.mesh != "default":
+            options.append(f"--mesh {flags.mesh}")
+        raise BadInput(
+            f"the join token is not for the service {missing[0]}; create one with "
+            f"`raftmesh generate join-token {' '.join(options)}`"
+        )
 
 
 def _networking(service: str, address: str, flags: InstallFlags) -> dict[str, Any]:
@@ -358,9 +425,15 @@ def require_root() -> None:
 @output_option()
 def uninstall(output: str) -> None:
     """Remove what `raftmesh dp install` has installed."""
+    from dp.host.leaving import leave_mesh
     from dp.host.service import remove
 
     require_root()
+    try:
+        leave_mesh()
+    except (RunnerError, OSError) as error:
+        # A host must be able to leave although its proxy or the control plane is broken.
+        print(f"warning: calls may fail while the proxy is removed: {error}", file=sys.stderr)
     is_removed = bool(remove())
     show(output, {"removed": is_removed}, "the proxy was removed" if is_removed else "there is no proxy")
 

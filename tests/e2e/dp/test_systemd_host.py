@@ -193,8 +193,12 @@ async def test_another_user_gets_no_connections_at_the_ports_of_envoy(site: Site
 async def test_lost_rules_and_routes_return(site: Site) -> None:
     database = site.database
     with await site.outsider.connect(database.address, PORT) as earlier:
-        await site.install(database, "--preserve-client-address")
+        with pytest.raises(CommandFailed, match=f"would lock out .*{site.outsider.address}"):
+            await site.install(database)
         assert await is_answered(earlier)
+        await site.install(database, "--preserve-client-address --yes")
+        with pytest.raises(ConnectionResetError):
+            await asyncio.wait_for(asyncio.get_running_loop().sock_recv(earlier, 1), 60)
     virtual_ip = await site.served_in_mesh()
     faults = (
         "systemctl reload nftables",

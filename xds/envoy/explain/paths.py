@@ -7,7 +7,7 @@ MeshProxyPatch is not applied, and a call is not traced beyond another zone, a z
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from xds.envoy.policies import meshtls, permission
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway.destinations import ORIGIN
 from xds.envoy.resources.inbound import choice_of
+from xds.envoy.resources.redirection.direct_access import address_in
 from xds.model.identity import permissions
 from xds.model.inbound import Inbound
 from xds.model.inputs.client import Client
@@ -181,6 +182,15 @@ def _outbounds(items: list[Item], upstreams: Mapping[str, Upstream]) -> Iterator
             reached = tuple(upstreams[name] for name in dict.fromkeys(names) if name in upstreams)
             addressed = outbound.route_config if outbound.resource else outbound.service
             yield (outbound.address, outbound.port), Path(addressed, reached)
+        elif item.type_url == LISTENER and (socket := address_in(item.name)) is not None:
+            yield socket, Path(item.name, (Upstream(item.name, "", _assignment(*socket)),))
+
+
+@lru_cache(maxsize=4096)
+def _assignment(address: str, port: int) -> bytes:
+    """Return the assignment that a direct-access listener would have, if it had a cluster of its own."""
+    endpoint = {"endpoint": {"address": {"socket_address": {"address": address, "port_value": port}}}}
+    return proto.serialize(proto.msg_of_url(ENDPOINT)(endpoints=[{"lb_endpoints": [endpoint]}]))
 
 
 def _sockets(assignment: bytes | None) -> tuple[Socket, ...]:

@@ -13,7 +13,7 @@ from typing import Any
 
 from xds.ecds.early_denial import CLUSTER_STATE
 from xds.encode import LABELS_METADATA, LB_METADATA
-from xds.envoy.draft import Draft, Typed, message, named_extension, wrap_value
+from xds.envoy.draft import Draft, Typed, message, named_extension, seconds, wrap_value
 from xds.envoy.messages import hcm, tap
 from xds.limits import STAT_SERIES_MAX
 from xds.model.inputs.client import Counting
@@ -22,6 +22,14 @@ from xds.types import STAT_SCOPE
 OUTBOUND, INBOUND, PASSTHROUGH, ZONE = "out", "in", "pass", "zone"
 """The listener roles, called sides, by which traffic statistics are labelled."""
 
+PLAINTEXT_INTERVAL_S = 5
+"""How often an open plaintext connection is counted again."""
+CONNECTED = "TcpUpstreamConnected"
+"""The last field of the counter `plain` for a new connection."""
+
+_DIRECT_INTERVAL_S = 600
+# The clients of a public port must not fill the reports.
+_PLAINTEXT_SERIES_MAX = 256
 _LOG = "envoy.config.accesslog.v3.AccessLog"
 _STATS = "envoy.extensions.access_loggers.stats.v3.Config"
 _CEL = "envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter"
@@ -94,6 +102,57 @@ def count_handshakes(listener: Draft, counting: Counting, port: int) -> None:
         has_name = "%CEL(connection.requested_server_name != '')%"
         fields = f"{port};%DOWNSTREAM_TLS_VERSION%;{has_name};%CEL({_EMPTY})%;%RESPONSE_FLAGS%;{_DOWNSTREAM_FAILURE}"
         _append(listener, "access_log", (_logger(counting, {"counters": [_counter("tls", fields)]}),))
+
+
+def count_plaintext(listener: Draft, counting: Counting) -> None:
+    """Add the counter `plain`, with the fields `port;client address;event`, to an inbound's chains without mTLS."""
+    if Counting.ADDRESSES not in counting:
+        return
+    chains = {
+        "filter_chains": [chain for chain in listener["filter_chains"] if "transport_socket" not in chain]
+    }
+
+    def logger(event: str, only: Draft | None = None) -> Any:
+        fields = f"%DOWNSTREAM_LOCAL_PORT%;%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%;{event}"
+        return _logger(counting, {"counters": [_counter("plain", fields)]}, only, "plaintext")
+
+    for proxy in hcm.tcp_proxies(chains):
+        _log_while_open(proxy, logger("%ACCESS_LOG_TYPE%", _while_open()), PLAINTEXT_INTERVAL_S)
+    for manager in hcm.managers(chains):
+        _append(manager, "access_log", (logger("request"),))
+    if any(hcm.managers(chains)):
+        # A request does not tell the age of its connection. One that closes this early was new.
+        is_new = _where("!connection.mtls && response.size > 0 && request.duration < duration('10s')")
+        _append(listener, "access_log", (logger(CONNECTED, is_new),))
+
+
+def count_direct_access(listener: Draft, counting: Counting) -> None:
+    """Add the counters of a direct-access listener. `open` also shows a pooled connection, which never closes."""
+    if Counting.ADDRESSES not in counting:
+        count_traffic(listener, counting, PASSTHROUGH)
+        return
+    count_traffic(listener, counting, PASSTHROUGH, listener["name"])
+    logger = _logger(counting, {"counters": [_counter("open", listener["name"])]}, _while_open())
+    for proxy in hcm.tcp_proxies(listener):
+        _log_while_open(proxy, logger, _DIRECT_INTERVAL_S)
+
+
+def _log_while_open(proxy: Draft, logger: Any, interval_s: int) -> None:
+    """Make a TCP proxy log a connection when it opens, and then periodically. Policies still log only its end."""
+    loggers = []
+    for of_policy in proxy.get("access_log", ()):
+        at_end = _while_open(exclude=True)
+        only = {"and_filter": {"filters": [of_policy["filter"], at_end]}} if "filter" in of_policy else at_end
+        loggers.append(of_policy | {"filter": only})
+    proxy["access_log"] = [*loggers, logger]
+    proxy["access_log_options"] = {
+        "flush_access_log_on_connected": True,
+        "access_log_flush_interval": seconds(interval_s),
+    }
+
+
+def _while_open(*, exclude: bool = False) -> Draft:
+    return {"log_type_filter": {"types": [CONNECTED, "TcpPeriodic"], "exclude": exclude}}
 
 
 def _append(draft: Draft, field: str, loggers: tuple[Any, ...]) -> None:
@@ -207,7 +266,8 @@ def _logger(counting: Counting, stats: Draft, only: Draft | None = None, scope: 
     """
     place: Draft = {"stat_prefix": STAT_SCOPE}
     if Counting.SCOPED in counting:
-        limits = dict.fromkeys(("max_counters", "max_histograms"), wrap_value(_SERIES_MAX))
+        series_max = _PLAINTEXT_SERIES_MAX if scope == "plaintext" else _SERIES_MAX
+        limits = dict.fromkeys(("max_counters", "max_histograms"), wrap_value(series_max))
         shared = {"prefix": STAT_SCOPE, "sharing_name": f"{STAT_SCOPE}.{scope}", "enable_eviction": True}
         place = {"stats_scope": shared | limits}
     draft = {"name": "envoy.access_loggers.stats", "typed_config": Typed(_STATS, place | stats)}

@@ -28,7 +28,7 @@ from xds.envoy.resources.destinations import (
     some_destinations,
 )
 from xds.envoy.resources.redirection.container_networks import network_destinations
-from xds.envoy.resources.redirection.direct_access import Instances, direct_groups
+from xds.envoy.resources.redirection.direct_access import Instances, direct_groups, learned_services
 from xds.model.identity import tls
 from xds.model.inputs.addresses.kubernetes import Reach, has_pods, is_headless_address
 from xds.model.inputs.addresses.names import NOTHING
@@ -131,8 +131,11 @@ def outbound_groups(
     calls_neighbours = facts.is_pod and profile.security is not None and not declares and not binds
     namespace = namespace_in(dict(facts.labels)) if calls_neighbours else ""
     is_ingress_controller = facts.is_pod and profile.security is not None and facts.gateway == "DELEGATED"
-    if proxying.direct_access or namespace or is_ingress_controller:
-        instances = Instances(facts.mesh, proxying.direct_access, namespace, reach, is_ingress_controller)
+    learned = () if binds or facts.is_pod else learned_services(ctx, facts.mesh, facts.name)
+    if proxying.direct_access or learned or namespace or is_ingress_controller:
+        instances = Instances(
+            facts.mesh, proxying.direct_access, namespace, reach, is_ingress_controller, learned
+        )
         yield from direct_groups(ctx, facts, instances, profile, of_mesh)
     if reach == NOTHING:
         return

@@ -294,6 +294,7 @@ def _transparent(
                 client.unified,
                 client.reuse_port,
                 *plain,
+                counting=client.counting,
                 caps_rto=client.caps_rto,
                 listener_keepalive=client.listener_keepalive,
             )

@@ -195,6 +195,8 @@ def _listener_draft(inbound: Inbound) -> Draft:
         transparency.detect_dead_clients(draft, caps_rto=inbound.caps_rto)
     callers.note_callers(hcm.managers(draft), inbound.rules)
     traffic_stats.count_traffic(draft, inbound.counting, traffic_stats.INBOUND, str(inbound.facts.port))
+    if meshtls.permissive(inbound):
+        traffic_stats.count_plaintext(draft, inbound.counting)
     if inbound.answers_checks and inbound.security is not None:
         _add_check_chain(draft)
     return draft

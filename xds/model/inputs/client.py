@@ -33,6 +33,7 @@ class Counting(IntFlag):
         SCOPED: With limits, since Envoy 1.39.
         CLIENTS: In addition to either, TLS handshakes at gateways and connections without a request (ADR 211).
         EARLY_DENIALS: In addition, the policy that has denied a connection at its handshake (ADR 237).
+        ADDRESSES: In addition, on installed hosts, plaintext callers and calls by direct access (ADR 276).
     """
 
     NONE = 0
@@ -40,6 +41,7 @@ class Counting(IntFlag):
     SCOPED = 2
     CLIENTS = 4
     EARLY_DENIALS = 8
+    ADDRESSES = 16
 
 
 class Stage(IntEnum):
@@ -230,6 +232,8 @@ class Client:
         counting = Counting.SCOPED if SCOPED_STATS_FEATURE in self.features else Counting.PLAIN
         if self.denies_early:
             counting |= Counting.EARLY_DENIALS
+        if self.probes_ports and Counting.SCOPED in counting:
+            counting |= Counting.ADDRESSES
         return counting | Counting.CLIENTS if CLIENT_STATS_FEATURE in self.features else counting
 
     @property

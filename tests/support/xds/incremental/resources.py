@@ -13,9 +13,11 @@ from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.kinds.proxies.pods import HEADLESS, INSTANCE_TAG, MANAGER, POD_UID
 from mesh.kinds.services.slots import assign_slots, with_slot_table
 from mesh.proxies.container_networks import CATCH_ALL_PORT, NETWORK_TAG
-from mesh.records import CLUSTER_IP, OUTSIDE_BACKEND, SERVICE_DETAILS
+from mesh.records import CLUSTER_IP, DIRECT_ACCESS, OUTSIDE_BACKEND, SERVICE_DETAILS
 from mesh.records.kubernetes import ServiceDetails, UnmeshedGroup, UnmeshedPort
+from mesh.records.loading import Caller
 from mesh.records.outside_backends import OutsideBackend
+from mesh.records.values import DirectAccess, DirectGrant
 from tests.support.identity.documents import root
 from xds.config_source import NodeInfo
 
@@ -63,6 +65,7 @@ REACHABLE = {
         ]
     }
 }
+_WEB = Caller("default", "service", "web")
 DIRECT = {"directAccessServices": ["*"]}
 
 
@@ -356,6 +359,10 @@ def pool() -> list[Variants]:
         (
             of_service("10.96.0.2", "false"),
             *(of_service("10.244.0.2", "true", port) for port in (8080, "http")),
+        ),
+        tuple(
+            DIRECT_ACCESS.document(DirectAccess(_WEB, {"web": DirectGrant(1, proven)}), _WEB.suffix)
+            for proven in ((), ("10.0.0.9",))
         ),
         tuple(CLUSTER_IP.document(address, "cart.shop") for address in ("10.96.0.2", "10.96.0.3")),
         (details("10.244.0.7"), details(has_affinity=True), details("10.244.0.7", "10.244.0.8")),

@@ -48,6 +48,8 @@ COVERED_BY: dict[str | Feature, str] = {
     Feature.FORMER_KEYS: "zone-moves-to-a-new-global",
     Feature.DRAINS: "drain-outlives-the-control-plane",
 }
+# Only hosts under systemd have these. tests/applications/test_running_application.py kills their control plane.
+OF_INSTALLED_HOSTS = {Feature.DIRECT_ACCESS}
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 
 
@@ -57,6 +59,6 @@ def test_each_kind_of_policy_has_a_row() -> None:
 
 def test_each_kind_and_feature_meets_faults() -> None:
     rows = {EVERY_CASE, *FEATURES, *OPERATIONS, *Workload, *declared()}
-    features = set(Feature) - {FEATURE_OF_KIND.get(kind) for kind in NOT_IN_PROXIES}
+    features = set(Feature) - OF_INSTALLED_HOSTS - {FEATURE_OF_KIND.get(kind) for kind in NOT_IN_PROXIES}
     subjects: list[str | Feature] = [*(KINDS.keys() - NOT_IN_PROXIES), *features]
     assert [subject for subject in subjects if COVERED_BY.get(subject, subject) not in rows] == [], REMEDY

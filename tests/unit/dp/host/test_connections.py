@@ -1,22 +1,39 @@
-"""The connections that are reset after a repair of the rules."""
+"""The connections that bypass a proxy, and the moment at which one is closed."""
 
 from __future__ import annotations
 
-from dp.host.connections import bypassing
+from ipaddress import ip_address
 
-BYPASSING = """\
-ESTAB 0 0 [::ffff:10.0.0.8]:80 [::ffff:10.0.0.9]:4000
-ESTAB 0 0 [fe80::8]%eth0:80 [fe80::9]:4001
-"""
-FROM_ENVOY = """\
-ESTAB 0 0 10.0.0.8:80 127.0.0.6:4002
-ESTAB 0 0 [::ffff:10.0.0.8]:80 [::ffff:10.0.0.9]:4003
-FIN-WAIT-2 0 0 10.0.0.9:4003 10.0.0.8:80
-"""
-EXCLUDED = "ESTAB 0 0 10.0.0.8:80 10.9.0.1:4004\n"
-OUTGOING = "ESTAB 0 0 10.0.0.8:4005 10.0.0.9:80\n"
+import pytest
+
+from dp.host.connections import bypassing, is_good_moment
+from dp.host.sockets import ESTABLISHED, Endpoint, Socket
+
+FIN_WAIT_2 = 5
+
+
+def connection(local: str, local_port: int, peer: str, peer_port: int, state: int = ESTABLISHED) -> Socket:
+    return Socket(state, Endpoint(ip_address(local), local_port), Endpoint(ip_address(peer), peer_port))
 
 
 def test_only_connections_that_bypass_the_proxy_are_found() -> None:
-    found = bypassing(BYPASSING + FROM_ENVOY + EXCLUDED + OUTGOING, [80], ["10.9.0.0/16"])
-    assert [(port, str(peer)) for port, peer in found] == [(80, "10.0.0.9:4000"), (80, "[fe80::9]:4001")]
+    expected = [connection("10.0.0.8", 80, "10.0.0.9", 4000), connection("fe80::8", 80, "fe80::9", 4001)]
+    from_envoy = [
+        connection("10.0.0.8", 80, "127.0.0.6", 4002),
+        connection("10.0.0.8", 80, "10.0.0.9", 4003),
+        connection("10.0.0.9", 4003, "10.0.0.8", 80, FIN_WAIT_2),
+    ]
+    excluded = connection("10.0.0.8", 80, "10.9.0.1", 4004)
+    outgoing = connection("10.0.0.8", 4005, "10.0.0.9", 80)
+    assert bypassing([*expected, *from_envoy, excluded, outgoing], [80], ["10.9.0.0/16"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("idle_ms", "longest_pause_ms", "is_good"),
+    [(0, 0, False), (4, 200, False), (60, 200, True), (190, 200, False), (60_000, 3000, True)],
+    ids=["busy", "within a transaction", "between requests", "before the next request", "unused"],
+)
+def test_a_connection_is_closed_early_in_a_long_pause(
+    idle_ms: int, longest_pause_ms: int, is_good: bool
+) -> None:
+    assert is_good_moment(idle_ms, longest_pause_ms) == is_good

@@ -9,12 +9,14 @@ All listeners share one cluster, so each of them names the identities that its s
 
 from __future__ import annotations
 
+import re
 import zlib
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import EXCLUDED_PORT, KUBERNETES, RESERVED_PORT
+from mesh.proxies.installed_hosts import is_in_transition, learned_access, proven_address
 from mesh.resource import ENV, K8S_NAMESPACE, SERVICE_TAG, is_proxyless
 from xds.ecds.split import SERVER_IDS_FILTER, encode_listener
 from xds.encode import encode
@@ -44,6 +46,8 @@ _SET_FILTER_STATE = "envoy.extensions.filters.network.set_filter_state.v3.Config
 Address = tuple[str, int]
 Shard = tuple[tuple[Address, tuple[str, ...]], ...]
 """Inbound addresses with their Dataplanes' names. A reused address has several until the old Dataplane is deleted."""
+Learned = tuple[tuple[str, tuple[str, ...]], ...]
+"""Services, each with the addresses that its instances have proven earlier."""
 
 # A proxy has no listener on its own addresses, so it cannot share the group that contains them. A large service is
 # split into shards, of which each of its instances shares all but one.
@@ -59,6 +63,7 @@ class Instances(NamedTuple):
         namespace: A namespace whose pods it also calls; "" for none.
         reach: Its reachable destinations. Headless Services among them already have listeners on their pod IPs.
         calls_reached: Whether it also calls the pods of all its destinations, as an ingress controller does.
+        learned: The services that its workload was seen to call by address (ADR 276).
     """
 
     mesh: str
@@ -66,6 +71,7 @@ class Instances(NamedTuple):
     namespace: str
     reach: Reach
     calls_reached: bool = False
+    learned: Learned = ()
 
 
 class Verifier(NamedTuple):
@@ -74,6 +80,14 @@ class Verifier(NamedTuple):
     mesh: str
     zone: str
     security: Security | None
+
+
+@derivation
+def learned_services(ctx: Context, mesh: str, name: str) -> Learned:
+    """Return the direct access that a Dataplane's workload has learned."""
+    dataplane = DATAPLANE.get(ctx, mesh, name)
+    grants = {} if dataplane is None else learned_access(ctx, dataplane)
+    return tuple((service, grants[service].addresses) for service in sorted(grants))
 
 
 def direct_groups(
@@ -174,12 +188,24 @@ def _shards(ctx: Context, instances: Instances) -> tuple[Shard, ...]:
         for name in names:
             for address in _instance_addresses(ctx, mesh, name, service, reach):
                 addresses.setdefault(address, set()).add(name)
+    for service, proven in instances.learned:
+        for _, _, name in ctx.lookup("dataplane_by_service", mesh, service):
+            for address in _instance_addresses(ctx, mesh, name, service, reach):
+                # No operator has chosen this service, so it must not capture the calls to another host.
+                if address[0] in proven or address[0] == _proven_address(ctx, mesh, name):
+                    addresses.setdefault(address, set()).add(name)
 
     count = 1 if len(addresses) <= _UNSHARDED_ADDRESSES_MAX else _SHARDS
     shards: list[list[tuple[Address, tuple[str, ...]]]] = [[] for _ in range(count)]
     for address in sorted(addresses):
         shards[_shard_of(address, count)].append((address, tuple(sorted(addresses[address]))))
     return tuple(map(tuple, shards))
+
+
+@derivation
+def _proven_address(ctx: Context, mesh: str, name: str) -> str:
+    dataplane = DATAPLANE.get(ctx, mesh, name)
+    return "" if dataplane is None else proven_address(ctx, dataplane)
 
 
 def _implied_pods(ctx: Context, instances: Instances) -> Iterator[str]:
@@ -215,7 +241,8 @@ def _instance_addresses(
         if service in (ANY_SERVICE, inbound.service)
     )
     if not facts.is_pod:
-        return tuple(ports)
+        dataplane = DATAPLANE.get(ctx, mesh, name)
+        return () if dataplane is None or is_in_transition(ctx, dataplane) else tuple(ports)
     # Envoy refuses a second listener on an address.
     taken = headless_ports(ctx, mesh, facts.address, reach)
     labels = dict(facts.labels)
@@ -239,6 +266,12 @@ def listener_name(address: str, port: int) -> str:
     return f"{CLUSTER_NAME}_{address}:{port}"
 
 
+def address_in(name: str) -> Address | None:
+    """Return the address in the name of a direct-access listener; None for any other name."""
+    match = re.fullmatch(rf"{CLUSTER_NAME}_(.+):([0-9]{{1,5}})", name)
+    return (match[1], int(match[2])) if match else None
+
+
 @derivation
 def direct_listener(
     ctx: Context,
@@ -260,7 +293,7 @@ def direct_listener(
     draft["filter_chains"] = [{"filters": [*filters, hcm.tcp_proxy(name, CLUSTER_NAME)]}]
     accesslog.edit_direct(draft, name, logged, source)
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)
-    traffic_stats.count_traffic(draft, counting, traffic_stats.PASSTHROUGH)
+    traffic_stats.count_direct_access(draft, counting)
     return encode_listener(name, serialized(hcm.LISTENER, draft), SplitOptions())
 
 

@@ -43,9 +43,12 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
             held_address for held_address in listed_addresses(ctx, *held) if (":" in held_address) == is_ipv6
         ]
         holding.hold_connections(draft, listed, in_range=not (is_ipv6 or held.lists_all))
-    traffic_stats.count_traffic(
-        draft, passthrough.counting, traffic_stats.PASSTHROUGH, names_chains=held is not None
-    )
+    if inbound:
+        traffic_stats.count_plaintext(draft, passthrough.counting)
+    else:
+        traffic_stats.count_traffic(
+            draft, passthrough.counting, traffic_stats.PASSTHROUGH, names_chains=held is not None
+        )
     body = serialized(hcm.LISTENER, draft)
     if inbound:  # its chains only change when a port is opened or closed
         return encode(LISTENER, name, body)

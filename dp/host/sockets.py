@@ -1,0 +1,156 @@
+"""List, watch and reset this host's TCP sockets through sock_diag(7). All functions raise OSError."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import socket
+import struct
+import time
+from collections.abc import Iterator
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Final, NamedTuple
+
+ESTABLISHED: Final = 1
+LISTEN: Final = 10
+
+_NETLINK_SOCK_DIAG: Final = 4
+_SOCK_DIAG_BY_FAMILY: Final = 20
+_SOCK_DESTROY: Final = 21
+_ACKNOWLEDGED_REQUEST: Final = 0x5
+_DUMP_REQUEST: Final = 0x301
+_TCP_DESTROY_GROUPS: Final = 0b101
+_INET_DIAG_INFO: Final = 2
+_ALL_STATES: Final = 0xFFF
+_HEADER: Final = struct.Struct("IHH8x")
+_REQUEST: Final = struct.Struct("BBBxI48s")
+_MESSAGE: Final = struct.Struct("BB2x48s4xIII4x")
+_ID: Final = struct.Struct("!HH16s16s4x8s")
+# tcpi_last_data_sent, tcpi_last_data_recv and tcpi_last_ack_recv in struct tcp_info.
+_ACTIVITY: Final = struct.Struct("44xI4xII")
+# A client delays its acknowledgement of the last segment by 40 ms or more.
+_SEGMENT_BYTES: Final = 1460
+_RECEIVE_BYTES: Final = 32768
+
+
+class Endpoint(NamedTuple):
+    """One end of a TCP connection."""
+
+    address: IPv4Address | IPv6Address
+    port: int
+
+
+class Socket(NamedTuple):
+    """A TCP socket at one moment.
+
+    Attributes:
+        cookie: The kernel's unique ID of the socket.
+        handle: The address family and the inet_diag_sockid, by which the kernel finds it.
+        idle_ms: For a server's socket, the time since its last response; 0 while a request is in progress.
+        is_ambiguous: Whether it sent and received within one tick of the kernel's clock, in an unknown order. It may
+            then be working on a request that followed the last response.
+    """
+
+    state: int
+    local: Endpoint
+    peer: Endpoint
+    cookie: str = ""
+    handle: tuple[int, bytes] = (0, b"")
+    idle_ms: int = 0
+    is_ambiguous: bool = False
+    uid: int = 0
+
+
+def list_sockets() -> list[Socket]:
+    """Return all sockets, including those that listen and those in TIME-WAIT."""
+    sockets = _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (socket.AF_INET, b""))
+    with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
+        sockets += _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (socket.AF_INET6, b""))
+    return sockets
+
+
+def refresh(connection: Socket) -> Socket | None:
+    """Return the current state of a connection; None if it is no longer established."""
+    for current in _request_one(_SOCK_DIAG_BY_FAMILY, connection):
+        if current.state == ESTABLISHED:
+            return current
+    return None
+
+
+def reset(connection: Socket) -> None:
+    """Abort a connection if it still exists. This needs CAP_NET_ADMIN and CONFIG_INET_DIAG_DESTROY."""
+    _request_one(_SOCK_DESTROY, connection)
+
+
+def watch_closing(duration_s: float) -> Iterator[Socket]:
+    """Yield the sockets that are closed during a time. This needs CAP_NET_ADMIN."""
+    deadline = time.monotonic() + duration_s
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.bind((0, _TCP_DESTROY_GROUPS))
+        while (left_s := deadline - time.monotonic()) > 0:
+            kernel.settimeout(left_s)
+            # On a busy host the buffer overflows, and the remaining events are still a good sample.
+            with contextlib.suppress(OSError):
+                yield _parse(kernel.recv(_RECEIVE_BYTES)[_HEADER.size :])
+
+
+def _request_one(kind: int, connection: Socket) -> list[Socket]:
+    try:
+        return _request(kind, _ACKNOWLEDGED_REQUEST, connection.handle)
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ESTALE):
+            return []
+        raise
+
+
+def _request(kind: int, flags: int, handle: tuple[int, bytes]) -> list[Socket]:
+    family, socket_id = handle
+    body = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), _ALL_STATES, socket_id)
+    sockets = []
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags) + body)
+        messages = b""
+        while True:
+            messages = messages or kernel.recv(_RECEIVE_BYTES)
+            length, received_kind, _ = _HEADER.unpack_from(messages)
+            if received_kind != _SOCK_DIAG_BY_FAMILY:
+                break
+            sockets.append(_parse(messages[_HEADER.size : length]))
+            messages = messages[length:]
+    # The end of a dump, an acknowledgement and an error all carry a status.
+    if status := struct.unpack_from("i", messages, _HEADER.size)[0]:
+        raise OSError(-status, "sock_diag failed")
+    return sockets
+
+
+def _parse(message: bytes) -> Socket:
+    family, state, socket_id, unread, unacknowledged, uid = _MESSAGE.unpack_from(message)
+    local_port, peer_port, local_address, peer_address, cookie = _ID.unpack(socket_id)
+    sent_ago_ms, received_ago_ms, acknowledged_ago_ms = _activity(message[_MESSAGE.size :])
+    has_responded = sent_ago_ms <= received_ago_ms and not unread and unacknowledged <= _SEGMENT_BYTES
+    # A further request would have carried the acknowledgement, so a late or missing one shows that none has come.
+    is_ambiguous = sent_ago_ms == received_ago_ms == acknowledged_ago_ms and not unacknowledged
+    return Socket(
+        state=state,
+        local=Endpoint(_address(family, local_address), local_port),
+        peer=Endpoint(_address(family, peer_address), peer_port),
+        cookie=cookie.hex(),
+        handle=(family, socket_id),
+        idle_ms=sent_ago_ms if has_responded else 0,
+        is_ambiguous=is_ambiguous,
+        uid=uid,
+    )
+
+
+def _activity(attributes: bytes) -> tuple[int, ...]:
+    while attributes:
+        length, kind = struct.unpack_from("HH", attributes)
+        if kind == _INET_DIAG_INFO and length >= 4 + _ACTIVITY.size:
+            return _ACTIVITY.unpack_from(attributes, 4)
+        attributes = attributes[(length + 3) & ~3 :]
+    return 0, 0, 0
+
+
+def _address(family: int, packed: bytes) -> IPv4Address | IPv6Address:
+    address = ip_address(packed[:4] if family == socket.AF_INET else packed)
+    return getattr(address, "ipv4_mapped", None) or address

@@ -1,0 +1,112 @@
+"""Predict the effect of `dp install` on a host's listening ports and their current callers (ADR 276)."""
+
+from __future__ import annotations
+
+import contextlib
+import pwd
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from ipaddress import ip_address
+from itertools import islice
+from typing import Final, NamedTuple
+
+from dp.errors import BadInput
+from dp.host import sockets
+from dp.host.connections import from_other_hosts
+from dp.host.sockets import LISTEN, Socket
+from dp.transparent_proxy.installation import DEFAULT_USER
+
+WATCH_S: Final = 3.0
+_WATCHED_MAX: Final = 100_000
+_CALLERS_SHOWN: Final = 5
+
+
+class DeclaredPort(NamedTuple):
+    """A port of the Dataplane. `is_permissive` is None if the control plane is too old to tell."""
+
+    service: str
+    port: int
+    app_port: int
+    is_permissive: bool | None
+
+
+class Finding(NamedTuple):
+    """A sentence about one port. With `locks_out`, it names current callers that would fail, and the remedy."""
+
+    text: str
+    locks_out: bool = False
+
+
+def check_reachable(listed: Sequence[Socket], address: str, app_ports: Collection[int]) -> None:
+    """Raise BadInput if an application listens, but not at the address to which its proxy would connect."""
+    try:
+        own = ip_address(address)
+    except ValueError:
+        return  # a host name
+    for port in app_ports:
+        bound = {
+            found.local.address for found in listed if found.state == LISTEN and found.local.port == port
+        }
+        if bound and own not in bound and not any(candidate.is_unspecified for candidate in bound):
+            raise BadInput(
+                f"--port {port}: the application listens only on {' and '.join(sorted(map(str, bound)))}, so every "
+                f"call through the mesh would fail; let it also listen on {address}, or omit this port"
+            )
+
+
+def find_callers(ignored_ports: Collection[int]) -> dict[int, set[str]]:
+    """Return each listening port that other hosts can reach, with its callers' addresses. Raises OSError."""
+    listed = sockets.list_sockets()
+    proxy_uids = [user.pw_uid for user in pwd.getpwall() if user.pw_name == DEFAULT_USER]
+    listeners = [found.local for found in listed if found.state == LISTEN and found.uid not in proxy_uids]
+    ports = {port for address, port in listeners if not address.is_loopback} - set(ignored_ports)
+    if ports:
+        # A short connection that its client closes leaves no socket behind.
+        with contextlib.suppress(PermissionError):
+            listed += islice(sockets.watch_closing(WATCH_S), _WATCHED_MAX)
+        listed += sockets.list_sockets()
+    callers: dict[int, set[str]] = {port: set() for port in ports}
+    for connection in from_other_hosts(listed, ports):
+        callers[connection.local.port].add(str(connection.peer.address))
+    return callers
+
+
+def findings(
+    declared: Sequence[DeclaredPort], callers: Mapping[int, set[str]], mesh: str
+) -> Iterator[Finding]:
+    """Yield the effect of the installation on each declared port, and on each other port in `callers`."""
+    for port in declared:
+        yield _describe_declared(port, callers.get(port.app_port), mesh)
+    for number in sorted(callers.keys() - {port.app_port for port in declared}):
+        remedy = f"protect it with --port {number}/tcp, or keep it open with --exclude-inbound-ports {number}"
+        if callers[number]:
+            effect = f"strict mTLS would lock out {_format(callers[number])}"
+        else:
+            effect = "strict mTLS closes it"
+        yield Finding(f"port {number}: is not declared, so {effect}; {remedy}", bool(callers[number]))
+
+
+def _describe_declared(port: DeclaredPort, callers: set[str] | None, mesh: str) -> Finding:
+    subject = f"port {port.port} ({port.service})"
+    if port.is_permissive:
+        current = f", such as that of {_format(callers)}" if callers else ""
+        return Finding(f"{subject}: is not protected yet, because it also accepts plaintext{current}")
+    if port.is_permissive is None:
+        effect = f"locks out {_format(callers)}" if callers else "is protected"
+        return Finding(
+            f"{subject}: {effect} if mTLS is strict, which this control plane does not report", bool(callers)
+        )
+    if not callers:
+        state = "nothing listens there yet" if callers is None else "no other caller was seen"
+        return Finding(f"{subject}: is protected, so only proxies of the mesh can call it; {state}")
+    command = f"raftmesh mesh tls permissive {port.service}" + (
+        f" --mesh {mesh}" if mesh != "default" else ""
+    )
+    return Finding(
+        f"{subject}: strict mTLS would lock out {_format(callers)}; have an operator run `{command}` first",
+        True,
+    )
+
+
+def _format(addresses: Collection[str]) -> str:
+    more = len(addresses) - _CALLERS_SHOWN
+    return ", ".join(sorted(addresses)[:_CALLERS_SHOWN]) + (f" and {more} more" if more > 0 else "")

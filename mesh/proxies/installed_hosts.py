@@ -1,0 +1,58 @@
+"""The facts about the hosts of `dp install` that decide whether a call by address uses mTLS (ADR 276)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.proxies.insights import insight_key
+from mesh.proxies.serving import has_deregistered
+from mesh.proxies.types import PORT_PROBES_FEATURE
+from mesh.reader import Reader
+from mesh.records import DIRECT_ACCESS
+from mesh.records.loading import caller_of
+from mesh.records.values import DirectGrant
+from mesh.resource import Resource
+
+
+def stream_of(reader: Reader, dataplane: Resource) -> DiscoverySubscription:
+    """Return a proxy's newest xDS stream; an empty one if it has never connected."""
+    insight = reader.get(*insight_key(dataplane.key))
+    streams = insight.spec.subscriptions if insight is not None else ()
+    return streams[-1] if streams else DiscoverySubscription()
+
+
+def is_installed(reader: Reader, dataplane: Resource) -> bool:
+    """Return whether a proxy's host has a reconciler, which only then announces this feature."""
+    insight = reader.get(*insight_key(dataplane.key))
+    features = (insight.spec.metadata or {}).get("features") if insight is not None else None
+    return isinstance(features, list | tuple) and PORT_PROBES_FEATURE in features
+
+
+def is_in_transition(reader: Reader, dataplane: Resource) -> bool:
+    """Return whether a host is joining or leaving, so that a call to its address may not reach its proxy."""
+    instance = stream_of(reader, dataplane).instance
+    return instance is not None and instance.transition is not None
+
+
+def proven_address(reader: Reader, dataplane: Resource) -> str:
+    """Return a Dataplane's address if its proxy has connected from there, or else "". A proxy may claim any address."""
+    address: str = dataplane.spec.networking.address
+    return address if stream_of(reader, dataplane).source_address == address else ""
+
+
+def host_at(reader: Reader, mesh: str, address: str) -> Resource | None:
+    """Return the Dataplane of the installed host at an IP address, unless its proxy is not in the path of calls."""
+    for key in reader.lookup("dataplane_by_host", mesh, address):
+        dataplane = reader.get(*key)
+        if dataplane is None or not is_installed(reader, dataplane):
+            continue
+        if not is_in_transition(reader, dataplane) and not has_deregistered(reader.get(*insight_key(key))):
+            return dataplane
+    return None
+
+
+def learned_access(reader: Reader, dataplane: Resource) -> Mapping[str, DirectGrant]:
+    """Return the direct access that a proxy's workload has learned, by service."""
+    access = DIRECT_ACCESS.get(reader, caller_of(dataplane).suffix)
+    return {} if access is None else access.services

@@ -1,0 +1,173 @@
+"""Decide what each plaintext caller needs before its port can be strict. Pure; times are Unix seconds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from functools import cache, partial
+from typing import Any
+
+from mesh.features import Feature
+from mesh.proxies.coverage import permissive_ports
+from mesh.proxies.identity import caller_name
+from mesh.proxies.installed_hosts import (
+    host_at,
+    is_in_transition,
+    is_installed,
+    learned_access,
+    proven_address,
+    stream_of,
+)
+from mesh.resource import Resource
+from mesh.view import View
+from observe.traffic.edges import TAGGED, PlaintextCall, Sighting, Source, Target, edge_document, timestamp
+from observe.traffic.summary import Summary
+from raftmesh_api.traffic import Need, PlaintextCaller, PortMode
+from xds.envoy.messages.traffic_stats import PLAINTEXT_INTERVAL_S
+
+# After a proxy has connected or has got direct access, its host may still open plaintext connections for this long.
+SETTLING_S = 30.0
+_REMEDIES: dict[Need, str] = {
+    "proxy": "a proxy (`raftmesh dp install`), a gateway, or a port that stays permissive",
+    "port": "a declared or an open port: repeat `raftmesh dp install` on the server with --port {port}/tcp or "
+    "--exclude-inbound-ports {port}",
+    "permission": "direct access, which it gets within seconds if the call is allowed "
+    "(`raftmesh mesh allow {caller} --to {service}`)",
+    "direct-access": "`raftmesh dp install --direct-access {service}` on its host, because {service} reaches the "
+    "control plane from another address than its own, or an upgrade of the cluster is unfinished",
+    "redirection": "a path through its proxy: it calls from a container, an excluded port, or another address than "
+    "that of the server's Dataplane",
+    "reconnection": "nothing: strict mode closes its open connection when it is idle, and the next one has mTLS",
+}
+
+
+def servers_of(view: View, mesh: str, service: str) -> list[Resource]:
+    """Return the Dataplanes of a service, without the hosts that are joining or leaving."""
+    found = (view.get(*key) for key in view.lookup("dataplane_by_service", mesh, service))
+    return [server for server in found if server is not None and not is_in_transition(view, server)]
+
+
+def declared_ports(server: Resource) -> set[int]:
+    """Return the ports of a Dataplane's inbounds."""
+    return {inbound.port for inbound in server.spec.networking.inbound}
+
+
+def has_listed_access(caller: Resource, service: str) -> bool:
+    """Return whether a Dataplane itself lists a service for direct access."""
+    proxying = caller.spec.networking.transparent_proxying
+    return proxying is not None and not {"*", service}.isdisjoint(proxying.direct_access_services)
+
+
+def open_servers(view: View, mesh: str, service: str, port: int) -> set[str]:
+    """Return the names of a service's Dataplanes that accept plaintext at a port."""
+    names = set()
+    for server in servers_of(view, mesh, service):
+        permissive = permissive_ports(view, server)
+        # An undeclared port is only open while the whole proxy is permissive.
+        if port in permissive or permissive == declared_ports(server):
+            names.add(server.name)
+    return names
+
+
+def port_modes(summary: Summary, view: View, mesh: str) -> list[PortMode]:
+    """Return the mode of each service's ports. One permissive instance makes a port permissive."""
+    permissive_servers: dict[tuple[str, int], list[Resource]] = {}
+    for server in view.list("Dataplane", mesh):
+        if server.spec.networking is None or is_in_transition(view, server):
+            continue
+        permissive = permissive_ports(view, server)
+        for inbound in server.spec.networking.inbound:
+            servers = permissive_servers.setdefault(
+                (inbound.service or caller_name(server), inbound.port), []
+            )
+            if inbound.port in permissive:
+                servers.append(server)
+    modes = []
+    for (service, port), servers in sorted(permissive_servers.items()):
+        observed_s = min((_observed_s(summary, view, server) for server in servers), default=0.0)
+        modes.append(PortMode(service, port, "Permissive" if servers else "Strict", round(observed_s)))
+    return modes
+
+
+def _observed_s(summary: Summary, view: View, server: Resource) -> float:
+    return summary.observed_s(Source(server.mesh, caller_name(server))) if is_installed(view, server) else 0.0
+
+
+def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]:
+    """Yield the clients that still call in plaintext, or would do so the next time."""
+    interval_s = max((heard.interval_s for heard in summary.reporting.values()), default=0.0)
+    open_since = summary.now - 2 * interval_s - PLAINTEXT_INTERVAL_S
+    accepting = cache(partial(open_servers, view))
+    servers = cache(partial(servers_of, view))
+    for call, seen in sorted(summary.plaintext.items()):
+        is_open = seen.active > open_since
+        # Connections outlast the switch to strict for a moment.
+        if seen.active <= summary.since or not servers(*call[:2]) or not (is_open or accepting(*call[:3])):
+            continue
+        host = host_at(view, call.mesh, call.address)
+        need = _need(view, call, seen.connected - interval_s, host, servers(*call[:2]))
+        if need != "reconnection" or is_open:
+            yield _caller(call, seen, caller_name(host) if host else "", need, seen.bypassing > open_since)
+
+
+def _caller(
+    call: PlaintextCall, seen: Sighting, caller: str, need: Need, is_bypassing: bool
+) -> PlaintextCaller:
+    return PlaintextCaller(
+        **call._asdict(),
+        caller=caller,
+        last_seen=timestamp(seen.active),
+        predates_proxy=is_bypassing,
+        need=need,
+        remedy=_REMEDIES[need].format(port=call.port, service=call.service, caller=caller),
+    )
+
+
+def _need(
+    view: View, call: PlaintextCall, connected_at: float, host: Resource | None, servers: Sequence[Resource]
+) -> Need:
+    if not any(call.port in declared_ports(server) for server in servers):
+        return "port"
+    if host is None:
+        return "proxy"
+    since = max(_connect_time(view, proxy) for proxy in (host, *servers))
+    if not has_listed_access(host, call.service):
+        grant = learned_access(view, host).get(call.service)
+        proven = {proven_address(view, server) for server in servers}.union(grant.addresses if grant else ())
+        if any(server.spec.networking.address not in proven for server in servers):
+            return "direct-access"
+        if grant is None:
+            return "permission" if Feature.DIRECT_ACCESS.is_enabled(view) else "direct-access"
+        since = max(since, grant.since_s)
+    return "redirection" if connected_at > since + SETTLING_S else "reconnection"
+
+
+def _connect_time(view: View, proxy: Resource) -> float:
+    text = stream_of(view, proxy).connect_time
+    return datetime.fromisoformat(text).timestamp() if text else 0.0
+
+
+def rejected_callers(summary: Summary, before: View, after: View) -> Iterator[PlaintextCaller]:
+    """Yield the plaintext callers whose calls a change would break, because it makes their port strict."""
+
+    @cache
+    def becomes_strict(mesh: str, service: str, port: int) -> bool:
+        closed = open_servers(before, mesh, service, port) - open_servers(after, mesh, service, port)
+        return any(after.get("Dataplane", mesh, name) for name in closed)
+
+    for caller in plaintext_callers(summary, before):
+        if caller.need != "reconnection" and becomes_strict(caller.mesh, caller.service, caller.port):
+            yield caller
+
+
+def rejection_document(caller: PlaintextCaller, zone: str, *, names_zone: bool = False) -> dict[str, Any]:
+    """Return a rejected plaintext caller in the form in which the API shows a call that would break."""
+    source = Source(caller.mesh, caller.client)
+    target = Target(TAGGED, caller.mesh, caller.service, port=caller.port, zone=zone, protocol="tcp")
+    where = f" in zone {zone}" if names_zone else ""
+    message = (
+        f"plaintext calls from {source.name} to {target}{where} would be rejected (last seen {caller.last_seen}); "
+        f"the caller needs {caller.remedy}"
+    )
+    details = {"rate": 0.0, "lastSeen": caller.last_seen, "reason": "plaintext", "message": message}
+    return edge_document((source, target), zone) | details

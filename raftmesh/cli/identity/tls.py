@@ -1,0 +1,128 @@
+"""`raftmesh mesh tls`: list the plaintext callers of a mesh, or write the MeshTLS of some services (ADR 276)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import click
+
+from mesh.kinds.policy_checks import DEPRECATED_SUBSET
+from mesh.resource import ORIGIN, SERVICE_TAG
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError, HarmfulWrite
+from raftmesh.cli.names import mesh_option
+from raftmesh.cli.output import show, warn
+from raftmesh.cli.parameters import output_option, reason_option
+from raftmesh.cli.resources.writing.confirmation import check_write
+from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
+from raftmesh.cli.tables import human_duration, table
+from raftmesh_api.endpoint import Document
+from raftmesh_api.traffic import GET_PLAINTEXT, Plaintext, PortMode
+from raftmesh_api.transactions import Put
+
+# A proxy's first reports may be from before its host was redirected.
+OBSERVED_S_MIN = 20
+
+
+@command("tls")
+@click.argument(
+    "mode",
+    metavar="[permissive|strict]",
+    required=False,
+    type=click.Choice(("permissive", "strict")),
+    help="whether the services also accept plaintext, or only mTLS",
+)
+@click.argument("services", metavar="[SERVICE]...", nargs=-1, help="the services that get this mode")
+@mesh_option()
+@safeguard_options
+@reason_option
+@output_option()
+@connection_options
+def tls(
+    mode: str | None,
+    services: Sequence[str],
+    mesh: str,
+    safeguards: Safeguards,
+    reason: str,
+    output: str,
+    connection: Connection,
+) -> int:
+    """Show who still calls in plaintext, or make services permissive or strict.
+
+    A service can be made permissive before its first proxy is installed. It only becomes strict if that breaks none of
+    the calls of the last seven days, or with --yes.
+    """
+    if mode and not services:
+        raise CommandError(f"SERVICE: is required, as in `raftmesh mesh tls {mode} backend`")
+    if not mode and (reason or safeguards.guard_s):
+        raise CommandError("--guard and --reason: only apply to a change; add a mode and a service")
+    client = connection.client()
+    state = client.request(GET_PLAINTEXT, params={"mesh": mesh})
+    if mode is None:
+        for warning in state.warnings:
+            warn(warning)
+        show(output, state, *_lines(state))
+        return 0
+    documents = [_policy(mesh, service, mode.title()) for service in dict.fromkeys(services)]
+    operations = [Put(document) for document in documents]
+    planned = check_write(client, operations, {}, yes=safeguards.yes, expected=[DEPRECATED_SUBSET])
+    if mode == "strict" and not safeguards.yes and not planned.ended_calls_total:
+        _require_known_callers(state, services)
+    written = safeguards.transact(client, operations, planned, reason or f"{mode} mTLS")
+    for port in client.request(GET_PLAINTEXT, params={"mesh": mesh}).ports:
+        if port.service in services and port.mode != mode.title():
+            raise CommandError(
+                f"{port.service}:{port.port} is still {port.mode.lower()}, because another policy takes precedence or "
+                "the mesh has no mTLS; see `raftmesh get meshtlses` and `raftmesh mesh status`"
+            )
+    effect = "only mTLS" if mode == "strict" else "mTLS and plaintext, and is not protected"
+    lines = [f"{service} accepts {effect}" for service in services]
+    return safeguards.report(client, written.guard, output, {"items": documents}, lines)
+
+
+def _require_known_callers(state: Plaintext, services: Sequence[str]) -> None:
+    """Raise HarmfulWrite if a service may have plaintext callers of which an incomplete plan has not warned."""
+    reasons = list(state.warnings)
+    for service in services:
+        ports = [port for port in state.ports if port.service == service]
+        if not ports:
+            reasons.append(f"no proxy in this zone has a port of {service}")
+        elif any(caller.service == service and caller.need != "reconnection" for caller in state.callers):
+            reasons.append(f"{service} has plaintext callers, which `raftmesh mesh tls` lists")
+        elif any(port.mode == "Permissive" and port.observed_seconds < OBSERVED_S_MIN for port in ports):
+            reasons.append(f"{service} has not reported its callers yet, which only hosts of `dp install` do")
+    if reasons:
+        raise HarmfulWrite(f"{'; '.join(reasons)}. Retry later, or add --yes to switch without that check")
+
+
+def _policy(mesh: str, service: str, mode: str) -> Document:
+    # Unlike a label, this tag is always bound by a proxy's token, and selects only the service's own ports.
+    spec = {
+        "targetRef": {"kind": "MeshSubset", "tags": {SERVICE_TAG: service}},
+        "rules": [{"default": {"mode": mode}}],
+    }
+    name = f"tls-{service.lower().replace('_', '.')}"
+    return {"type": "MeshTLS", "mesh": mesh, "name": name, "labels": {ORIGIN: "zone"}, "spec": spec}
+
+
+def _lines(state: Plaintext) -> Iterator[str]:
+    rows = [(port.service, str(port.port), port.mode.lower(), _verdict(port, state)) for port in state.ports]
+    yield table(("SERVICE", "PORT", "MODE", "STATE"), rows).rstrip()
+    for caller in state.callers:
+        how = ", on a connection from before the installation" if caller.predates_proxy else ""
+        yield ""
+        yield f"{caller.client} calls {caller.service}:{caller.port} in plaintext{how} (last seen {caller.last_seen})"
+        yield f"  It needs {caller.remedy}."
+
+
+def _verdict(port: PortMode, state: Plaintext) -> str:
+    callers = [caller for caller in state.callers if caller.service == port.service]
+    if port.mode == "Strict":
+        is_closing = any(caller.port == port.port for caller in callers)
+        return "closing its last plaintext connections" if is_closing else "protected"
+    if any(caller.need != "reconnection" for caller in callers):
+        return "not protected; has plaintext callers"
+    if port.observed_seconds < OBSERVED_S_MIN:
+        return "not protected; its callers are unknown"
+    return f"not protected; can be strict, by the calls of {human_duration(port.observed_seconds)}"

@@ -1,0 +1,149 @@
+"""From a server's reports of plaintext callers to their needs, their direct access and the warnings of a write."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.builders import dataplane, policy
+from cp.runtime.settings.schema import Config
+from mesh.features import NEWEST
+from mesh.proxies.types import PORT_PROBES_FEATURE
+from mesh.records import CLUSTER_VERSION
+from mesh.view import View
+from observe.traffic import limits
+from observe.traffic.edges import Query, decode_part, encode_part
+from observe.traffic.plaintext.learning import host_calls, new_records
+from observe.traffic.plaintext.needs import plaintext_callers, rejected_callers
+from observe.traffic.plaintext.sightings import COUNTER_PREFIX
+from tests.support.observe.traffic.zone import Zone, allowing
+from tests.support.xds.envoy.worlds import Json, view_of
+from xds.envoy.messages.traffic_stats import CONNECTED
+from xds.server.stat_reports import Report
+from xds.types import STAT_SCOPE
+
+JOB, DB, OUTSIDER = "10.0.0.2", "10.0.0.5", "192.0.2.1"
+
+
+def installed(name: str, source: str, **instance: Any) -> Json:
+    stream = {"id": "1", "connectTime": "2026-01-01T00:00:00Z", "sourceAddress": source, "instance": instance}
+    head = {"type": "DataplaneInsight", "mesh": "default", "name": name}
+    return head | {"subscriptions": [stream], "metadata": {"features": [PORT_PROBES_FEATURE]}}
+
+
+def tls(mode: str) -> Json:
+    return policy("MeshTLS", "tls", rules=[{"default": {"mode": mode}}])
+
+
+class Hosts(Zone):
+    """A permissive mesh in which `job` and `db` are installed hosts."""
+
+    def __init__(self, *more: Json) -> None:
+        version = CLUSTER_VERSION.document(NEWEST)
+        super().__init__(version, tls("Permissive"), installed("job", JOB), installed("db", DB), *more)
+
+    def changed(self, *documents: Json) -> View:
+        return self.view.with_changes(2, [(resource.key, resource) for resource in view_of(documents)])[0]
+
+    def send(self, proxy: str, *names: str) -> None:
+        report = Report(counters=[(name.encode(), 1) for name in names], gauges=[], histograms=[])
+        self.count(15, **{proxy: report})
+
+    def call(self, *addresses: str, port: int = 80, event: str = CONNECTED) -> None:
+        self.send("db", *(f"{COUNTER_PREFIX}{port};{address};{event}" for address in addresses))
+
+    def learn(self) -> int:
+        calls = host_calls(self.view, self.collector.table.plaintext.since(0))
+        records = new_records(self.view, Config(), calls, self.now)
+        self.view = self.view.with_changes(2, [(record.key, record) for record in records])[0]
+        return len(records)
+
+    def needs(self) -> dict[str, str]:
+        return {caller.address: caller.need for caller in plaintext_callers(self.summary(), self.view)}
+
+    def rejected(self) -> set[str]:
+        return {
+            caller.address
+            for caller in rejected_callers(self.summary(), self.view, self.changed(tls("Strict")))
+        }
+
+    def direct_addresses(self, name: str = "job") -> set[str]:
+        paths = self.reachability().paths.callers["Dataplane", "default", name].paths
+        return {address for address, _ in paths if not address.startswith(("24", "::"))}
+
+
+def test_only_the_calling_host_gets_direct_access_and_then_allows_strict() -> None:
+    hosts = Hosts()
+    hosts.call(JOB, OUTSIDER)
+    assert hosts.rejected() == {JOB, OUTSIDER}
+    assert [hosts.learn(), hosts.learn()] == [1, 0]
+    assert (hosts.direct_addresses(), hosts.direct_addresses("web")) == ({DB}, set())
+    hosts.now += 86_400
+    assert hosts.needs() == {OUTSIDER: "proxy"}
+    assert hosts.rejected() == {OUTSIDER}
+
+
+def test_a_call_that_mtls_would_deny_stays_in_plaintext() -> None:
+    hosts = Hosts(allowing("web"))
+    hosts.call(JOB)
+    assert hosts.learn() == 0
+    assert hosts.needs() == {JOB: "permission"}
+    hosts.view = hosts.changed(allowing("job"))
+    assert hosts.learn() == 1
+
+
+def test_a_server_cannot_capture_the_calls_to_another_address() -> None:
+    hosts = Hosts(installed("db", "10.0.0.66"))
+    hosts.call(JOB)
+    assert hosts.learn() == 0
+    assert hosts.needs() == {JOB: "direct-access"}
+    hosts.view = hosts.changed(installed("db", DB))
+    hosts.learn()
+    hosts.view = hosts.changed(installed("db", "fd00::5"))
+    assert hosts.direct_addresses() == {DB}
+    hosts.view = hosts.changed(dataplane("db", address=OUTSIDER))
+    assert hosts.direct_addresses() == set()
+
+
+@pytest.mark.parametrize("transition", ["joining", "leaving"])
+def test_a_host_without_redirection_gets_no_mtls(transition: str) -> None:
+    hosts = Hosts()
+    hosts.call(JOB)
+    hosts.learn()
+    hosts.view = hosts.changed(installed("db", DB, transition=transition))
+    assert hosts.direct_addresses() == set()
+
+
+@pytest.mark.parametrize(("event", "rejected"), [("TcpPeriodic", set()), (CONNECTED, {JOB})])
+def test_only_new_plaintext_connections_of_a_host_with_access_block_strict(
+    event: str, rejected: set[str]
+) -> None:
+    hosts = Hosts()
+    hosts.call(JOB)
+    hosts.learn()
+    hosts.now += 600
+    hosts.call(JOB, event=event)
+    assert hosts.rejected() == rejected
+
+
+def test_old_connections_and_undeclared_ports_block_strict() -> None:
+    hosts = Hosts(installed("db", DB, bypassing=[{"address": OUTSIDER, "port": 80}]))
+    hosts.call(JOB, port=9100)
+    assert hosts.needs() == {OUTSIDER: "proxy", JOB: "port"}
+    assert hosts.rejected() == {JOB, OUTSIDER}
+
+
+def test_the_clients_of_a_public_port_are_limited_and_survive_a_restart() -> None:
+    hosts = Hosts()
+    hosts.call(*(f"192.0.2.{number}" for number in range(200)), JOB)
+    restarted = Hosts()
+    restarted.collector.merge(decode_part(encode_part(hosts.collector.respond(Query()))))
+    assert len(restarted.needs()) == limits.OUTSIDERS_PER_PORT_MAX + 2
+    assert restarted.rejected() >= {"", JOB}
+
+
+def test_an_open_direct_connection_is_a_call_to_its_service() -> None:
+    hosts = Hosts()
+    hosts.send("job", f"{STAT_SCOPE}.open.k.direct_access_{DB}:80")
+    assert hosts.ended_by(allowing("web")) == {"job db denied"}
