@@ -24,7 +24,7 @@ from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dp.http.client import Address, Failed, Response, pass_address, request
 from dp.http.messages import NO_RESPONSE, Request, ServerResponse
-from mesh.proxies.declared_probes import allowed_headers, lists_headers
+from mesh.proxies.declared_probes import allowed_headers
 from mesh.proxies.types import PROBE_TTL
 
 TIMEOUT_S: Final = 1.0
@@ -83,8 +83,6 @@ class ProbeProxy:
         declared = [path for path in declared if _segments(path) == _segments(asked.path)]
         if not declared:
             return UNDECLARED
-        if not any(map(lists_headers, declared)):
-            return self._probe(asked)
         # The application may trust a header that only its sidecar can set for other requests.
         choices = [allowed_headers(path, asked.headers) for path in declared]
         matching = [headers for headers in choices if headers is not None]

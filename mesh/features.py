@@ -14,7 +14,7 @@ from mesh.records import CLUSTER_VERSION
 from mesh.resource import Resource
 
 # The oldest cluster version that this build runs at. A log has it until its first transaction sets one.
-OLDEST = 3
+OLDEST = 4
 
 
 class Gate(Enum):
@@ -44,9 +44,6 @@ class Feature(Gate):
     A member's value is that version and its name in messages.
     """
 
-    WATERMARKS = 4, "noticing reverted disks"
-    ZONE_REVOCATIONS = 4, "revoking an instance in a zone"
-    KEY_ROTATION = 4, "replacing all keys"
     DRAINS = 5, "draining an instance"
     DIRECT_ACCESS = 5, "learning the services that hosts call by address"
     FORMER_KEYS = 5, "accepting the tokens of both a former and a new Global"

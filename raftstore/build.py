@@ -6,9 +6,14 @@ from raftstore.errors import WrongDataDir
 
 # The same as `version` in pyproject.toml.
 RELEASE = "0.4.0"
-# The newest and the oldest cluster version that this build supports (ADR 177).
+# The newest and the oldest cluster version that this build supports (ADR 272).
 VERSION = 5
-OLDEST_VERSION = 3
+OLDEST_VERSION = 4
+# How an older cluster gets to that version.
+UPGRADE_PATH = (
+    "run that cluster with raftmesh 0.4.0, run `raftmesh cluster finish-upgrade`, "
+    "and then upgrade to this release"
+)
 
 
 class TooOld(WrongDataDir):
@@ -37,6 +42,5 @@ def check_not_obsolete(version: int, what: str) -> None:
     if version < OLDEST_VERSION:
         raise WrongDataDir(
             f"{what} is at cluster version {version}, and this build needs at least version "
-            f"{OLDEST_VERSION}: run that cluster with raftmesh 0.3.0, run "
-            "`raftmesh cluster finish-upgrade`, and then upgrade to this release"
+            f"{OLDEST_VERSION}: {UPGRADE_PATH}"
         )

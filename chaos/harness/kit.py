@@ -82,7 +82,7 @@ def releases() -> dict[str, str]:
 
 
 def newest_release() -> str:
-    """Return the version from which upgrades and stored formats are tested (ADR 177)."""
+    """Return the version from which upgrades and stored formats are tested (ADR 272)."""
     return list(releases())[-1]
 
 

@@ -79,7 +79,6 @@ def keep_names(config: Config) -> None:
     """Save a member's advertised address and DNS name, for a start without these flags. Raises OSError."""
     saved = yaml_loader.load(member_settings_file(config).read_text())
     settings = saved | {"raft": saved["raft"] | {"advertise": config.raft.advertise}}
-    # Release 0.3.0 does not know this section, and an unnamed cluster can return to it.
     settings.pop("cluster", None)
     if config.cluster.dns_name:
         settings["cluster"] = {"dnsName": config.cluster.dns_name}

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from cp.runtime.reconciliation.controller import Controller, single_key
 from cp.runtime.reconciliation.reconciler import Writes
 from kds.watermarks import with_new_term
-from mesh.features import Feature
 from mesh.records import CLUSTER_VERSION
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
@@ -20,8 +19,10 @@ class _Term:
     is_recorded: bool = False
 
     def reconcile(self, key: None, view: View, now: float) -> Writes | None:
-        # A replica of release 0.3.0 would take a watermark for a part of the resource's version.
-        if self.is_recorded or not Feature.WATERMARKS.is_enabled(view):
+        if self.is_recorded:
+            return None
+        # A new cluster gets its version and its security profile only while its log is empty, so they come first.
+        if CLUSTER_VERSION.get(view) is None:
             return None
         record = with_new_term(view)
         unchanged = require_unchanged(view, record.key)

@@ -190,7 +190,9 @@ def write_files(wanted: Installation) -> None:
         run += ["--ca-cert-file", f"{DIRECTORY}/ca.pem"]
         _write(directory / "ca.pem", wanted.ca_cert.decode())
     _write(directory / "dataplane.yaml", yaml.safe_dump(dict(wanted.dataplane), sort_keys=False))
-    _write(directory / "transparent-proxy.yaml", _format_settings(settings))
+    _write(
+        directory / "transparent-proxy.yaml", yaml.safe_dump(msgspec.to_builtins(settings), sort_keys=False)
+    )
     _write(directory / "token", wanted.token, is_secret=True)
     folder = wanted.path(units.DIRECTORY)
     folder.mkdir(parents=True, exist_ok=True)
@@ -204,17 +206,6 @@ def write_files(wanted: Installation) -> None:
     _write(folder / f"{units.PROXY}.service", service)
     for name, text in (units.rules(wanted.program) | units.ordering(wanted.program)).items():
         _write(folder / name, text)
-
-
-def _format_settings(settings: Settings) -> str:
-    document = msgspec.to_builtins(settings)
-    installed = record.read()
-    # If the file does not have the setting, the runner takes it from the installed rules.
-    was_preserved = installed is not None and installed.preserves_client_address
-    if not settings.redirect.inbound.preserve_client_address and not was_preserved:
-        # After a downgrade, the earlier release would refuse a file with this key.
-        del document["redirect"]["inbound"]["preserveClientAddress"]
-    return yaml.safe_dump(document, sort_keys=False)
 
 
 def _prepare_cache(wanted: Installation) -> list[str]:

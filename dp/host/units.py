@@ -26,7 +26,8 @@ RULES: Final = f"{PROXY}-rules"
 FIREWALL: Final = f"{PROXY}-firewall"
 ONLINE: Final = f"{PROXY}-online"
 DRAIN: Final = f"{PROXY}-drain"
-# In 0.3.0, this unit and a link in docker.service.wants started RULES, which ran once.
+# In 0.3.0, this unit and a link in docker.service.wants started RULES, which ran once. Only `dp install` replaces
+# units, so a host that was upgraded to 0.4.0 without it still has them.
 LEGACY_PATH_UNIT: Final = f"{RULES}.path"
 # The longest time for which one of these units delays a boot.
 BOOT_S: Final = 30

@@ -26,8 +26,6 @@ PAIR: Final = "identity"
 CERTIFICATE: Final = Path(PAIR, "cert.pem")
 KEY: Final = Path(PAIR, "key.pem")
 _VERSION_PREFIX: Final = ".identity-"
-# Both in one file, for running applications that have read the bootstrap of an earlier release.
-IDENTITY: Final = "identity.pem"
 ROOTS: Final = "ca.pem"
 REFRESH_S: Final = 1
 # Without it, Go cannot call other zones.
@@ -108,7 +106,6 @@ def _write_pair(directory: Path, certificate: bytes, key: bytes) -> None:
         new_link = version / PAIR
         new_link.symlink_to(version.name)
         new_link.replace(link)
-    _write(directory / IDENTITY, certificate + b"\n" + key)
 
 
 def _touch(*paths: Path) -> None:

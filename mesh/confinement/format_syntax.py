@@ -87,7 +87,7 @@ OPERATORS: Mapping[str, Syntax] = dict.fromkeys(sorted(ALLOWED - PLACEHOLDERS), 
 _TOKEN = re.compile(r"%%|%(?P<name>[A-Z0-9_]+)(?:\((?P<argument>.*?)\))?(?::(?P<length>[0-9]+))?%|%")
 _PLACEHOLDER = re.compile(f"%(?:{'|'.join(sorted(PLACEHOLDERS))})%")
 _LENGTH_DIGITS_MAX = 9
-# Header values that are split at commas: here under `add`, and also under `set` in the zones of Kuma and of 0.3.0.
+# Header values that are split at commas: here under `add`, and also under `set` in Kuma zones.
 _SPLIT_FIELDS = (".requestHeadersToAdd.", ".onRateLimit.headers.set[")
 
 

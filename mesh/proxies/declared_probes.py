@@ -2,7 +2,7 @@
 
     /8080/healthz?full=1#headers=DIGEST,DIGEST
 
-A header may hold a credential, so only its digest is declared. Sidecars of 0.3.0 ignore the fragment.
+A header may hold a credential, so only its digest is declared.
 """
 
 from __future__ import annotations
@@ -23,11 +23,6 @@ def declaration(path: str, headers: Iterable[tuple[str, str]]) -> str:
     values = {name.lower(): value.encode() for name, value in headers}
     digests = (_digest(name, value) for name, value in values.items() if name not in _FREE + _OF_CONNECTION)
     return path.partition("#")[0] + _FRAGMENT + ",".join(digests)
-
-
-def lists_headers(declared: str) -> bool:
-    """Return whether a declaration restricts the headers. Those of an injector of 0.3.0 do not."""
-    return _FRAGMENT in declared
 
 
 def allowed_headers(declared: str, received: Mapping[str, str]) -> dict[str, str] | None:

@@ -449,7 +449,7 @@ class Part(msgspec.Struct):
         observed: The periods in which each service reported.
         proxies: How many proxies of each service report now.
         series: The first two fields of each requested `TimeSeries`.
-        latency_series: The other two fields. Earlier builds omit them.
+        latency_series: The other two fields.
         reporting: The proxies that have reported recently; only if the query requests rates.
         degraded: If requested, the names of the destinations and inbounds with recent failed, retried or slow calls.
         seen: When each edge was last seen, by position in `targets`.

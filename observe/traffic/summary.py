@@ -93,8 +93,7 @@ class Summary:
                 newest.observed_s = heard.observed_s + other.observed_s
                 newest.since = min(heard.since or other.since, other.since or heard.since)
                 newest.capped_at = max(heard.capped_at, other.capped_at)
-        latencies = part.latency_series or [([], [])] * len(part.series)
-        for edge, rates, latency in zip(query.series, part.series, latencies, strict=False):
+        for edge, rates, latency in zip(query.series, part.series, part.latency_series, strict=False):
             self.series[edge] = TimeSeries(*rates, *latency).plus(self.series.get(edge))
 
     def keep_meshes(self, is_kept: Callable[[str], bool]) -> None:

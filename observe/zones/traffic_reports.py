@@ -202,8 +202,9 @@ class _Reader:
         for source, count in report.proxies:
             if source in own:
                 summary.proxies[source] = min(max(count, 0), counts["Dataplane", source.mesh])
-        latencies = report.latency_series or [([], [])] * len(report.series)  # earlier builds send none
-        for ((source, target), rates, errors), latency in zip(report.series, latencies, strict=False):
+        for ((source, target), rates, errors), latency in zip(
+            report.series, report.latency_series, strict=False
+        ):
             if (edge := self._edge(source, target)) is not None:
                 summary.series[edge] = TimeSeries._make(map(_steps, (rates, errors, *latency)))
         ahead_s = _number(report.now) - self._now  # the skew of the zone's clock

@@ -112,8 +112,6 @@ class Positions:
         self.is_outdated = self._directory.outdated
         self.bound: Bound | str = "it waits for the other voters"
         self._saved = dict(self.checkpoints)
-        # Release 0.3.0 closes a connection with a frame that it does not know.
-        self._capable: set[str] = set()
         # The last position sent to each connected peer whose checkpoint of this replica has been checked.
         self._sent: dict[str, Position | None] = {}
         # The first position on each peer's latest connection since this replica became outdated.
@@ -129,12 +127,8 @@ class Positions:
         index = min(self._node.commit_index, self._wal.durable_index)
         return Checkpoint(self._node.term, index, self._checksum(index))
 
-    def refusal(self, peer: str, checkpoint: Checkpoint | None) -> str:
+    def refusal(self, peer: str, checkpoint: Checkpoint) -> str:
         """Return an error if a connecting peer has committed a different entry at the same index, and "" otherwise."""
-        if checkpoint is None:
-            self._capable.discard(peer)
-            return ""
-        self._capable.add(peer)
         if checkpoint.commit_index <= self._node.commit_index and not self._has_entry(checkpoint):
             return (
                 f"{peer} and {self._node.id} have committed different writes at index {checkpoint.commit_index}, "
@@ -147,8 +141,7 @@ class Positions:
 
         Call it before any Raft message.
         """
-        if peer in self._capable:
-            self._links.send(peer, ("checkpoint", *self.checkpoints.get(peer, Checkpoint())))
+        self._links.send(peer, ("checkpoint", *self.checkpoints.get(peer, Checkpoint())))
 
     def peer_down(self, peer: str) -> None:
         self._sent.pop(peer, None)

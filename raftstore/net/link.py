@@ -168,10 +168,9 @@ class Link(asyncio.Protocol):
         if self.peer is None:
             reason = self._owner.hello_error(value, self)
             if reason:
-                # The peer shows the reason, too. Release 0.3.0 sends no greeting, and does not know this frame.
-                if isinstance(value, dict) and "greeting" in value:
-                    self.append(encode(("refused", reason[:REASON_CHARS_MAX]), limits.HELLO_BYTES_MAX))
-                    self.flush()
+                # The peer shows the reason, too.
+                self.append(encode(("refused", reason[:REASON_CHARS_MAX]), limits.HELLO_BYTES_MAX))
+                self.flush()
                 self.refuse(reason)
                 return False
             self._decoder.bytes_max = limits.PEER_FRAME_BYTES_MAX

@@ -8,8 +8,6 @@ are dialed, too, at which any member may answer. Both sides begin with one hello
      "process": a random ID of the sender's process, "member": whether the sender knows the receiver as a peer,
      "greeting": a value for the receiver's owner}
 
-Release 0.3.0 omits the last three.
-
 The certificate identifies a replica (raftstore/net/certificates.py), and the hello must match it. A connection is
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
 node or cluster is not the expected one, if either side does not support the cluster version that the other knows, or if
@@ -307,7 +305,7 @@ class Transport:
         except build.TooOld as error:
             self.owner.fail(error)
             return str(error)
-        # Release 0.3.0 also announces version 2 while its log is empty. Only a replica that knows the
+        # Release 0.4.0 also announces version 3 while its log is empty. Only a replica that knows the
         # cluster's version can rule out that the peer would send it an obsolete log.
         if not self.is_version_logged:
             try:

@@ -24,6 +24,7 @@ from functools import partial
 from typing import Any
 
 from raftstore import limits
+from raftstore.build import UPGRADE_PATH
 from raftstore.consensus.leader_steps import LeaderSteps
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver, Links
@@ -213,14 +214,16 @@ class ReplicaCore:
 
         Args:
             address: The HOST:PORT at which the peer probably listens.
-            greeting: None from release 0.3.0.
+            greeting: The peer's checkpoint, as it arrived in the hello frame; None if that has none.
         """
+        if greeting is None:
+            return f"{peer} runs a release that is no longer supported: {UPGRADE_PATH}"
         try:
-            checkpoint = None if greeting is None else parse(greeting, Checkpoint)
+            checkpoint = parse(greeting, Checkpoint)
         except ValueError as error:
             return str(error)
         divergence = self.positions.refusal(peer, checkpoint)
-        committed = checkpoint.commit_index if checkpoint else 0
+        committed = checkpoint.commit_index
         node = self.node
         # A replica that is being rebuilt also passes through that membership, but has another leader.
         is_alone = node.voters == (self.id,) and node.leader in (None, self.id)

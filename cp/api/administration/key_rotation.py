@@ -24,7 +24,6 @@ from cp.key_rotation.waiting import awaited
 from cp.pki.encryption.rotation import member_ids
 from cp.write.plan import Plan
 from kds.channel import CannotConnect
-from mesh.features import Feature
 from mesh.records import KEY_ROTATION, NEXT_CA_KEY
 from mesh.view import View
 from raftmesh_api.cluster import GET_KEY_ROTATION, START_KEY_ROTATION, KeyRotationStatus
@@ -44,7 +43,7 @@ async def start_key_rotation(request: web.Request, context: Context) -> KeyRotat
     """Start to replace all keys of the cluster, or change the options of the running rotation."""
     asked = await read_body(request, START_KEY_ROTATION, TITLE)
     view = context.live.view
-    _check_allowed(request, context, view)
+    _check_allowed(request, context)
     members = member_ids(await context.store.status())
     now_s = context.live.clock.now()
     try:
@@ -76,14 +75,12 @@ async def start_key_rotation(request: web.Request, context: Context) -> KeyRotat
     return await _status(context, await view_at(context, written.index))
 
 
-def _check_allowed(request: web.Request, context: Context, view: View) -> None:
+def _check_allowed(request: web.Request, context: Context) -> None:
     user = user_of(request, context)
     if not context.access.is_administrator(user):
         raise access_denied(user, "replace all keys; ask an administrator")
     if context.config.api_server.read_only:
         raise Problem(405, TITLE, "apiServer.readOnly is true: this control plane accepts no writes")
-    if refusal := Feature.KEY_ROTATION.refusal(view):
-        raise Problem(409, TITLE, refusal)
 
 
 async def _status(context: Context, view: View) -> KeyRotationStatus:

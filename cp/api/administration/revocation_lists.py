@@ -19,7 +19,6 @@ from cp.limits import WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
 from cp.write.writer import Origin
-from mesh.features import Feature
 from mesh.kinds.security.revoked_instances import (
     OF_OWNERS_MAX,
     REVOKED_INSTANCES_MAX,
@@ -70,8 +69,6 @@ class ListWriter:
         """Change the revoked instances of a mesh: in a zone under Global, only for that zone."""
         lists = of_dataplanes(mesh).kuma_revocation_lists
         if self.is_federated:
-            if refusal := Feature.ZONE_REVOCATIONS.refusal(self.context.live.view):
-                raise Problem(405, TITLE, f"{refusal}, or run the command on Global")
             lists = (zone_list(mesh),)
         await self.change(lists, change, cause)
 

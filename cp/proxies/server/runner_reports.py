@@ -35,7 +35,7 @@ from mesh.kinds.observability.insights import (
     DUPLICATE_VALID_S,
     FORMER_CONDITION_FIELDS,
     DiscoverySubscription,
-    host_conditions,
+    HostCondition,
 )
 from mesh.proxies.insights import insight_key
 from mesh.resource import ResourceKey
@@ -73,7 +73,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     """The report of the proxy with this type, mesh and name.
 
     Attributes:
-        conditions: All faults of its host. Runners of release 0.3.0 send the four fields after it instead.
+        conditions: All faults of its host.
         omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
         instance: The state of its redirection and its applications.
         drain: Set if `raftmesh dp drain` was run on its host.
@@ -85,13 +85,14 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     secret: Annotated[str, msgspec.Meta(min_length=32, max_length=256)]
     deregisters: bool = msgspec.field(default=False, name="goodbye")
     conditions: Annotated[tuple[_Condition, ...], msgspec.Meta(max_length=CONDITIONS_MAX)] = ()
-    cache_error: _Message = ""
-    redirection_error: _Message = ""
-    unknown_name: _Name = ""
-    opa_error: _Message = ""
     omitted_sni: Annotated[dict[_Name, _Name], msgspec.Meta(max_length=OMITTED_SNI_MAX)] = {}
     instance: InstanceReport | None = None
     drain: DrainRequest | None = None
+
+    def host_conditions(self) -> tuple[HostCondition, ...]:
+        """Return the conditions to store: the last one of each type, unless its message is empty."""
+        messages = {condition.type: condition.message for condition in self.conditions}
+        return tuple(HostCondition(type_, message) for type_, message in messages.items() if message)
 
 
 class WriteBudget:
@@ -184,7 +185,7 @@ class RunnerReports:
             wanted = replace(
                 last,
                 state=state,
-                conditions=host_conditions(report),
+                conditions=report.host_conditions(),
                 instance=newer_status(last.instance, report.instance),
                 omitted_sni=report.omitted_sni or None,
                 **dict.fromkeys(FORMER_CONDITION_FIELDS, ""),

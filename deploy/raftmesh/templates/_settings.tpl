@@ -71,10 +71,7 @@ runtime:
       {{- end }}
       sidecarContainer:
         image: {{ include "raftmesh.image" . | toJson }}
-        {{- /* The default is left out, because the image of an earlier release does not know this setting. */}}
-        {{- if ne (include "raftmesh.pullPolicy" .) "IfNotPresent" }}
         imagePullPolicy: {{ include "raftmesh.pullPolicy" . }}
-        {{- end }}
         {{- with .Values.dataPlane.sidecarContainer.resources }}
         resources: {{ toJson . }}
         {{- end }}

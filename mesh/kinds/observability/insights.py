@@ -241,7 +241,7 @@ class Drain(Model):
     actor: str = ""
 
 
-# In release 0.3.0, reports and subscriptions had a field for each condition.
+# Release 0.3.0 stored each condition in a field of its own, and no upgrade rewrites those insights.
 FORMER_CONDITION_FIELDS = {
     "cache_error": Condition.STORAGE,
     "redirection_error": Condition.REDIRECTION,
@@ -250,10 +250,10 @@ FORMER_CONDITION_FIELDS = {
 }
 
 
-def host_conditions(source: Any) -> tuple[HostCondition, ...]:
-    """Return the conditions in a subscription or in a runner's report, including those in the former fields."""
-    messages = {type_.value: getattr(source, field) for field, type_ in FORMER_CONDITION_FIELDS.items()}
-    messages.update((condition.type, condition.message) for condition in source.conditions)
+def host_conditions(subscription: DiscoverySubscription) -> tuple[HostCondition, ...]:
+    """Return the conditions in a subscription, including those in the former fields."""
+    messages = {type_.value: getattr(subscription, field) for field, type_ in FORMER_CONDITION_FIELDS.items()}
+    messages.update((condition.type, condition.message) for condition in subscription.conditions)
     return tuple(HostCondition(type_, message) for type_, message in messages.items() if message)
 
 

@@ -258,7 +258,7 @@ def _check_zone_name(path: Path, client: Client) -> list[CheckResult]:
     try:
         zone = client.request(GET_ZONE_NAME)
     except CommandError:
-        return []  # it is Global, or of an earlier release
+        return []  # Global has no zone name
     conflict = name_conflict(load(path, os.environ).config, zone.name, is_given=zone.is_given)
     return [CheckResult(str(path), "settings", "error", conflict)] if conflict else []
 

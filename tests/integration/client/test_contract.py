@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
-import msgspec
 import pytest
 
 import raftmesh
 from raftmesh_api.endpoint import NO_BODY, Empty, Endpoint
 from raftmesh_api.history import GET_HISTORY, GET_HISTORY_DIFF, LIST_COMMITS
 from raftmesh_api.inspection import EXPLAIN_PROXY
-from raftmesh_api.tokens import TokenRevocation
 from raftmesh_api.transactions import Plan, Written
 from tests.support.cp.api.contract import undeclared_members
 from tests.support.cp.api.inspection.explain import CLUSTER, with_web
@@ -56,7 +54,3 @@ async def test_an_endpoint_that_the_server_lacks_is_reported_with_the_remedy(ope
     for route in ("GET /novelties", "POST /meshes/default/novelties"):
         assert "older than this client" in await asyncio.to_thread(error_of, route)
     assert "older" not in await asyncio.to_thread(error_of, "GET /meshes/absent/rollouts")
-
-
-def test_a_plain_revocation_has_only_fields_that_cluster_version_2_accepts() -> None:
-    assert msgspec.to_builtins(TokenRevocation("user", name="eve")) == {"type": "user", "name": "eve"}

@@ -84,7 +84,8 @@ async def test_grpc() -> None:
 
 
 def test_in_a_pod_only_the_declared_probes_bypass_mtls(application: int) -> None:
-    proxy = ProbeProxy("127.0.0.1", [f"/{application}/200%20ok?full=1"])
+    declared = declaration(f"/{application}/200%20ok?full=1", [("x-kuma-probes-host", "shop.test")])
+    proxy = ProbeProxy("127.0.0.1", [declared])
     headers = {"x-kuma-probes-host": "shop.test"}
     assert proxy.respond(Request(f"/{application}/200%20%6Fk?full=1", headers)).status == 200
     for path in (

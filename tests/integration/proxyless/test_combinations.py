@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 import shutil
 import signal
 import tempfile
@@ -181,12 +180,10 @@ async def test_running_applications_use_the_certificates_of_a_new_ca(mesh: GrpcM
         assert await impostor.calls(BACKEND) == {"UNAVAILABLE": 1}
 
 
-@pytest.mark.parametrize(
-    ("language", "has_former_bootstrap"), [("java", False), ("python", False), ("python", True), ("go", True)]
-)
+@pytest.mark.parametrize("language", ["java", "python", "go"])
 @long
 async def test_running_applications_connect_after_their_first_certificate_has_expired(
-    mesh: GrpcMesh, language: str, has_former_bootstrap: bool
+    mesh: GrpcMesh, language: str
 ) -> None:
     require(language)
     backend = {"name": "ca", "type": "builtin", "dpCert": {"rotation": {"expiration": f"{LIFETIME_S}s"}}}
@@ -195,19 +192,15 @@ async def test_running_applications_connect_after_their_first_certificate_has_ex
     (port,) = free_ports(1)
     options = mesh.runner("v1", {"inbound": [inbound("backend", port)]})
     shared = required(options.proxyless_dir)
-    async with serving(options):
-        if has_former_bootstrap:
-            bootstrap = shared / "bootstrap.json"
-            bootstrap.write_text(re.sub(r"identity/\w+\.pem", "identity.pem", bootstrap.read_text()))
-        async with application(language, shared, "v1", f"{HOST}:{port}") as workload:
-            await workload.sees(BACKEND, "v1")
-            expired_s = time.time() + LIFETIME_S + 1
-            await eventually(lambda: time.time() > expired_s)
+    async with serving(options), application(language, shared, "v1", f"{HOST}:{port}") as workload:
+        await workload.sees(BACKEND, "v1")
+        expired_s = time.time() + LIFETIME_S + 1
+        await eventually(lambda: time.time() > expired_s)
 
-            # Both need a handshake: it calls a new instance of its destination, and gets a new client.
-            newcomer = await mesh.workload("v2", "backend")
-            await workload.sees(BACKEND, "v1", "v2")
-            await newcomer.sees(BACKEND, "v1", "v2")
+        # Both need a handshake: it calls a new instance of its destination, and gets a new client.
+        newcomer = await mesh.workload("v2", "backend")
+        await workload.sees(BACKEND, "v1", "v2")
+        await newcomer.sees(BACKEND, "v1", "v2")
 
 
 @long

@@ -167,4 +167,4 @@ def test_only_a_proxy_that_preserves_addresses_gets_the_capability(
     unit = (tmp_path / "etc/systemd/system/raftmesh-dp.service").read_text()
     settings = (tmp_path / "etc/raftmesh/dp/transparent-proxy.yaml").read_text()
     assert f"AmbientCapabilities=CAP_NET_BIND_SERVICE {capability}".strip() in unit.splitlines()
-    assert ("preserveClientAddress" in settings) == bool(capability)
+    assert ("preserveClientAddress: true" in settings) == bool(capability)

@@ -94,3 +94,23 @@ async def test_a_replica_ends_when_a_peer_knows_a_newer_cluster_version(
     await replicas.start("n3")
     with pytest.raises(build.TooOld, match=r"the cluster, according to n[12], is at cluster version"):
         await replicas.running["n3"].failed
+
+
+async def test_a_peer_from_before_0_4_0_is_rejected_with_the_upgrade_path(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    current_hello = Transport.hello
+
+    def obsolete_hello(transport: Transport, to: str | None) -> dict[str, object]:
+        hello = current_hello(transport, to) | {"protocol": 3, "version": 3, "release": "0.3.0"}
+        return {key: value for key, value in hello.items() if key not in ("process", "member", "greeting")}
+
+    monkeypatch.setattr(Transport, "hello", obsolete_hello)
+    replicas = Replicas(tmp_path, 2)
+    await replicas.start()
+    try:
+        await eventually(
+            lambda: "run that cluster with raftmesh 0.4.0" in caplog.text, "the peer is rejected"
+        )
+    finally:
+        await replicas.close()

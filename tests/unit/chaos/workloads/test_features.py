@@ -42,9 +42,6 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneIngressInsight": "zone-proxies-stop",
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
-    Feature.WATERMARKS: "all-disks-are-reverted",
-    Feature.KEY_ROTATION: "key-rotation-outlives-the-leader",
-    Feature.ZONE_REVOCATIONS: "zone-revokes-without-global",
     Feature.FORMER_KEYS: "zone-moves-to-a-new-global",
     Feature.DRAINS: "drain-outlives-the-control-plane",
 }

@@ -39,11 +39,12 @@ def watched(tmp_path: Path) -> list[Path]:
     ]
 
 
-def test_renewals_reach_both_bootstraps_and_leave_nothing_behind(tmp_path: Path, watched: list[Path]) -> None:
+def test_renewals_reach_the_watched_files_and_leave_nothing_behind(
+    tmp_path: Path, watched: list[Path]
+) -> None:
     for number in range(4):
         write(tmp_path, pair(b"certificate %d" % number, b"key %d" % number))
     assert [path.read_text() for path in watched] == ["certificate 3", "key 3", "roots"]
-    assert (tmp_path / "identity.pem").read_text() == "certificate 3\nkey 3"
     assert len(list(tmp_path.glob(".*"))) == 2, "the current pair and the one before"
 
 
