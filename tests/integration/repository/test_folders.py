@@ -1,4 +1,4 @@
-"""A limit for the lines of a function, no packages of one module, and no circular imports."""
+"""The shape of the code: short functions, no one-module packages, no circular imports, and described test folders."""
 
 from __future__ import annotations
 
@@ -97,3 +97,15 @@ def test_no_function_is_longer_than_a_screen() -> None:
 
 def test_no_imports_go_in_a_circle() -> None:
     assert circles() == []
+
+
+def test_each_test_folder_says_what_it_covers() -> None:
+    """Give the folder an `__init__.py` with a docstring of one line."""
+    modules = [path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py")]
+    folders = {folder for module in modules for folder in module.parents[:-1]}
+    undescribed = []
+    for folder in sorted(folders):
+        package = ROOT / folder / "__init__.py"
+        if not package.exists() or not ast.get_docstring(ast.parse(package.read_text())):
+            undescribed.append(str(folder))
+    assert undescribed == []

@@ -1,0 +1,1 @@
+"""End-to-end tests, which run whole installations beside real third-party programs."""

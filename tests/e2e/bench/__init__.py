@@ -1,0 +1,1 @@
+"""Small runs of the benchmarks, which check that they still work."""

@@ -1,0 +1,1 @@
+"""The large-mesh benchmark."""

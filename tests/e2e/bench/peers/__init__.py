@@ -1,0 +1,1 @@
+"""The benchmarks that compare control planes under churn, reconnect storms and overload."""

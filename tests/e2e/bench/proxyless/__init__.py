@@ -1,0 +1,1 @@
+"""The proxyless gRPC benchmark."""

@@ -1,0 +1,1 @@
+"""The store's stall benchmark, and its benchmark clients."""

@@ -1,0 +1,1 @@
+"""Canary releases under real traffic."""

@@ -1,0 +1,1 @@
+"""The fault injectors that need real processes."""

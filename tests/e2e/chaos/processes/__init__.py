@@ -1,0 +1,1 @@
+"""Clock faults in real processes."""

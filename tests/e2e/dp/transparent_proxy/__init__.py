@@ -1,0 +1,1 @@
+"""Traffic redirection in a real kernel: installation, client addresses, firewalld and guests."""

@@ -1,0 +1,1 @@
+"""The README and the guides, whose commands are run as they are written."""

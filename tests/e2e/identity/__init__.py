@@ -1,0 +1,1 @@
+"""Workload identities with SPIRE and with kuma-dp 3."""

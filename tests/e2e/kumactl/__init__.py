@@ -1,0 +1,1 @@
+"""Kuma's own kumactl against raftmesh."""

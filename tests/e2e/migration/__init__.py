@@ -1,0 +1,1 @@
+"""Traffic during a migration from Kuma."""

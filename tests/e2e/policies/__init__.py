@@ -1,0 +1,1 @@
+"""Passthrough, direct access and on-demand destinations, judged by real requests."""

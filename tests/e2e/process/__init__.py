@@ -1,0 +1,1 @@
+"""Control-plane processes with Kuma zones, a Kuma Global, and redirected proxies."""

@@ -1,0 +1,1 @@
+"""Proxy runners as real processes: telemetry, scripts and control-plane outages."""

@@ -1,0 +1,1 @@
+"""Multi-zone meshes with Kuma zones, and under successive failures."""

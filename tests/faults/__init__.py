@@ -1,0 +1,1 @@
+"""Clusters and proxies under injected faults: outages, changing hosts, hostile peers and simulations."""

@@ -1,0 +1,1 @@
+"""The benchmarks' harness, plots, targets and wire clients."""

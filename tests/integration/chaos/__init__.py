@@ -1,0 +1,1 @@
+"""The fault proxy, and the mutation checks of the simulations."""

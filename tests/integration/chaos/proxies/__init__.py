@@ -1,0 +1,1 @@
+"""The simulation of proxies and their control planes."""

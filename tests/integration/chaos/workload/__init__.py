@@ -1,0 +1,1 @@
+"""A trial run of the store's client workload."""

@@ -1,0 +1,1 @@
+"""The commands that log in, allow calls and revoke tokens."""

@@ -1,0 +1,1 @@
+"""`raftmesh doctor` and its support bundle."""

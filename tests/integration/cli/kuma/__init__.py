@@ -1,0 +1,1 @@
+"""The command line's compatibility with kumactl."""

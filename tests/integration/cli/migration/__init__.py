@@ -1,0 +1,1 @@
+"""The commands that migrate from Kuma, and back to it."""

@@ -1,0 +1,1 @@
+"""The dashboards, alerts and Prometheus configuration that the command line installs."""

@@ -1,0 +1,1 @@
+"""The commands that generate credentials and finish upgrades."""

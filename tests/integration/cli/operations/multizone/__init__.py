@@ -1,0 +1,1 @@
+"""The commands that name, join and manage zones."""

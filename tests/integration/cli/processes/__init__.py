@@ -1,0 +1,1 @@
+"""The commands that start, install and join control planes."""

@@ -1,0 +1,1 @@
+"""The commands that apply, export, lint and roll back resources."""

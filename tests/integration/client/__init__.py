@@ -1,0 +1,1 @@
+"""The Python client: discovery, failover, watches and its contract with the API."""

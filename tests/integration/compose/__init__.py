@@ -1,0 +1,1 @@
+"""The Docker Compose commands, and their client for Docker's API."""

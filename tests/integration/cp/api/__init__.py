@@ -1,0 +1,1 @@
+"""The HTTP API as a whole: paths, access, preconditions, OpenAPI and fuzzing."""

@@ -1,0 +1,1 @@
+"""The endpoints for tokens, revocations, zone links, upgrades and the web UI."""

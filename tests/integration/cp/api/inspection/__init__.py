@@ -1,0 +1,1 @@
+"""The endpoints that show and explain a proxy's policies and configuration."""

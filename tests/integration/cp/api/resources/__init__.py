@@ -1,0 +1,1 @@
+"""The resource endpoints: reads, writes, dry runs, history and watches."""

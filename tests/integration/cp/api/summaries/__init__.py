@@ -1,0 +1,1 @@
+"""The endpoints for the timeline and for effective policy values."""

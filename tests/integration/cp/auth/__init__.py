@@ -1,0 +1,1 @@
+"""Authentication, authorization and auditing through the API, including attacks."""

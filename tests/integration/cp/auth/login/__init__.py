@@ -1,0 +1,1 @@
+"""OpenID Connect logins and their sessions."""

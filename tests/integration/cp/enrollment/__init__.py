@@ -1,0 +1,1 @@
+"""Proxy enrollment with join tokens, and the files of joined replicas."""

@@ -1,0 +1,1 @@
+"""The audit of derived proxy configurations, and monitoring."""

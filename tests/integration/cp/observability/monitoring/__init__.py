@@ -1,0 +1,1 @@
+"""The server from which Prometheus discovers its targets."""

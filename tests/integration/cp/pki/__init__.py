@@ -1,0 +1,1 @@
+"""Certificates, encryption keys and external CAs with real files and servers."""

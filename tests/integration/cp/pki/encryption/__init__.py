@@ -1,0 +1,1 @@
+"""The master keys for encryption at rest."""

@@ -1,0 +1,1 @@
+"""External CAs such as Vault, and traffic with their certificates."""

@@ -1,0 +1,1 @@
+"""A replica's processes: startup, supervision, listeners and diagnostics."""

@@ -1,0 +1,1 @@
+"""The export of the control plane's own telemetry."""

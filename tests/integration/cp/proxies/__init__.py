@@ -1,0 +1,1 @@
+"""The control plane's service to proxies, including recorded kuma-dp requests."""

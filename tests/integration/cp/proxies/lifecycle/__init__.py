@@ -1,0 +1,1 @@
+"""Proxy health checks and status reports."""

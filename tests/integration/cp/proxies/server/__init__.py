@@ -1,0 +1,1 @@
+"""The data-plane port: bootstrap, runner reports, token renewal and stream balancing."""

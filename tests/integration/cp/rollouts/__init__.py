@@ -1,0 +1,1 @@
+"""The rollout API, and switching mTLS in steps."""

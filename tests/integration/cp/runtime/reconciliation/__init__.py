@@ -1,0 +1,1 @@
+"""The provisioning of resources by controllers."""

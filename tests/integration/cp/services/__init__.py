@@ -1,0 +1,1 @@
+"""The resolution of proxies that are declared by host name."""

@@ -1,0 +1,1 @@
+"""The checks of writes for denied traffic, oversized patches and unusable CAs."""

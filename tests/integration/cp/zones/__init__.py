@@ -1,0 +1,1 @@
+"""Both ends of a zone link: enrollment, credentials, restores and hostile peers."""

@@ -1,0 +1,1 @@
+"""The proxy's runner: its lifecycle, Envoy, probes and control-plane requests."""

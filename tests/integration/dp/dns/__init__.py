@@ -1,0 +1,1 @@
+"""The runner's DNS server and its upstream resolvers."""

@@ -1,0 +1,1 @@
+"""The installation of a proxy on a host, beside other programs."""

@@ -1,0 +1,1 @@
+"""The runner's handling of logs and log files."""

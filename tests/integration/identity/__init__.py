@@ -1,0 +1,1 @@
+"""Mutual TLS with real Envoys: identities, trust domains, denials and revocations."""

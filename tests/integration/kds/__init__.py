@@ -1,0 +1,1 @@
+"""The KDS channel and Global's server over real connections."""

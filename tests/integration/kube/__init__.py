@@ -1,0 +1,1 @@
+"""The Kubernetes extension without a cluster: node agent installers and replica volumes."""

@@ -1,0 +1,1 @@
+"""The admission webhook for mesh resources."""

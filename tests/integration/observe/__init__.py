@@ -1,0 +1,1 @@
+"""Traffic statistics, diagnosis, guards and taps in a running control plane."""

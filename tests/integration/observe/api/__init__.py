@@ -1,0 +1,1 @@
+"""The endpoints for the topology, silences and expirations."""

@@ -1,0 +1,1 @@
+"""An example for every analyzer, and the consequences of problems."""

@@ -1,0 +1,1 @@
+"""Guards, which undo a change that makes calls worse."""

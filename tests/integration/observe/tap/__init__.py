@@ -1,0 +1,1 @@
+"""Starting a tap, and the rights that it needs."""

@@ -1,0 +1,1 @@
+"""The collection of traffic statistics and failure reasons."""

@@ -1,0 +1,1 @@
+"""Global's queries for the traffic of its zones."""

@@ -1,0 +1,1 @@
+"""The effect of policies on requests through real Envoys."""

@@ -1,0 +1,1 @@
+"""Clusters of real replica processes, through their API and their proxies."""

@@ -1,0 +1,1 @@
+"""Proxyless gRPC applications in several languages."""

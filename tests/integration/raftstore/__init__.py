@@ -1,0 +1,1 @@
+"""The Raft store on real disks and sockets, and its simulation."""

@@ -1,0 +1,1 @@
+"""The data directory, its supported formats, and disk access."""

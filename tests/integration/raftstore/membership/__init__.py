@@ -1,0 +1,1 @@
+"""Membership changes and the readmission of replicas."""

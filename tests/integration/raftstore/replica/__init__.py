@@ -1,0 +1,1 @@
+"""Running replicas: administration, cluster versions and garbage collection."""

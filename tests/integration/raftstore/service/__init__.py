@@ -1,0 +1,1 @@
+"""The server through which workers reach the store."""

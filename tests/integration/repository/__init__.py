@@ -1,0 +1,1 @@
+"""The repository's own rules: architecture, documentation, dependencies, CI and stored schemas."""

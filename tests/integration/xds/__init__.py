@@ -1,0 +1,1 @@
+"""The xDS implementation against a real Envoy and its protobuf definitions."""

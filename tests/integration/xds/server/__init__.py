@@ -1,0 +1,1 @@
+"""The ADS server over real gRPC connections."""

@@ -1,0 +1,1 @@
+"""Zones and Global together: synchronization, identities, restarts and cross-zone traffic."""

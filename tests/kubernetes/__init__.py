@@ -1,0 +1,1 @@
+"""The Helm chart, and raftmesh on a real Kubernetes cluster."""

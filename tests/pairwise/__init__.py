@@ -1,0 +1,1 @@
+"""Pairwise combinations of policies, protocols and mesh settings, judged by real requests."""

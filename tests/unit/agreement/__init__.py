@@ -1,0 +1,1 @@
+"""The agreement between policy inspection and Envoy's configuration in random meshes."""

@@ -1,0 +1,1 @@
+"""The scenario declarations of the differential suite."""

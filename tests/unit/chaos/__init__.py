@@ -1,0 +1,1 @@
+"""The test tools themselves: the fake Envoy, seeds and simulated links."""

@@ -1,0 +1,1 @@
+"""The checks of cross-zone requests that container tests use."""

@@ -1,0 +1,1 @@
+"""The attacks of hostile tenants and zones."""

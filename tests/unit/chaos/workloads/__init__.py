@@ -1,0 +1,1 @@
+"""The rule that every kind and feature is tested under faults."""

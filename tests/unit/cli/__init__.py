@@ -1,0 +1,1 @@
+"""The command line's parsing, contexts, output and documented examples."""

@@ -1,0 +1,1 @@
+"""Rendering the Helm chart from the command line."""

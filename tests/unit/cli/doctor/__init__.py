@@ -1,0 +1,1 @@
+"""The replica checks of `raftmesh doctor`."""

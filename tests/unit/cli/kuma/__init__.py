@@ -1,0 +1,1 @@
+"""The translation of Kuma's command-line arguments."""

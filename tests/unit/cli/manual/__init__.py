@@ -1,0 +1,1 @@
+"""The help texts, their command groups and their examples."""

@@ -1,0 +1,1 @@
+"""The migration of Kuma's settings and legacy policies."""

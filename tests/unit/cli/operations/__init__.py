@@ -1,0 +1,1 @@
+"""`raftmesh generate`."""

@@ -1,0 +1,1 @@
+"""The flags of the proxy and transparent-proxy commands."""

@@ -1,0 +1,1 @@
+"""The batches, preconditions and safeguards of commands that write."""

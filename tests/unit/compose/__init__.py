@@ -1,0 +1,1 @@
+"""The generated Docker Compose overlay, and the Docker API client."""

@@ -1,0 +1,1 @@
+"""Resilience tests of Compose projects: fault injection, verification and reports."""

@@ -1,0 +1,1 @@
+"""The control plane's core, with its initial resources and signing keys."""

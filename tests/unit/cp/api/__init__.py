@@ -1,0 +1,1 @@
+"""The API's routing, documents, quotas and proxy access."""

@@ -1,0 +1,1 @@
+"""Request authentication, CORS and error responses."""

@@ -1,0 +1,1 @@
+"""Tokens, roles, revocations and access rules."""

@@ -1,0 +1,1 @@
+"""The records and limits of issued tokens."""

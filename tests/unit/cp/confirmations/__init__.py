@@ -1,0 +1,1 @@
+"""The sources of changes that wait for an operator."""

@@ -1,0 +1,1 @@
+"""Cluster formation, and the admission and promotion of replicas."""

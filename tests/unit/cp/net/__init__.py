@@ -1,0 +1,1 @@
+"""Client addresses, and the limits on connections, bodies and slow clients."""

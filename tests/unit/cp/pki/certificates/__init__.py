@@ -1,0 +1,1 @@
+"""CA backends, and the issuance and renewal of certificates."""

@@ -1,0 +1,1 @@
+"""The controller for the status of a MeshIdentity."""

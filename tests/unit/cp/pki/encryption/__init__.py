@@ -1,0 +1,1 @@
+"""Encryption at rest: envelopes, master keys and their rotation."""

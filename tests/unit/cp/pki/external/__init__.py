@@ -1,0 +1,1 @@
+"""The clients, certificate chains and throttling of external CAs."""

@@ -1,0 +1,1 @@
+"""A worker's extensions, logging and garbage collection."""

@@ -1,0 +1,1 @@
+"""Pushing the control plane's metrics."""

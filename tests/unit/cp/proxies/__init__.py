@@ -1,0 +1,1 @@
+"""Proxy registration under churn and races."""

@@ -1,0 +1,1 @@
+"""The registration, health, draining and removal of proxies."""

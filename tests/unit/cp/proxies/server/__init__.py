@@ -1,0 +1,1 @@
+"""Bootstrap configuration, stream authorization and token renewal."""

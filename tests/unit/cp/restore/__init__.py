@@ -1,0 +1,1 @@
+"""Withholding outdated configuration from proxies after a restore."""

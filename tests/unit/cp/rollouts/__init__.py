@@ -1,0 +1,1 @@
+"""The steps and blockers of CA and mTLS rollouts."""

@@ -1,0 +1,1 @@
+"""Background tasks, queries between workers, shared services and the audit log."""

@@ -1,0 +1,1 @@
+"""The controller runtime: work queues, retries and leadership."""

@@ -1,0 +1,1 @@
+"""Loading settings, and the rule that each has an effect."""

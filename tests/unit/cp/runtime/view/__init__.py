@@ -1,0 +1,1 @@
+"""A worker's live view of the log: catching up, history and unreadable records."""

@@ -1,0 +1,1 @@
+"""Generated MeshServices and their addresses."""

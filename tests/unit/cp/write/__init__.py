@@ -1,0 +1,1 @@
+"""The write path: backpressure, impact and the checks for harmful changes."""

@@ -1,0 +1,1 @@
+"""The proposal that gives a running cluster its zone name."""

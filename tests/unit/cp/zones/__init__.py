@@ -1,0 +1,1 @@
+"""The changes when a zone joins Global, and zone reports."""

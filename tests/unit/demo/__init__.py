@@ -1,0 +1,1 @@
+"""The zone changes of the demo."""

@@ -1,0 +1,1 @@
+"""The runner's options, reports, restarts and working directory."""

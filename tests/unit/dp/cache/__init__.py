@@ -1,0 +1,1 @@
+"""The runner's encrypted configuration cache and its xDS relay."""

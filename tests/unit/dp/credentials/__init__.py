@@ -1,0 +1,1 @@
+"""The choice and renewal of a proxy's token."""

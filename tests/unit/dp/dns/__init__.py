@@ -1,0 +1,1 @@
+"""DNS messages and the table of mesh names."""

@@ -1,0 +1,1 @@
+"""Control of the Envoy process: admin interface, draining and runtime flags."""

@@ -1,0 +1,1 @@
+"""A host's address, names, connections and desired rules."""

@@ -1,0 +1,1 @@
+"""The instance status that a runner reports."""

@@ -1,0 +1,1 @@
+"""OpenTelemetry variables and export targets."""

@@ -1,0 +1,1 @@
+"""A proxyless runner's cache, certificate files and server names."""

@@ -1,0 +1,1 @@
+"""The transparent proxy's settings on hosts and in pods."""

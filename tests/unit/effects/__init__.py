@@ -1,0 +1,1 @@
+"""The rule that every accepted resource field has an effect."""

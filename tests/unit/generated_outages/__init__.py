@@ -1,0 +1,1 @@
+"""The generation and grading of random outages."""

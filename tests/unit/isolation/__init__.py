@@ -1,0 +1,1 @@
+"""Large meshes, and fair turns between meshes."""

@@ -1,0 +1,1 @@
+"""Synchronization between zones and Global, and its watermarks."""

@@ -1,0 +1,1 @@
+"""Writing received resources to the log, and holding mass deletions."""

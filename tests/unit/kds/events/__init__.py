@@ -1,0 +1,1 @@
+"""The event-based KDS protocol between raftmesh control planes."""

@@ -1,0 +1,1 @@
+"""Kuma's KDS protocol, including replays of recorded streams."""

@@ -1,0 +1,1 @@
+"""The zone's side of Kuma's KDS protocol."""

@@ -1,0 +1,1 @@
+"""The Kubernetes extension, including its use of cert-manager."""

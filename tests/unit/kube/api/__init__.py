@@ -1,0 +1,1 @@
+"""The reflector, which lists and watches Kubernetes objects."""

@@ -1,0 +1,1 @@
+"""The translation of Gateway API gateways and routes."""

@@ -1,0 +1,1 @@
+"""The node agent, which redirects the traffic of pods."""

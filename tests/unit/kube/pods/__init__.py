@@ -1,0 +1,1 @@
+"""The translation of pods and Services into mesh resources."""

@@ -1,0 +1,1 @@
+"""Replicas in a StatefulSet: formation, certificates, placement and readiness."""

@@ -1,0 +1,1 @@
+"""The CRDs, and the conversion of custom resources."""

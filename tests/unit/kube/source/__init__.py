@@ -1,0 +1,1 @@
+"""The controller that copies Kubernetes objects into the log."""

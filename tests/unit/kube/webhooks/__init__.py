@@ -1,0 +1,1 @@
+"""The admission webhooks for defaults and pods."""

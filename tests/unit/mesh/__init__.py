@@ -1,0 +1,1 @@
+"""The resource model: names, indexes, views, records and insights."""

@@ -1,0 +1,1 @@
+"""The defaults, labels and checks that apply when a resource is written."""

@@ -1,0 +1,1 @@
+"""The analyzers that warn about resources."""

@@ -1,0 +1,1 @@
+"""Resource documents: encoding, schemas, diffs and label selectors."""

@@ -1,0 +1,1 @@
+"""The parsers for durations, URLs, regular expressions, templates and YAML."""

@@ -1,0 +1,1 @@
+"""The validation of inbound, telemetry and other policies."""

@@ -1,0 +1,1 @@
+"""The validation of Dataplanes, gateways and zone proxies."""

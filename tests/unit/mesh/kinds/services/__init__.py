@@ -1,0 +1,1 @@
+"""The validation of services, data sources and hostname generators."""

@@ -1,0 +1,1 @@
+"""The validation of routing, load-balancing and resilience policies."""

@@ -1,0 +1,1 @@
+"""Policy binding, metadata and precedence."""

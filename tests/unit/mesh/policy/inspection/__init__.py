@@ -1,0 +1,1 @@
+"""The reports of which policies apply to a proxy."""

@@ -1,0 +1,1 @@
+"""Matching a targetRef to proxies and destinations."""

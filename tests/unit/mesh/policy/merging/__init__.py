@@ -1,0 +1,1 @@
+"""Merging policies into inbound and outbound rules."""

@@ -1,0 +1,1 @@
+"""The facts derived about a proxy: identity, layout, services and health checks."""

@@ -1,0 +1,1 @@
+"""Backoff, concurrency helpers and token buckets."""

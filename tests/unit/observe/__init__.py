@@ -1,0 +1,1 @@
+"""The extension that counts, diagnoses and guards calls."""

@@ -1,0 +1,1 @@
+"""Expiring credentials and silenced problems."""

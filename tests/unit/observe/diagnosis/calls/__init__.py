@@ -1,0 +1,1 @@
+"""The diagnosis of failing and slow calls."""

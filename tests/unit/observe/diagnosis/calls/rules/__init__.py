@@ -1,0 +1,1 @@
+"""The statistical rules that detect symptoms."""

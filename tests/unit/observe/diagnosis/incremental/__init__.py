@@ -1,0 +1,1 @@
+"""Incremental updates of the diagnosis, and sharing it between workers."""

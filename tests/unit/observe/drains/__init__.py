@@ -1,0 +1,1 @@
+"""Announcing and counting the connections that a change closes."""

@@ -1,0 +1,1 @@
+"""The scope, measurements and verdicts of guards and canaries."""

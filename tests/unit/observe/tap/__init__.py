@@ -1,0 +1,1 @@
+"""Tap sessions, which show single requests."""

@@ -1,0 +1,1 @@
+"""Traffic counts, their history, and the suggestions derived from them."""

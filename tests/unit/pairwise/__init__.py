@@ -1,0 +1,1 @@
+"""The dimensions of the pairwise suite."""

@@ -1,0 +1,1 @@
+"""The Raft store's codec, settings and guarantees."""

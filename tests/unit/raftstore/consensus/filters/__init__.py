@@ -1,0 +1,1 @@
+"""The message filters for elections, appends and read indexes."""

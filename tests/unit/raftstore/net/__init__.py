@@ -1,0 +1,1 @@
+"""Replica certificates, frames and connection slots."""

@@ -1,0 +1,1 @@
+"""A replica's startup, timers, send queues and offline recovery."""

@@ -1,0 +1,1 @@
+"""Pending requests, and forwarding them to the leader."""

@@ -1,0 +1,1 @@
+"""Backups, the store process and its wire format."""

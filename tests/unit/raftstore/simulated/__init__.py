@@ -1,0 +1,1 @@
+"""Scripted Raft scenarios, and the regressions that simulations have found."""

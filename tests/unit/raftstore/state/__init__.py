@@ -1,0 +1,1 @@
+"""The state machine, its snapshots and its change feed."""

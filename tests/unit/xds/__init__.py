@@ -1,0 +1,1 @@
+"""The encoding of xDS resources, and whole streams against a fake Envoy."""

@@ -1,0 +1,1 @@
+"""Filter discovery (ECDS), which changes filters and trust without replacing listeners."""

@@ -1,0 +1,1 @@
+"""The incremental computation engine."""

@@ -1,0 +1,1 @@
+"""The generation of Envoy's configuration as a whole."""

@@ -1,0 +1,1 @@
+"""Tracing a value in Envoy's configuration to its policy."""

@@ -1,0 +1,1 @@
+"""The builders of Envoy's cluster, route and TLS messages."""

@@ -1,0 +1,1 @@
+"""Envoy's configuration for health checks, probes and telemetry."""

@@ -1,0 +1,1 @@
+"""The resource plans of zone ingresses and egresses."""

@@ -1,0 +1,1 @@
+"""The Envoy configuration that each policy produces."""

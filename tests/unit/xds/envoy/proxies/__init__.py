@@ -1,0 +1,1 @@
+"""The configuration of connected proxies: metadata, precomputation and on-demand loading."""

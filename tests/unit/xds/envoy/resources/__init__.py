@@ -1,0 +1,1 @@
+"""The listeners and clusters of inbounds, outbounds and zone proxies."""

@@ -1,0 +1,1 @@
+"""The listeners and virtual hosts of built-in gateways."""

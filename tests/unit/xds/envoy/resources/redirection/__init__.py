@@ -1,0 +1,1 @@
+"""Envoy's configuration for transparent proxying and DNS."""

@@ -1,0 +1,1 @@
+"""The xDS resources of proxyless gRPC workloads."""

@@ -1,0 +1,1 @@
+"""The correctness, cost and fairness of incremental derivation."""

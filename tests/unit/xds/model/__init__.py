@@ -1,0 +1,1 @@
+"""The services, endpoints, localities and policy sets from which configuration is derived."""

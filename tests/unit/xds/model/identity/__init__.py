@@ -1,0 +1,1 @@
+"""SPIFFE IDs, server names, name constraints and permissions."""

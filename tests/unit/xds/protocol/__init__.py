@@ -1,0 +1,1 @@
+"""The delta and state-of-the-world xDS protocols."""

@@ -1,0 +1,1 @@
+"""The admission, pacing and quotas of xDS streams."""

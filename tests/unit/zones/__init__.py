@@ -1,0 +1,1 @@
+"""Derived resources and remote policies across zones."""
