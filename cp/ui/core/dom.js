@@ -54,7 +54,7 @@ export function patch(parent, children) {
 /** Flatten children. Without a unique key, the position counts, which absent siblings do not shift. */
 function byKey(child, position, found) {
   if (Array.isArray(child)) {
-    child.forEach((each, n) => byKey(each, `${position}.${n}`, found));
+    child.forEach((item, n) => byKey(item, `${position}.${n}`, found));
   } else if (child || child === 0) {
     const key = `${child.tag} ${child.attributes?.key ?? position}`;
     found.set(found.has(key) ? key + position : key, child);

@@ -36,7 +36,7 @@ export const clock = (time) => (Number.isNaN(Date.parse(time)) ? "" : CLOCK.form
 
 /** A duration in the largest unit of which it has two. */
 export function duration(seconds) {
-  const [unit, length] = Object.entries(UNITS).find(([, each]) => seconds >= 2 * each) ?? ["s", 1];
+  const [unit, length] = Object.entries(UNITS).find(([, unitSeconds]) => seconds >= 2 * unitSeconds) ?? ["s", 1];
   return `${Math.round(seconds / length)} ${unit}`;
 }
 

@@ -15,8 +15,8 @@ export function completions(text, cursor, known) {
   }
   const root = known.schemaOf(kindOf(lines, line.document)) ?? { properties: { type: { type: "string" } } };
   const around = line.parent.reduce(child, root);
-  const isSibling = (each) => each.document === line.document && pathText(each.parent) === pathText(line.parent);
-  const present = new Set(lines.filter(isSibling).map((each) => each.key));
+  const isSibling = (other) => other.document === line.document && pathText(other.parent) === pathText(line.parent);
+  const present = new Set(lines.filter(isSibling).map((sibling) => sibling.key));
   const items = line.key ? values(line, child(around, line.key), known) : fields(around, present, line.column);
   const fits = (item) => item.label.toLowerCase().startsWith(typed.toLowerCase());
   return { typed, items: items.some((item) => item.text === typed) ? [] : items.filter(fits) };

@@ -43,7 +43,7 @@ export function editor({ text, onChange, faults, known }) {
   const coloured = h(
     "pre",
     { "aria-hidden": true },
-    text.split("\n").map((each, n) => line(each, faults.filter((fault) => fault.line === n))),
+    text.split("\n").map((lineText, n) => line(lineText, faults.filter((fault) => fault.line === n))),
   );
   return h("div.editor", h("div.sheet", coloured, field, offer.items.length > 0 && options(text, offer, state)));
 }

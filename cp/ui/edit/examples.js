@@ -29,7 +29,7 @@ export const EXAMPLE_TITLES = [...Object.keys(EXAMPLES), SUGGESTED];
 export async function example(title, mesh) {
   if (title === SUGGESTED) return await suggestedPermissions(mesh.name);
   if (!EXAMPLE_TITLES.includes(title)) return "";
-  const found = mesh.services.find((each) => each.role === "service");
+  const found = mesh.services.find((service) => service.role === "service");
   const { name: service = "backend", type: declared } = found ?? {};
   const destination = declared ? { labels: { "kuma.io/display-name": service } } : { name: service };
   const to = (rule) => ({

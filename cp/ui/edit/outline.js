@@ -25,23 +25,25 @@ export function outline(text) {
     let around = open;
     for (const dash of dashes.matchAll(/-/g)) around = withItem(around, indent.length + dash.index);
     const [column, key] = [indent.length + dashes.length, quoted?.replaceAll('"', "")];
-    around = around.filter((each) => each.column < column);
+    around = around.filter((level) => level.column < column);
     if (key) open = [...around, { column, step: key }];
     else if (dashes) open = around;
-    return { document, parent: around.map((each) => each.step), key, value, column };
+    return { document, parent: around.map((level) => level.step), key, value, column };
   });
 }
 
 /** A list may be indented like its key, so an item counts as half a column deeper. */
 function withItem(open, dashColumn) {
   const column = dashColumn + 0.5;
-  const previous = open.find((each) => each.column === column);
-  return [...open.filter((each) => each.column < column), { column, step: previous ? previous.step + 1 : 0 }];
+  const previous = open.find((level) => level.column === column);
+  return [...open.filter((level) => level.column < column), { column, step: previous ? previous.step + 1 : 0 }];
 }
 
 /** The kind of one document of an outline, or undefined. */
 export function kindOf(lines, document) {
-  const line = lines.find((each) => each.document === document && each.key === "type" && !each.parent.length);
+  const line = lines.find((candidate) =>
+    candidate.document === document && candidate.key === "type" && !candidate.parent.length
+  );
   return line?.value.match(/\w+/)?.[0];
 }
 

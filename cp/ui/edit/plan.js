@@ -29,7 +29,7 @@ export async function makePlan(transaction) {
   return { ...plan, requestId, transaction: { ...transaction, since: transaction.since ?? plan.index } };
 }
 
-const changesSomething = (plan) => plan.results.some((each) => each.outcome !== "unchanged");
+const changesSomething = (plan) => plan.results.some((result) => result.outcome !== "unchanged");
 
 /** What a plan changes: fields, calls, proxies and their Envoy resources. */
 export function planDetails(plan) {
@@ -44,7 +44,7 @@ export function planDetails(plan) {
       "h3",
       endedCallsTotal ? `${count(endedCallsTotal, "call")} would be blocked` : "No observed calls would be blocked",
     ),
-    endedCalls.map((each) => notice("error", each.message)),
+    endedCalls.map((call) => notice("error", call.message)),
     (plan.drains ?? []).map(({ message }) => notice("warning", message)),
     endedCallsReason && empty(`Not all calls were checked: ${endedCallsReason}.`),
     h("h3", `${count(proxiesTotal, "proxy", "proxies")} would be reconfigured`),
@@ -118,7 +118,7 @@ export function applied({ index, results, endedCalls = [], drains = [] }) {
     ...endedCalls.map(({ message }) => notice("error", message)),
     ...drains.map(({ message }) => notice("warning", message)),
     ...results.flatMap(({ type, name, warnings = [] }) =>
-      warnings.map((each) => notice("warning", `${type} ${name}: ${each}`))
+      warnings.map((warning) => notice("warning", `${type} ${name}: ${warning}`))
     ),
   ];
   return h(

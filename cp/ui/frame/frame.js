@@ -60,7 +60,7 @@ function navigation() {
 }
 
 function topBar(mesh) {
-  const names = mesh && [...new Set([...mesh.meshes.map((each) => each.name), mesh.name])];
+  const names = mesh && [...new Set([...mesh.meshes.map((known) => known.name), mesh.name])];
   const choose = (name) => location.assign(href(VIEWS.get(route.view)?.under ?? route.view, { mesh: name }));
   const search = (event) => {
     event.preventDefault();

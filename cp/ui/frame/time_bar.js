@@ -38,7 +38,7 @@ function bars(counts) {
   const peak = Math.max(...counts);
   return h(
     "div.bars",
-    counts.map((each) => h("span", { style: { height: each ? `${40 + (60 * each) / peak}%` : 0 } })),
+    counts.map((amount) => h("span", { style: { height: amount ? `${40 + (60 * amount) / peak}%` : 0 } })),
   );
 }
 

@@ -12,14 +12,14 @@ const REASONS_SHOWN = 12;
 export function failureCard(edges) {
   const all = edges.flatMap((
     { failures = [], retried = [] },
-  ) => [...failures, ...retried.map((each) => ({ ...each, isRetried: true }))]);
+  ) => [...failures, ...retried.map((failure) => ({ ...failure, isRetried: true }))]);
   const groups = Map.groupBy(
     all,
     ({ message, status, instance, isRetried }) => [message, status, instance, isRetried].join(),
   );
   const reasons = [...groups.values()].map((same) => ({
     ...same[0],
-    rate: same.reduce((sum, each) => sum + each.rate, 0),
+    rate: same.reduce((sum, failure) => sum + failure.rate, 0),
   }));
   const item = ({ message, rate, status, instance, via, version, policy, isRetried }) =>
     h(

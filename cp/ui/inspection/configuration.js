@@ -42,8 +42,8 @@ function valuesOf(response) {
 function valueList(proxy, values) {
   const words = (route.params.values ?? "").toLowerCase().split(/\s+/);
   const found = values.filter(({ id, value }) => words.every((word) => `${id} ${value}`.toLowerCase().includes(word)));
-  const line = (each) => explained(each.id, each, () => explanation(proxy, each));
-  const resources = Map.groupBy(found.slice(0, VALUES_MAX), (each) => each.title);
+  const line = (entry) => explained(entry.id, entry, () => explanation(proxy, entry));
+  const resources = Map.groupBy(found.slice(0, VALUES_MAX), (entry) => entry.title);
   const number = count(found.length, "value") +
     (found.length > VALUES_MAX ? `, showing the first ${VALUES_MAX}` : "");
   return [
@@ -54,23 +54,30 @@ function valueList(proxy, values) {
 
 function explanation(proxy, { type, resource, steps }) {
   const pointer = steps.map((step) => `/${String(step).replaceAll("~", "~0").replaceAll("/", "~1")}`).join("");
-  const cause = (each) => {
-    const without = each.without === null ? "absent" : h("code", toYaml(each.without));
-    const author = each.event && [". Written by ", byline(each.event)];
-    return h("p", `From ${each.type} `, resourceLink(each), ` ${each.rules.join(", ")}; without it: `, without, author);
+  const cause = (source) => {
+    const without = source.without === null ? "absent" : h("code", toYaml(source.without));
+    const author = source.event && [". Written by ", byline(source.event)];
+    return h(
+      "p",
+      `From ${source.type} `,
+      resourceLink(source),
+      ` ${source.rules.join(", ")}; without it: `,
+      without,
+      author,
+    );
   };
   return loaded(read(`${proxyPath(proxy)}/_explain`, { type, resource, path: pointer }), ({ from, passedOver }) => [
     from.length ? from.map(cause) : h("p", "Default value. No resource sets it."),
-    passedOver.map((each) => h("p.muted", `Not from ${each.type} `, resourceLink(each), `: ${each.reason}`)),
+    passedOver.map((policy) => h("p.muted", `Not from ${policy.type} `, resourceLink(policy), `: ${policy.reason}`)),
   ]);
 }
 
 function differences(...responses) {
-  const [then, now] = responses.map((each) => new Map(valuesOf(each).map(({ id, value }) => [id, value])));
+  const [then, now] = responses.map((response) => new Map(valuesOf(response).map(({ id, value }) => [id, value])));
   const changes = [...new Set([...then.keys(), ...now.keys()])]
     .map((path) => ({ path, before: then.get(path), after: now.get(path) }))
     .filter(({ before, after }) => JSON.stringify(before) !== JSON.stringify(after))
-    .map((each) => ({ ...each, op: !then.has(each.path) ? "add" : now.has(each.path) ? "replace" : "remove" }));
+    .map((change) => ({ ...change, op: !then.has(change.path) ? "add" : now.has(change.path) ? "replace" : "remove" }));
   if (!changes.length) return empty("No differences.");
   return [muted(count(changes.length, "difference")), fieldChanges(changes.slice(0, VALUES_MAX))];
 }

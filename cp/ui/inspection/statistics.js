@@ -36,7 +36,10 @@ export function leadsTo(cluster, service) {
 export function clusterTable(proxy) {
   const draw = (diagnostics, text) => {
     const now = new Map([...text.matchAll(/^(.+): (\d+)$/gm)].map(([, name, value]) => [name, Number(value)]));
-    const failures = Map.groupBy(diagnostics.filter((each) => each.counter), (each) => each.cluster);
+    const failures = Map.groupBy(
+      diagnostics.filter((diagnostic) => diagnostic.counter),
+      (diagnostic) => diagnostic.cluster,
+    );
     const rows = clustersOf(now).map((name) => ({ name, failures: failures.get(name) ?? [] }));
     const of = (row, counter) => now.get(`cluster.${row.name}.${counter}`) ?? 0;
     const column = (counter) => ({

@@ -8,15 +8,19 @@ const STATES = { NoProxies: "No proxies" };
 
 /** Only a warning is coloured: a default policy in an empty mesh is expected to have no effect. */
 function stateBadge({ state, findings }) {
-  const tone = findings.some((each) => each.severity === "warning") ? "warning" : state === "Active" ? "ok" : "idle";
-  const title = findings.map((each) => sentence(`It ${each.message}`)).join("\n") || null;
+  const tone = findings.some((finding) => finding.severity === "warning")
+    ? "warning"
+    : state === "Active"
+    ? "ok"
+    : "idle";
+  const title = findings.map((finding) => sentence(`It ${finding.message}`)).join("\n") || null;
   return h("span", { title }, badge(tone, STATES[state] ?? state));
 }
 
 /** Columns for a table of resources. */
 export function statusColumns(mesh) {
   const items = read("/statuses", { mesh: mesh.name }).data?.items ?? [];
-  const statuses = new Map(items.map((each) => [`${each.type} ${each.name}`, each]));
+  const statuses = new Map(items.map((status) => [`${status.type} ${status.name}`, status]));
   const of = (row) => statuses.get(`${row.type} ${row.name}`);
   return {
     Status: { value: (row) => of(row)?.state, cell: (row) => of(row) && stateBadge(of(row)) },

@@ -16,7 +16,7 @@ export function streamTables(streams = []) {
     Acknowledged: counter("responsesAcknowledged"),
     Rejected: counter("responsesRejected"),
   };
-  const rows = streams.toReversed().map((each) => ({ ...each, ...each.status?.total }));
+  const rows = streams.toReversed().map((stream) => ({ ...stream, ...stream.status?.total }));
   const { stat, cds, eds, lds, rds } = rows[0]?.status ?? {};
   const types = Object.entries(stat ?? { Clusters: cds, Endpoints: eds, Listeners: lds, Routes: rds });
   const columns = {
@@ -34,13 +34,13 @@ export function streamTables(streams = []) {
 /** What a proxy rejects, and what it rejected according to the latest versions of its insight, in Envoy's words. */
 export function rejectionLog(proxy) {
   const idOf = ({ type, name, version }) => `${type} ${name} ${version}`;
-  const current = new Map(proxy.rejections.map((each) => [idOf(each), each]));
+  const current = new Map(proxy.rejections.map((rejection) => [idOf(rejection), rejection]));
   const params = { type: `${proxy.type}Insight`, mesh: proxy.mesh, name: proxy.name, size: INSIGHTS_MAX };
   return loaded(read("/history", params), ({ items }) => {
     const all = new Map(current);
     for (const { time, resource } of items) {
-      const rejections = resource?.subscriptions?.flatMap((each) => each.status?.rejections ?? []) ?? [];
-      for (const each of rejections) all.set(idOf(each), { ...each, time }); // the oldest time stays
+      const rejections = resource?.subscriptions?.flatMap((stream) => stream.status?.rejections ?? []) ?? [];
+      for (const rejection of rejections) all.set(idOf(rejection), { ...rejection, time }); // the oldest time stays
     }
     const item = ([id, { type, name, time, message }]) => {
       const state = current.has(id) ? badge("error", "rejected") : badge("idle", "past");

@@ -26,15 +26,15 @@ export function explained(key, { path, value, origin }, explain) {
 export function policyValues(proxy, { params = {}, keep = keepAll, none = "No policies apply." } = {}) {
   return loaded(read(`${proxyPath(proxy)}/_values`, params), ({ sections }) => {
     const kept = sections.filter(keep);
-    return kept.length ? kept.map((each, n) => section(proxy.mesh, each, n)) : empty(none);
+    return kept.length ? kept.map((group, n) => section(proxy.mesh, group, n)) : empty(none);
   });
 }
 
 function section(mesh, { kind, scope, values }, position) {
-  const line = (each, n) => {
-    const overrules = each.overruled.length > 0 && `, overrides ${each.overruled.length}`;
-    const origin = [joined(each.from.map(({ policy }) => policy)), overrules];
-    return explained(`${kind} ${scope} ${position} ${n}`, { ...each, origin }, () => why(mesh, kind, each));
+  const line = (entry, n) => {
+    const overrules = entry.overruled.length > 0 && `, overrides ${entry.overruled.length}`;
+    const origin = [joined(entry.from.map(({ policy }) => policy)), overrules];
+    return explained(`${kind} ${scope} ${position} ${n}`, { ...entry, origin }, () => why(mesh, kind, entry));
   };
   return h("div.values", h("h3", kind, " ", muted(scope)), values.map(line));
 }
@@ -46,14 +46,14 @@ function why(mesh, type, { from, overruled }) {
     return commit && [", last written by ", byline(commit)];
   };
   return [
-    from.map((each) => h("p", "Set by ", rule(each), author(each))),
-    overruled.map((each) => h("p", "Takes precedence over ", h("del", toYaml(each.value)), " in ", rule(each))),
+    from.map((source) => h("p", "Set by ", rule(source), author(source))),
+    overruled.map((source) => h("p", "Takes precedence over ", h("del", toYaml(source.value)), " in ", rule(source))),
   ];
 }
 
 /** Who may call a service, by the permissions at one of its proxies. */
 export function permissions(mesh, proxy) {
-  const { mtls, resources = {} } = mesh.meshes.find((each) => each.name === mesh.name) ?? {};
+  const { mtls, resources = {} } = mesh.meshes.find((known) => known.name === mesh.name) ?? {};
   if (!mtls && !resources.MeshIdentity) {
     return empty("All clients. mTLS is disabled in this mesh, so permissions have no effect.");
   }

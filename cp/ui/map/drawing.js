@@ -168,7 +168,7 @@ function toneOfService({ doubt }, { problems, status }) {
 }
 
 export function captionOf({ members, serving, role, status, problems }) {
-  const worst = problems.find((each) => each.severity === severityOf(problems));
+  const worst = problems.find((problem) => problem.severity === severityOf(problems));
   if (worst) return worst.code.replaceAll("-", " ");
   if (members.length) return `${serving} of ${count(members.length, "proxy", "proxies")} ready`;
   return CAPTIONS[role] ?? (status === "online" ? "in another zone" : "status unknown");
@@ -242,8 +242,8 @@ function splitBar(versions, width, height) {
 /** The problems of all in a group, with the name of each service or zone proxy that has any; the worst first. */
 export function problemsIn({ problemsOf }, { services, proxies }) {
   const all = [
-    ...services.map((each) => ({ name: shortName(each), problems: each.problems })),
-    ...proxies.map((each) => ({ name: each.name, problems: problemsOf(each) })),
+    ...services.map((service) => ({ name: shortName(service), problems: service.problems })),
+    ...proxies.map((proxy) => ({ name: proxy.name, problems: problemsOf(proxy) })),
   ];
   const isError = ({ problems }) => Number(severityOf(problems) === "error");
   return all.filter(({ problems }) => problems.length).sort((a, b) => isError(b) - isError(a));
@@ -253,9 +253,9 @@ export function problemsIn({ problemsOf }, { services, proxies }) {
 function folded(scene, group, state) {
   const { x, y, width, height } = scene.picture.boxes.get(group.id);
   const affected = problemsIn(scene.mesh, group);
-  const isKnown = !scene.mesh.doubt && group.services.some((each) => each.status === "online");
+  const isKnown = !scene.mesh.doubt && group.services.some((service) => service.status === "online");
   const tone = affected.length
-    ? toneOf(severityOf(affected.flatMap((each) => each.problems)))
+    ? toneOf(severityOf(affected.flatMap((member) => member.problems)))
     : isKnown
     ? "ok"
     : "idle";
@@ -267,7 +267,7 @@ function folded(scene, group, state) {
     ? size
     : `${group.kind === "zone" ? "zone, " : ""}${size}`;
   const name = `${group.kind} ${group.name}: ${
-    [size, ...affected.slice(0, 3).map((each) => `problem at ${each.name}`)].join(", ")
+    [size, ...affected.slice(0, 3).map((member) => `problem at ${member.name}`)].join(", ")
   }`;
   return h(
     "g.node.folded",

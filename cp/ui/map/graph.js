@@ -16,19 +16,19 @@ export function graphOf(mesh, seen, { focus, budget, isOpen }) {
   const used = new Set(seen.map(pair));
   const all = [...seen, ...declaredCalls(mesh).filter((call) => !used.has(pair(call)))];
   const calls = all.filter(({ from, to }) => !focus || focus(from) || focus(to));
-  const inZones = new Set(mesh.services.filter((each) => each.zone).map((each) => each.name));
-  const own = mesh.services.filter((each) => each.role !== "multizone" || !inZones.has(each.name));
+  const inZones = new Set(mesh.services.filter((service) => service.zone).map((service) => service.name));
+  const own = mesh.services.filter((service) => service.role !== "multizone" || !inZones.has(service.name));
   const ends = [...calls.flatMap(({ from, to }) => [from, to]), ...own.filter(focus ?? (() => true))];
-  const services = [...new Map(ends.map((each) => [each.id, each])).values()].sort((a, b) => compareText(a.id, b.id));
+  const services = [...new Map(ends.map((end) => [end.id, end])).values()].sort((a, b) => compareText(a.id, b.id));
   const zoneProxies = focus ? [] : mesh.proxies.filter((proxy) => !proxy.mesh);
   const whole = { id: "", items: byZone(services, zoneProxies, services.length > budget ? budget : Infinity) };
-  const depth = [3, 2, 1].find((each) => leafCount(whole, each) <= budget) ?? (whole.items.length === 1 ? 1 : 0);
+  const depth = [3, 2, 1].find((levels) => leafCount(whole, levels) <= budget) ?? (whole.items.length === 1 ? 1 : 0);
   const [leaves, leafOf] = [[], new Map()];
   const visit = (item, level) => {
     if (item.items && isOpen(item.id, level < depth)) {
       return {
         ...item,
-        items: item.items.map((each) => visit(each, level + 1)),
+        items: item.items.map((child) => visit(child, level + 1)),
       };
     }
     const leaf = item.items ? { ...item, items: undefined, isCollapsed: true } : item;
@@ -66,11 +66,11 @@ function grouped(parent, kind, services, nameOf, itemsOf) {
 /** A single zone needs no frame, unless it has zone proxies to show. */
 function byZone(services, zoneProxies, budget) {
   const itemsOf = (id, own) => byNamespace(id, own, budget);
-  const zones = new Set([...services, ...zoneProxies].map((each) => each.zone).filter(Boolean));
+  const zones = new Set([...services, ...zoneProxies].map((member) => member.zone).filter(Boolean));
   if (zones.size < 2 && !zoneProxies.length) return itemsOf("", services);
-  const items = grouped("", "zone", services, (each) => each.zone, itemsOf);
+  const items = grouped("", "zone", services, (service) => service.zone, itemsOf);
   for (const [name, proxies] of Map.groupBy(zoneProxies, (proxy) => proxy.zone)) {
-    const group = items.find((each) => each.kind === "zone" && each.name === name);
+    const group = items.find((item) => item.kind === "zone" && item.name === name);
     if (group) group.proxies = proxies;
     else items.push({ id: `/z:${name}`, kind: "zone", name, services: [], proxies, isCollapsed: true });
   }
@@ -114,6 +114,6 @@ function byName(parent, services, budget) {
       names.set(service, range.length > 1 ? rangeName(range[0].name, range.at(-1).name) : "");
     }
   }
-  const items = grouped(parent, "services", services, (each) => names.get(each) ?? "", (_, own) => own);
+  const items = grouped(parent, "services", services, (service) => names.get(service) ?? "", (_, own) => own);
   return items.length > 1 ? items : services;
 }

@@ -13,8 +13,8 @@ const GROUP_COLUMNS_MAX = 5;
 const SWEEPS = 6;
 const DETOUR_COST = 0.6; // a picture in which no link leads to the right is as good as one that is this much smaller
 
-const sum = (items, value) => items.reduce((result, each) => result + value(each), 0);
-const largest = (items, value) => items.reduce((result, each) => Math.max(result, value(each)), 0);
+const sum = (items, value) => items.reduce((result, item) => result + value(item), 0);
+const largest = (items, value) => items.reduce((result, item) => Math.max(result, value(item)), 0);
 const best = (options) => options.reduce((a, b) => (b.score > a.score ? b : a));
 
 /** `{width, height, score, boxes: id -> {x, y, width, height}}`. frame: `{width, height}`. gap: `{x, y}`. */
@@ -143,7 +143,7 @@ function place(plan, x, y, room, boxes) {
   x += left + (columns.length > 1 ? 0 : spare / 2);
   y += (height - inner.height + top - bottom) / 2;
   for (const column of columns) {
-    for (const each of column) place(each, x, y + middles.get(each.item) - each.height / 2, widthOf(column), boxes);
+    for (const block of column) place(block, x, y + middles.get(block.item) - block.height / 2, widthOf(column), boxes);
     x += widthOf(column) + gap.x + spare / (columns.length - 1 || 1);
   }
 }

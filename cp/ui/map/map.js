@@ -127,7 +127,7 @@ function versions(service, edges) {
   const all = shares([...edges, ...idle], "versions");
   if (all.length < 2) return [];
   const largest = new Set(all.toSorted((a, b) => b.share - a.share).slice(0, VERSIONS_MAX));
-  return all.filter((each) => largest.has(each));
+  return all.filter((candidate) => largest.has(candidate));
 }
 
 /** A function from a call to its share, as text, of the requests for a service that a route sends to others. */
@@ -135,14 +135,14 @@ function splits(calls) {
   const parts = calls.flatMap((call) =>
     call.edges.flatMap(({ destination, rate, requested = [] }) => {
       const direct = { destination, rate: rate - total(requested).rate, isDirect: true };
-      return destination ? [...requested, direct].map((each) => ({ ...each, call })) : [];
+      return destination ? [...requested, direct].map((part) => ({ ...part, call })) : [];
     })
   );
   const keyOf = (part) => `${part.call.from.id} ${part.destination.name} ${part.destination.namespace}`;
   const found = new Map();
   for (const same of Map.groupBy(parts.filter(({ rate }) => rate > ROUNDING), keyOf).values()) {
-    if (same.every((each) => each.isDirect)) continue;
-    for (const [call, own] of Map.groupBy(same, (each) => each.call)) {
+    if (same.every((part) => part.isDirect)) continue;
+    for (const [call, own] of Map.groupBy(same, (part) => part.call)) {
       found.set(call.id, `${Math.round(100 * total(own).rate / total(same).rate)}%`);
     }
   }
@@ -159,7 +159,7 @@ function controls({ graph, percentile }, camera) {
       "div.key-lines",
       h(
         "strong",
-        `${count(graph.services.filter((each) => !each.isOutside).length, "service")}, ${
+        `${count(graph.services.filter((service) => !service.isOutside).length, "service")}, ${
           count(graph.calls.length, "call")
         }`,
       ),
@@ -182,7 +182,9 @@ function inspector({ mesh, graph, picture, active, received }) {
   const subject = [...graph.leaves, ...graph.links].find(({ id }) => id === active);
   if (!subject) return null;
   const edges = subject.edges ?? (subject.services ?? [subject]).flatMap(received);
-  const problems = subject.isCollapsed ? problemsIn(mesh, subject).flatMap((each) => each.problems) : subject.problems;
+  const problems = subject.isCollapsed
+    ? problemsIn(mesh, subject).flatMap((member) => member.problems)
+    : subject.problems;
   const about = subject.edges
     ? subject.calls && count(subject.calls.length, "call")
     : subject.isCollapsed

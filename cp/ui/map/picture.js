@@ -85,11 +85,11 @@ export function pictureOf({ root, leaves, links }, frame, rowsOf, former) {
   const obstacles = new Map(leaves.map(({ id }) => [id, placed.boxes.get(id)]));
   const curves = curvesOf(ends, obstacles, placed.gap);
   const labels = labelsOf(curves, obstacles, turn({ width: sizes.label[0], height: sizes.label[1] }));
-  const each = (values, change) => new Map([...values].map(([id, value]) => [id, change(value)]));
-  const boxes = each(placed.boxes, turn);
-  const turned = each(curves, (curve) => curve.map((segment) => segment.map(turn)));
+  const mapValues = (values, change) => new Map([...values].map(([id, value]) => [id, change(value)]));
+  const boxes = mapValues(placed.boxes, turn);
+  const turned = mapValues(curves, (curve) => curve.map((segment) => segment.map(turn)));
   const box = extent(boxes.get(""), turned);
-  return { key, linksKey, placed, ...box, isDetailed, boxes, curves: turned, labels: each(labels, turn) };
+  return { key, linksKey, placed, ...box, isDetailed, boxes, curves: turned, labels: mapValues(labels, turn) };
 }
 
 const titleWidth = ({ name, kind, proxies }) =>

@@ -89,7 +89,7 @@ export function pointAt([a, b, c, d], t) {
  * other curves, and whether it still covers some.
  */
 export function labelsOf(curves, boxes, size) {
-  const pointsOf = (curve, stops) => stops.flatMap((t) => curve.map((each) => pointAt(each, t)));
+  const pointsOf = (curve, stops) => stops.flatMap((t) => curve.map((segment) => pointAt(segment, t)));
   if (curves.size > SEARCHED_LABELS_MAX) return new Map([...curves].map(([id, all]) => [id, pointAt(all.at(-1), 0.5)]));
   const lines = curves.size > AVOIDED_LINES_MAX ? [] : [...curves].map(([id, all]) => [id, pointsOf(all, LINE_STOPS)]);
   const taken = [...boxes.values()];
@@ -98,8 +98,8 @@ export function labelsOf(curves, boxes, size) {
     const others = lines.flatMap(([other, points]) => (other === id ? [] : points));
     const options = pointsOf(curve, LABEL_STOPS).map((point, order) => {
       const box = { ...size, x: point.x - size.width / 2, y: point.y - size.height / 2 };
-      const crossings = others.filter((each) => overlap(box, { ...each, width: 1, height: 1 })).length;
-      const covered = taken.reduce((all, each) => all + overlap(box, each), 0);
+      const crossings = others.filter((crossing) => overlap(box, { ...crossing, width: 1, height: 1 })).length;
+      const covered = taken.reduce((all, other) => all + overlap(box, other), 0);
       return { point, box, covered, cost: covered + 20 * crossings + order };
     });
     const { point, box, covered } = options.reduce((a, b) => (b.cost < a.cost ? b : a));

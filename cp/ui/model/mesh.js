@@ -28,7 +28,7 @@ export function currentMesh() {
   );
   const doubt = doubtOf(problems, at);
   const [memo, inputs] = [local("mesh"), [result.data, problems.data, doubt, mesh]];
-  if (inputs.some((each, n) => each !== memo.inputs?.[n])) {
+  if (inputs.some((input, n) => input !== memo.inputs?.[n])) {
     const data = result.data && { ...select(result.data, problems.data ?? NOT_LOADED, mesh), doubt };
     Object.assign(memo, { inputs, data });
   }
@@ -53,7 +53,7 @@ async function loadTopology(former, at) {
 }
 
 function select(topology, diagnosis, wanted) {
-  const names = topology.meshes.map((each) => each.name);
+  const names = topology.meshes.map((mesh) => mesh.name);
   const name = wanted ?? (names.includes("default") ? "default" : (names[0] ?? "default"));
   const bySubject = indexBy(diagnosis.items, subjectsOf);
   const problemsOf = (subject) => bySubject.get(keyOf(subject)) ?? [];
@@ -65,14 +65,14 @@ function select(topology, diagnosis, wanted) {
   const proxyNamed = (proxy, type = "Dataplane") =>
     allProxies.get(keyOf({ type, mesh: type === "Dataplane" ? name : "", name: proxy }));
   const complete = (service) => {
-    const members = service.proxies.map((each) => proxyNamed(each));
-    const own = problemsOf({ ...service, type: "Service" }).filter((each) => inZone(each, service));
+    const members = service.proxies.map((proxyName) => proxyNamed(proxyName));
+    const own = problemsOf({ ...service, type: "Service" }).filter((problem) => inZone(problem, service));
     const problems = [...new Set([...own, ...members.flatMap(problemsOf)])];
     return withStatus({ ...service, id: `${service.name}@${service.zone}`, members, problems }, problems);
   };
-  const declared = topology.services.filter((each) => each.mesh === name);
+  const declared = topology.services.filter((service) => service.mesh === name);
   const services = [...declared, ...vanished(diagnosis.items, name, declared, topology.zone)].map(complete);
-  const proxies = [...allProxies.values()].filter((each) => each.mesh === name || !each.mesh);
+  const proxies = [...allProxies.values()].filter((proxy) => proxy.mesh === name || !proxy.mesh);
   const problemsOfCall = callIndex(diagnosis.items, name);
   return { ...topology, name, diagnosis, services, proxies, allProxies, proxyNamed, problemsOf, problemsOfCall };
 }
@@ -98,39 +98,42 @@ const inZone = (problem, service) => !problem.zone || !service.zone || problem.z
 function callIndex(problems, own) {
   const key = (...parts) => parts.join(" ");
   const keysOf = ({ calls = [] }) =>
-    calls.map((each) => (each.caller ? key(each.callerMesh, each.caller) : "") + key("", each.mesh, each.service));
+    calls.map((call) => (call.caller ? key(call.callerMesh, call.caller) : "") + key("", call.mesh, call.service));
   const index = indexBy(problems, keysOf);
   return ({ from, to }) => {
     const callers = from.isOutside ? [""] : [from.name, ...from.callers].map((name) => key(from.mesh ?? own, name));
     const found = callers.flatMap((caller) => index.get(caller + key("", to.mesh ?? own, to.name)) ?? []);
-    return [...new Set(found)].filter((each) => each.service !== to.name || inZone(each, to));
+    return [...new Set(found)].filter((problem) => problem.service !== to.name || inZone(problem, to));
   };
 }
 
 /** A proxy or service is not "online" while it has a problem; a warning counts only if it affects calls. */
 function withStatus(row, problems) {
-  const severity = severityOf(problems.filter((each) => each.severity !== "warning" || each.calls));
+  const severity = severityOf(problems.filter((problem) => problem.severity !== "warning" || problem.calls));
   const isKept = row.status !== "online" && (severity !== "error" || !["degraded", "unknown"].includes(row.status));
   return isKept || severity === "ok" ? row : { ...row, status: STATUS_BY_SEVERITY[severity] };
 }
 
 /** The services that only a problem names: they are still called, but have no Dataplane any more. */
 function vanished(problems, mesh, declared, ownZone) {
-  const known = new Set(declared.map((each) => each.name));
-  const gone = problems.filter((each) => each.code === "no-instances" && each.mesh === mesh && !known.has(each.name));
+  const known = new Set(declared.map((service) => service.name));
+  const gone = problems.filter((problem) =>
+    problem.code === "no-instances" && problem.mesh === mesh && !known.has(problem.name)
+  );
   const empty = { mesh, role: "service", namespace: "", status: "offline", proxies: [], callers: [], calls: [] };
   return [...new Map(gone.map(({ name, zone }) => [name, { ...empty, name, zone: zone || ownZone }])).values()];
 }
 
 /** The proxies of a service in all zones, the connected ones first. */
 export function proxiesOf(mesh, name) {
-  const members = mesh.services.filter((each) => each.name === name).flatMap((each) => each.members);
+  const members = mesh.services.filter((service) => service.name === name).flatMap((service) => service.members);
   return members.sort((a, b) => Number(a.status === "offline") - Number(b.status === "offline"));
 }
 
 /** The worst severity among problems: "error", "warning" or "unknown"; "ok" if there are none. */
 export function severityOf(problems) {
-  return Object.keys(STATUS_BY_SEVERITY).find((worst) => problems.some((each) => each.severity === worst)) ?? "ok";
+  return Object.keys(STATUS_BY_SEVERITY).find((worst) => problems.some((problem) => problem.severity === worst)) ??
+    "ok";
 }
 
 /** The problems of one service and of the calls from and to it, or of one call: `{service, caller}`. */

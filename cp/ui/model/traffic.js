@@ -30,7 +30,7 @@ export function trafficOf(mesh, params = {}) {
     () => call("/traffic", { ...asked, ...moment }),
   );
   const notes = error ? [`Traffic is not available. ${error.message}`] : (data?.warnings ?? []);
-  const inbounds = data?.inbounds.filter((each) => each.mesh === mesh.name) ?? [];
+  const inbounds = data?.inbounds.filter((inbound) => inbound.mesh === mesh.name) ?? [];
   const calls = withoutPlaceholders(callsOf(mesh, data?.edges ?? []));
   const outside = callsFromOutside(mesh, calls, inbounds, data?.zoneProxies ?? []);
   return { calls: [...calls, ...outside], inbounds, data, notes, isKnown: Boolean(data ?? error) };
@@ -41,15 +41,15 @@ export function trafficOf(mesh, params = {}) {
  * its name as a destination in the API. As callers, its proxies may have other names.
  */
 export function trafficAround(mesh, name) {
-  const parts = mesh.services.filter((each) => each.name === name);
+  const parts = mesh.services.filter((part) => part.name === name);
   const service = parts[0]?.namespace ? name.slice(0, -parts[0].namespace.length - 1) : name;
-  const names = [...new Set([service, ...parts.flatMap((each) => each.callers)])].slice(0, NAMES_MAX);
-  const all = names.map((each) => trafficOf(mesh, { service: each, series: true }));
-  const calls = [...new Map(all.flatMap((each) => each.calls).map((each) => [each.id, each])).values()];
-  const inbounds = all.flatMap((each, n) => each.inbounds.filter((inbound) => inbound.service === names[n]));
+  const names = [...new Set([service, ...parts.flatMap((part) => part.callers)])].slice(0, NAMES_MAX);
+  const all = names.map((serviceName) => trafficOf(mesh, { service: serviceName, series: true }));
+  const calls = [...new Map(all.flatMap((traffic) => traffic.calls).map((call) => [call.id, call])).values()];
+  const inbounds = all.flatMap((traffic, n) => traffic.inbounds.filter((inbound) => inbound.service === names[n]));
   const called = new Set(calls.filter(({ from }) => !from.isOutside).map(({ to }) => to.id));
   const isExplained = ({ from, to }) => from.role === "clients" && called.has(to.id);
-  return { ...all[0], calls: calls.filter((each) => !isExplained(each)), inbounds, service };
+  return { ...all[0], calls: calls.filter((call) => !isExplained(call)), inbounds, service };
 }
 
 /** Join edges of the API into calls. A service that the topology does not have (any more) is made up. */
@@ -90,14 +90,14 @@ function callsFromOutside(mesh, calls, inbounds, hops) {
   const called = [...calls, ...entering].map(({ to }) => to);
   const receivers = new Set(called.flatMap((to) => [to.name, ...to.callers]));
   const others = inbounds.filter(({ service }) => !receivers.has(service))
-    .map((each) => ({ ...each, from: clients, to: find({ name: each.service, zone: each.zone }) }));
+    .map((inbound) => ({ ...inbound, from: clients, to: find({ name: inbound.service, zone: inbound.zone }) }));
   return joined(mesh, [...entering, ...others]);
 }
 
 /** Calls without traffic: those that the outbounds and reachable backends of proxies declare. */
 export function declaredCalls(mesh) {
   const edgesOf = (source) => source.calls.map((name) => ({ source, destination: { name }, near: source.zone }));
-  const local = new Set(mesh.services.map((each) => each.id));
+  const local = new Set(mesh.services.map((service) => service.id));
   const edges = mesh.services.flatMap(edgesOf);
   for (const { destination, near } of edges) if (local.has(`${destination.name}@${near}`)) destination.zone = near;
   return callsOf(mesh, edges.map((edge) => ({ ...edge, source: { name: edge.source.name, zone: edge.near } })));
@@ -141,10 +141,10 @@ function finder(mesh) {
  * true one does not exceed; `isBound` says whether the parts differ.
  */
 export function total(edges) {
-  const sum = (name) => edges.reduce((result, each) => result + (each[name] ?? 0), 0);
-  const times = (name) => edges.flatMap((each) => each[name] ?? []).sort();
-  const timed = edges.filter((each) => typeof each.p50Ms === "number");
-  const highest = (name) => (timed.length ? Math.max(...timed.map((each) => each[name])) : null);
+  const sum = (name) => edges.reduce((result, edge) => result + (edge[name] ?? 0), 0);
+  const times = (name) => edges.flatMap((edge) => edge[name] ?? []).sort();
+  const timed = edges.filter((edge) => typeof edge.p50Ms === "number");
+  const highest = (name) => (timed.length ? Math.max(...timed.map((edge) => edge[name])) : null);
   return {
     edges,
     rate: sum("rate"),
@@ -152,10 +152,10 @@ export function total(edges) {
     retriedRate: sum("retriedRate"),
     active: sum("active"),
     ...Object.fromEntries(PERCENTILES.map((name) => [`${name}Ms`, highest(`${name}Ms`)])),
-    isBound: timed.some((each) => each.isBound || each.p95Ms !== timed[0].p95Ms),
+    isBound: timed.some((edge) => edge.isBound || edge.p95Ms !== timed[0].p95Ms),
     errorsSince: times("errorsSince")[0],
     lastSeen: times("lastSeen").at(-1),
-    isTcp: edges.length > 0 && edges.every((each) => each.isTcp ?? each.protocol === "tcp"),
+    isTcp: edges.length > 0 && edges.every((edge) => edge.isTcp ?? edge.protocol === "tcp"),
   };
 }
 
@@ -168,8 +168,8 @@ export function breakdown(edges, field) {
 /** The sums of each version, or of each instance, with its `name` and its `share` of the calls from 0 to 1. */
 export function shares(edges, field) {
   const parts = breakdown(edges, field).map(([name, values]) => ({ name: name || "no version", ...total(values) }));
-  const rate = parts.reduce((result, each) => result + each.rate, 0);
-  return parts.map((each) => ({ ...each, share: rate && each.rate / rate }));
+  const rate = parts.reduce((result, part) => result + part.rate, 0);
+  return parts.map((part) => ({ ...part, share: rate && part.rate / rate }));
 }
 
 /** The tone of a call: that of its problems; else "warning" with errors, "ok" with traffic, or "idle". */

@@ -55,12 +55,12 @@ export const badge = (tone, text) => h("span.badge", { class: tone }, text);
 export const statusBadge = ({ status }) => badge(...STATUSES[status]);
 export const muted = (...content) => h("span.muted", content);
 export const empty = (...content) => h("p.empty", content);
-export const chips = (items) => items.length > 0 && h("span.chips", items.map((each) => h("span.chip", each)));
+export const chips = (items) => items.length > 0 && h("span.chips", items.map((item) => h("span.chip", item)));
 export const ago = (time) => time && h("time", { datetime: time, title: clock(time) }, relative(time));
 export const link = (target, ...content) => h("a", { href: target }, content);
 export const linkButton = (target, text) => h("a.button", { href: target }, text);
 export const button = (onclick, text) => h("button.button", { type: "button", onclick }, text);
-export const joined = (items) => items.map((each, n) => [n > 0 && ", ", each]);
+export const joined = (items) => items.map((item, n) => [n > 0 && ", ", item]);
 export const columns = (...cards) => h("div.columns", cards);
 
 export function notice(tone, ...content) {
@@ -116,7 +116,7 @@ export function filterField(param, label) {
 
 /** A menu. options: texts, or `[value, text]`. */
 export function menu(label, options, value, choose) {
-  const pairs = options.map((each) => (Array.isArray(each) ? each : [each, each]));
+  const pairs = options.map((option) => (Array.isArray(option) ? option : [option, option]));
   const items = pairs.map(([key, text]) => h("option", { key, value: key }, text));
   return h("select", { "aria-label": label, value, onchange: ({ target }) => choose(target.value) }, items);
 }

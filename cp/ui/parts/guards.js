@@ -42,7 +42,7 @@ function item(guard) {
       ` to ${canary.to}`,
       state === "watching" && h("strong", ` at ${canary.share}%`),
     ]
-    : joined(resources.slice(0, SHOWN).map((each) => [each.type, " ", resourceLink(each)]));
+    : joined(resources.slice(0, SHOWN).map((resource) => [resource.type, " ", resourceLink(resource)]));
   const watching = state === "watching" && [
     h("progress", { max: durationSeconds, value: Math.max(watchedSeconds, 1), "aria-label": "Time watched" }),
     muted(`${duration(watchedSeconds)} of ${duration(durationSeconds)}`),

@@ -14,7 +14,7 @@ const ORDER = ["error", "warning", "unknown", "info"];
 /** The list, errors first; nothing if there are no problems. mesh: the name that goes without saying. */
 export function problemList(problems, mesh) {
   const ordered = problems.toSorted((a, b) => ORDER.indexOf(a.severity) - ORDER.indexOf(b.severity));
-  const groups = [...Map.groupBy(ordered, (each) => each.code)].map(([code, items]) => group(code, items, mesh));
+  const groups = [...Map.groupBy(ordered, (problem) => problem.code)].map(([code, items]) => group(code, items, mesh));
   return groups.length > 0 && h("ul.problems", { "aria-label": "Problems" }, groups);
 }
 

@@ -31,7 +31,10 @@ export function table(
   state.page = Math.min(state.page, pages - 1);
   const shown = found.slice(state.page * PAGE_ROWS, (state.page + 1) * PAGE_ROWS);
   const head = h("thead", h("tr", all.map((column) => header(id, column, order))));
-  const body = h("tbody", shown.map((row) => h("tr", { key: row.id ?? row.name }, all.map((each) => cell(each, row)))));
+  const body = h(
+    "tbody",
+    shown.map((row) => h("tr", { key: row.id ?? row.name }, all.map((column) => cell(column, row)))),
+  );
   return [
     (hint || filter || rows.length > UNFILTERED_ROWS_MAX) &&
     h("div.toolbar", filterField(id, hint || "Filter"), muted(count(found.length, "row")), pager(state, pages)),
@@ -46,7 +49,7 @@ function filtered(rows, columns, filter, words) {
     const part = column ? word.slice(column.title.length + 1) : word;
     const texts = (
       row,
-    ) => (column ? [column.value(row)] : [...columns.map((each) => each.value?.(row)), ...words(row)]);
+    ) => (column ? [column.value(row)] : [...columns.map((searched) => searched.value?.(row)), ...words(row)]);
     return (row) => texts(row).join(" ").toLowerCase().includes(part);
   });
   return rows.filter((row) => tests.every((test) => test(row)));

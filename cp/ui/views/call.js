@@ -61,14 +61,14 @@ export function view(mesh) {
 /** `[proxy, menu]`: the proxy of a service that a parameter selects, and the menu for it if there is a choice. */
 function chosenProxy(mesh, service, param) {
   const proxies = proxiesOf(mesh, service);
-  const proxy = proxies.find((each) => each.name === route.params[param]) ?? proxies[0];
+  const proxy = proxies.find((candidate) => candidate.name === route.params[param]) ?? proxies[0];
   const options = proxies.map(({ name }) => [name, `${param}: ${name}`]);
   return [proxy, proxies.length > 1 && menu(param, options, proxy.name, (name) => setParams({ [param]: name }))];
 }
 
 /** The parameters of `_values`. Policies apply differently to a tag and to a resource; the traffic tells which it is. */
 function destinationOf(mesh, name, edge) {
-  const service = edge?.to ?? mesh.services.find((each) => each.name === name);
+  const service = edge?.to ?? mesh.services.find((candidate) => candidate.name === name);
   if (!service?.type || edge?.destination.kind === "Service") return { to: edge?.destination.name ?? name };
   return { to: service.resource, toType: service.type, port: edge?.destination.port };
 }

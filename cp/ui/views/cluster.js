@@ -20,8 +20,8 @@ export function view(mesh) {
 }
 
 function replicas(cluster) {
-  const voters = cluster.members.filter((each) => !["observer", "removed"].includes(each.role));
-  const reachable = voters.filter((each) => each.connected).length;
+  const voters = cluster.members.filter((member) => !["observer", "removed"].includes(member.role));
+  const reachable = voters.filter((voter) => voter.connected).length;
   const spare = Math.max(reachable - Math.floor(voters.length / 2) - 1, 0);
   const quorum = `Quorum: ${reachable} of ${count(voters.length, "voter")} reachable; failure tolerance: ${spare}.`;
   return [

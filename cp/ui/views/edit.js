@@ -84,7 +84,7 @@ function change(draft, text) {
 function namesIn(mesh, all, lines) {
   const schemaOf = (kind) => (all.has(kind) ? poll(pathOf("_schemas", kind)).data : undefined);
   for (let document = 0; document <= lines.at(-1).document; document++) schemaOf(kindOf(lines, document));
-  const names = (items) => [...new Set(items.map((each) => each.name))];
+  const names = (items) => [...new Set(items.map((item) => item.name))];
   const writable = [...all.values()].filter((kind) => !kind.readOnly);
   return { schemaOf, kinds: names(writable), meshes: names(mesh.meshes), services: names(mesh.services) };
 }

@@ -42,7 +42,7 @@ const isConnected = (proxy) => proxy.status !== "offline";
 export function view(mesh) {
   const traffic = trafficOf(mesh);
   const ofReplicas = mesh.isPast ? [] : clusterProblems();
-  const settings = mesh.meshes.find((each) => each.name === mesh.name);
+  const settings = mesh.meshes.find((known) => known.name === mesh.name);
   return [
     verdict(mesh, traffic, ofReplicas),
     problemList([...ofReplicas, ...mesh.diagnosis.items], mesh.name),
@@ -75,9 +75,9 @@ function verdict(mesh, traffic, ofReplicas) {
   const title = titles[severity] ?? count(diagnosis.total + ofReplicas.length, "problem");
   const scope = `in ${count(mesh.meshes.length, "mesh", "meshes")} and the control plane`;
   const { rate, errorRate } = total(traffic.calls.filter((call) => !call.isTcp));
-  const monitored = mesh.services.filter((each) => each.status !== "unknown");
+  const monitored = mesh.services.filter((service) => service.status !== "unknown");
   const share = (rows, counts) => [rows.filter(counts).length, muted(` / ${rows.length}`)];
-  const rejecting = mesh.proxies.filter((each) => each.status === "rejecting").length;
+  const rejecting = mesh.proxies.filter((proxy) => proxy.status === "rejecting").length;
   return h(
     "header.verdict",
     { class: toneOf(severity) },
@@ -88,7 +88,7 @@ function verdict(mesh, traffic, ofReplicas) {
       muted(doubt || scope),
     ),
     figures({
-      "Services healthy": share(monitored, (each) => each.status === "online"),
+      "Services healthy": share(monitored, (service) => service.status === "online"),
       "Proxies connected": share(mesh.proxies, isConnected),
       ...(rejecting && { "Rejecting config": h("span.error.toned", rejecting) }),
       ...(traffic.calls.length > 0 && { Requests: perSecond(rate), Errors: rate ? percent(errorRate, rate) : "–" }),
@@ -109,7 +109,7 @@ function clusterProblems() {
     message,
     remedy,
   });
-  const lost = cluster.members.filter((each) => !each.connected && each.role !== "removed");
+  const lost = cluster.members.filter((member) => !member.connected && member.role !== "removed");
   const failed = checks.filter(({ name, status }) => status !== "ok" && (name === "certificates" || name === "disk"));
   return [
     !cluster.hasQuorum &&
@@ -122,7 +122,7 @@ function clusterProblems() {
 }
 
 function certificates(mesh) {
-  const holders = mesh.proxies.filter((each) => each.certificateExpires);
+  const holders = mesh.proxies.filter((proxy) => proxy.certificateExpires);
   const next = holders.sort((a, b) => (a.certificateExpires < b.certificateExpires ? -1 : 1)).slice(
     0,
     CERTIFICATES_SHOWN,
@@ -162,7 +162,10 @@ function meshCard(mesh, { name, mtls, meshServices, resources }) {
     ...Object.fromEntries(features),
     MeshServices: meshServices,
     Zones: mesh.links.length > 0 &&
-      link(href("cluster"), `${mesh.links.filter((each) => each.connected).length} of ${mesh.links.length} connected`),
+      link(
+        href("cluster"),
+        `${mesh.links.filter((zoneLink) => zoneLink.connected).length} of ${mesh.links.length} connected`,
+      ),
     "Runner versions": versions("version"),
     "Envoy versions": versions("envoyVersion"),
   });
@@ -173,7 +176,7 @@ function meshCard(mesh, { name, mtls, meshServices, resources }) {
 function meshTable({ meshes, allProxies }) {
   const connected = Map.groupBy(allProxies.values(), (proxy) => isConnected(proxy) && proxy.mesh);
   const content = table("meshes", meshes, {
-    Mesh: { value: (each) => each.name, cell: ({ name }) => link(href("overview", { mesh: name }), name) },
+    Mesh: { value: (row) => row.name, cell: ({ name }) => link(href("overview", { mesh: name }), name) },
     "Proxies connected": ({ name, resources }) => `${connected.get(name)?.length ?? 0} of ${resources.Dataplane ?? 0}`,
   });
   return card("All meshes", content);

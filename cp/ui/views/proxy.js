@@ -86,7 +86,7 @@ function withOverview(proxy, draw) {
 }
 
 function status(mesh, proxy, /** @type {any} */ { networking = {}, availableServices = [] }, insight) {
-  const services = mesh.services.filter((each) => each.members.includes(proxy));
+  const services = mesh.services.filter((service) => service.members.includes(proxy));
   const general = facts({
     Services: services.length > 0 && joined(services.map(serviceLink)),
     Address: [proxy.address, networking.port].filter(Boolean).join(":"),
@@ -95,8 +95,12 @@ function status(mesh, proxy, /** @type {any} */ { networking = {}, availableServ
     "Control plane": insight.subscriptions?.at(-1)?.controlPlaneInstanceId,
     Versions: proxy.version && `runner ${proxy.version}, Envoy ${proxy.envoyVersion}`,
     "Labels and tags": chips(proxy.tags),
-    Listeners: chips((networking.listeners ?? []).map((each) => `${each.type} ${each.address}:${each.port}`)),
-    Offers: chips([...new Set(availableServices.map((each) => `${each.mesh}/${each.tags?.["kuma.io/service"]}`))]),
+    Listeners: chips(
+      (networking.listeners ?? []).map((listener) => `${listener.type} ${listener.address}:${listener.port}`),
+    ),
+    Offers: chips([
+      ...new Set(availableServices.map((service) => `${service.mesh}/${service.tags?.["kuma.io/service"]}`)),
+    ]),
   });
   return [
     columns(card("Proxy", general), card("Certificate", certificate(proxy, insight.mTLS))),
@@ -113,9 +117,12 @@ function status(mesh, proxy, /** @type {any} */ { networking = {}, availableServ
 
 function loading({ loading, reason, workload, destinations }) {
   const columns = {
-    Destination: (each) => each.name,
-    Kind: (each) => each.kind,
-    [`Called by ${workload}`]: { value: (each) => each.called, cell: (each) => ago(each.called) },
+    Destination: (destination) => destination.name,
+    Kind: (destination) => destination.kind,
+    [`Called by ${workload}`]: {
+      value: (destination) => destination.called,
+      cell: (destination) => ago(destination.called),
+    },
   };
   return [
     facts({ Loading: `${loading}, because ${reason}` }),
@@ -136,23 +143,23 @@ function certificate({ certificateIssued, certificateExpires }, mtls) {
 
 function inbounds(proxy, { inbound = [], address }) {
   const state = (
-    each,
-  ) => (each.state === "Ignored"
+    row,
+  ) => (row.state === "Ignored"
     ? ["idle", "Ignored"]
-    : proxy.unreadyPorts.includes(each.port)
+    : proxy.unreadyPorts.includes(row.port)
     ? ["error", "Not ready"]
     : ["ok", "Ready"]);
   return table("inbounds", inbound, {
-    Port: (each) => [each.port, each.name].filter(Boolean).join(" "),
-    Protocol: (each) => each.protocol ?? each.tags?.["kuma.io/protocol"] ?? "tcp",
-    Application: (each) => `${each.serviceAddress ?? each.address ?? address}:${each.servicePort ?? each.port}`,
-    State: { value: (each) => state(each)[1], cell: (each) => badge(...state(each)) },
+    Port: (row) => [row.port, row.name].filter(Boolean).join(" "),
+    Protocol: (row) => row.protocol ?? row.tags?.["kuma.io/protocol"] ?? "tcp",
+    Application: (row) => `${row.serviceAddress ?? row.address ?? address}:${row.servicePort ?? row.port}`,
+    State: { value: (row) => state(row)[1], cell: (row) => badge(...state(row)) },
     Reason: (inbound) => proxy.unreadyReasons?.find(({ port }) => port === inbound.port)?.message ?? "",
   });
 }
 
 function outbounds(proxy, service, { outbound = [], transparentProxying }) {
-  const nameOf = (each) => each.backendRef?.name ?? each.tags?.["kuma.io/service"];
+  const nameOf = (outbound) => outbound.backendRef?.name ?? outbound.tags?.["kuma.io/service"];
   const callOf = (to) => link(href("call", { from: service?.name, to, sender: proxy.name }), to);
   const redirected = [
     "Transparent proxying is enabled. ",
@@ -161,20 +168,20 @@ function outbounds(proxy, service, { outbound = [], transparentProxying }) {
   const columns = {
     Destination: {
       value: nameOf,
-      cell: (each) => (nameOf(each) ? callOf(nameOf(each)) : targetText(each.backendRef ?? {})),
+      cell: (outbound) => (nameOf(outbound) ? callOf(nameOf(outbound)) : targetText(outbound.backendRef ?? {})),
     },
-    "Listens on": (each) => `${each.address ?? "127.0.0.1"}:${each.port}`,
+    "Listens on": (outbound) => `${outbound.address ?? "127.0.0.1"}:${outbound.port}`,
   };
   return table("outbounds", outbound, columns, { none: transparentProxying ? redirected : "None." });
 }
 
 function policies(proxy, isExplained) {
   const values = ([direction, title]) =>
-    card(title, policyValues(proxy, { keep: (each) => each.direction === direction }));
+    card(title, policyValues(proxy, { keep: (group) => group.direction === direction }));
   const columns = {
-    Policy: { value: (each) => each.name, cell: resourceLink },
-    Kind: (each) => each.type,
-    Reason: (each) => each.reason,
+    Policy: { value: (policy) => policy.name, cell: resourceLink },
+    Kind: (policy) => policy.type,
+    Reason: (policy) => policy.reason,
   };
   return [
     Object.entries(DIRECTIONS).map(values),

@@ -75,12 +75,12 @@ function selected(mesh, path) {
 function gateway(mesh, path) {
   const listeners = ({ conf }) =>
     table("listeners", conf?.listeners ?? [], {
-      Port: (each) => each.port,
-      Protocol: (each) => each.protocol,
-      "Hostname": (each) => each.hostname ?? "*",
+      Port: (listener) => listener.port,
+      Protocol: (listener) => listener.protocol,
+      "Hostname": (listener) => listener.hostname ?? "*",
     });
   const served = ({ items }) => {
-    const proxies = proxiesNamed(mesh, items.map((each) => each.dataplane));
+    const proxies = proxiesNamed(mesh, items.map((item) => item.dataplane));
     const routes = proxies[0] &&
       policyValues(proxies[0], { keep: ({ kind }) => kind.endsWith("Route"), none: "No routes." });
     return [routes && card("Routes", routes), card("Proxies", proxyTable(proxies))];

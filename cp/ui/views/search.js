@@ -12,7 +12,7 @@ const COLUMNS = {
 };
 
 export function view(mesh) {
-  const services = mesh.services.map((each) => ({ ...each, type: "Service" }));
+  const services = mesh.services.map((service) => ({ ...service, type: "Service" }));
   const options = { hint: "Filter", words: (row) => row.tags ?? row.refersTo ?? [] };
   const results = ({ items }) => table("found", [...services, ...items, ...mesh.allProxies.values()], COLUMNS, options);
   return [

@@ -35,10 +35,10 @@ export function view(mesh) {
   const { name } = route.params;
   const proxies = proxiesOf(mesh, name);
   const traffic = trafficAround(mesh, name);
-  const parts = worstFirst(mesh.services.filter((each) => each.name === name));
+  const parts = worstFirst(mesh.services.filter((service) => service.name === name));
   const [incoming, outgoing] = ["to", "from"].map((end) => traffic.calls.filter((call) => call[end].name === name));
   const edges = incoming.length ? incoming.flatMap((call) => call.edges) : traffic.inbounds;
-  const zones = parts.flatMap((each) => each.zone || []).join(", ");
+  const zones = parts.flatMap((part) => part.zone || []).join(", ");
   const isInbound = (section) => section.direction === "inbound";
   return [
     heading([name, " ", parts[0] && statusBadge(parts[0])], [parts[0]?.role, zones && ` in zone ${zones}`]),
@@ -65,7 +65,7 @@ export function view(mesh) {
       ),
     ),
     proxies[0] && tapCard(mesh, { service: name }),
-    parts.filter((each) => each.type).map(declaration),
+    parts.filter((part) => part.type).map(declaration),
     proxies[0] && card("Proxies", proxyTable(proxies)),
     proxies[0] &&
     card(
@@ -79,8 +79,8 @@ export function view(mesh) {
 /** The evidence: calls of the last days, and what still names the service. It says yes only if it saw all those days. */
 function removal(mesh, name, traffic, outgoing) {
   const policies =
-    read("/_inventory", { mesh: mesh.name }).data?.items.filter((each) => each.refersTo?.includes(name)) ?? [];
-  const clients = mesh.services.filter((each) => each.calls.includes(name));
+    read("/_inventory", { mesh: mesh.name }).data?.items.filter((item) => item.refersTo?.includes(name)) ?? [];
+  const clients = mesh.services.filter((service) => service.calls.includes(name));
   const answer = ({ calls, coverage, warnings }) => {
     const callers = callsOf(mesh, calls).filter((call) => call.to.name === name);
     const caller = (call) => [serviceLink(call.from), " (", ago(call.lastSeen), ")"];
@@ -115,15 +115,15 @@ function declaration({ type, mesh, resource: name }) {
   const content = (/** @type {any} */ { spec, status = {} }) =>
     facts({
       Resource: resourceLink({ type, mesh, name }),
-      "Hostnames": chips((status.addresses ?? []).map((each) => each.hostname)),
-      "Virtual IPs": chips((status.vips ?? [status.vip]).flatMap((each) => each?.ip ?? [])),
+      "Hostnames": chips((status.addresses ?? []).map((address) => address.hostname)),
+      "Virtual IPs": chips((status.vips ?? [status.vip]).flatMap((vip) => vip?.ip ?? [])),
       Ports: chips(
         (spec.ports ?? [spec.match]).flatMap((
-          each,
-        ) => (each ? `${each.port} ${each.appProtocol ?? each.protocol}` : [])),
+          port,
+        ) => (port ? `${port.port} ${port.appProtocol ?? port.protocol}` : [])),
       ),
-      Endpoints: chips((spec.endpoints ?? []).map((each) => `${each.address}:${each.port}`)),
-      Identities: chips((spec.identities ?? []).map((each) => each.value)),
+      Endpoints: chips((spec.endpoints ?? []).map((endpoint) => `${endpoint.address}:${endpoint.port}`)),
+      Identities: chips((spec.identities ?? []).map((identity) => identity.value)),
     });
   return card(
     `${type} ${name}`,

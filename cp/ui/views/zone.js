@@ -13,15 +13,15 @@ import { problemList } from "../parts/problems.js";
 
 export function view(mesh) {
   const { name } = route.params;
-  const link = mesh.links.find((each) => each.zone === name);
+  const link = mesh.links.find((candidate) => candidate.zone === name);
   const state = link && badge(...(link.connected ? ["ok", "Connected"] : ["error", "Disconnected"]));
-  const proxies = mesh.proxies.filter((each) => each.zone === name);
+  const proxies = mesh.proxies.filter((proxy) => proxy.zone === name);
   const none = mesh.zone && mesh.zone !== name
     ? "A zone's proxies are visible only in Global and in that zone."
     : "No proxies.";
   return [
     heading([name, " ", state], "zone", linkButton(href("map", { focus: name }), "On the map")),
-    problemList(mesh.diagnosis.items.filter((each) => each.zone === name), mesh.name),
+    problemList(mesh.diagnosis.items.filter((problem) => problem.zone === name), mesh.name),
     link && columns(card("Link to Global", linkFacts(link)), card("Resources not synced", notCopied(link))),
     card("Proxies, ingresses and egresses", proxyTable(proxies, { none })),
     config.mode === "global" && loaded(read(pathOf("zones", name, "_overview"), {}, live.index), reported),
@@ -51,7 +51,7 @@ function notCopied({ zone, problems, held, heldByPeer }) {
   const resource = ({ kind, mesh, name }) => `${kind} ${mesh && `${mesh}/`}${name}`;
   return [
     [...held, ...heldByPeer].map(waiting),
-    table("problems", problems, { Resource: resource, Reason: (each) => each.reason }),
+    table("problems", problems, { Resource: resource, Reason: (problem) => problem.reason }),
   ];
 }
 
