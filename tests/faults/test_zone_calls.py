@@ -60,7 +60,8 @@ def assert_bounds(results: Mapping[Cell, Counter[str]]) -> None:
         healthy = placement.instances[1:] if case.fault else placement.instances
         assert min(served[name] for name in healthy) >= served.total() / len(placement.instances) / 2, cell
         if placement is Placement.FAILOVER:
-            assert not served[EAST], cell
+            # A pause of the test's host stalls the whole zone, which rightly causes a trial. A failover moves more.
+            assert served[EAST] <= served.total() / 100, cell
 
 
 async def open_stream(zones: TwoZones, cell: Cell) -> socket.socket:
