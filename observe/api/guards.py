@@ -40,9 +40,9 @@ from observe.guards import limits
 from observe.guards.canary import CanaryPlan, plan_canary
 from observe.guards.changes import all_guards, guard_of, plan_contents, record, undo_of
 from observe.guards.preparation import expect_guards, guard_document, new_guard
-from observe.guards.splits import delete_splits, has_running_canary
+from observe.guards.splits import delete_splits, has_running_canary, put_split
 from observe.guards.versions import TITLE as CANARY_TITLE
-from observe.guards.versions import Versions
+from observe.guards.versions import Versions, is_awaited
 from raftmesh_api.guards import (
     ABORT_GUARD,
     GET_GUARD,
@@ -101,6 +101,11 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
             and guard_of(made.base, guard_id) is None
         ):
             raise Problem(409, CANARY_TITLE, f"a route of {asked.service} has just been changed; retry")
+        if is_awaited(made.base, asked.mesh, asked.service, asked.to):
+            # The version starts on standby. Otherwise it would get an equal share until the first step.
+            for content in routes.retreat:
+                if is_split(content.key):
+                    put_split(made, content, requester.allowed)
         add(made)
 
     written = await context.resources.write((), origin, requester.allowed, amend)

@@ -11,11 +11,13 @@ from dataclasses import dataclass
 from cp.http_errors import Problem
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import to_document
+from mesh.formats.durations import format_s
 from mesh.proxies.unreachable import is_unreachable
 from mesh.records.guards import Content
 from mesh.records.version_splits import VersionSplit
 from mesh.registry import policies_with
 from mesh.view import View
+from observe.guards import limits
 from observe.guards.changes import content_of
 from observe.guards.routes import Routes
 from observe.guards.splits import split_content
@@ -44,7 +46,7 @@ def plan_canary(
     """Return the writes that give each of these percentages to the new version; no steps if nothing can be shifted.
 
     Raises:
-        Problem: The new version does not exist or is the only one, or routes keep several stable versions apart.
+        Problem: The new version is the only one, or routes keep several stable versions apart.
     """
     versions.expect_new()
     routes = Routes(view, versions, control_plane)
@@ -53,6 +55,12 @@ def plan_canary(
     without_new = {content.key: content for content in routes.at(0)}
     retreat = [without_new.get(key) or content_of(view, key) for key in edited]
     warnings = list(routes.warnings)
+    if versions.key and versions.value not in versions.instances:
+        known = ", ".join(sorted(filter(None, versions.instances))[:10]) or "none"
+        warnings.append(
+            f"no instance of {versions.service} has the tag or label {versions.key}={versions.value} "
+            f"(values: {known}); start one within {format_s(limits.INSTANCE_WAIT_S)}, or abort the canary"
+        )
     if not versions.key:
         warnings += _lost_policies(view, versions)
     elif (standby := _initial_standby(view, versions, routes)) is not None:

@@ -41,6 +41,7 @@ from observe.guards.changes import guard_of, later_change, plan_contents, record
 from observe.guards.measurement import Period, drained_since, exact_window_s, query_of
 from observe.guards.scope import overlaps
 from observe.guards.verdict import ANY_CALLER, Verdict
+from observe.guards.versions import is_awaited
 from observe.traffic.service import Traffic
 from raftmesh_api.guards import State
 from raftmesh_api.history import GUARD_ACTOR
@@ -121,10 +122,21 @@ class Guards:
         if run is None or run.written != guard.written:
             run = self._runs[guard_id] = _Run(guard.written, now - guard.elapsed_s, now, now, guard.watched_s)
         if guard.step == PREPARING:
-            return self._advance(view, guard_id, guard, watched)
+            return self._begin(view, guard_id, guard, watched, now)
         if now < (due := run.checked_at + min(limits.CHECK_S, watched.interval_s)):
             return due
         return self._check(guard_id, guard, watched, run, now)
+
+    def _begin(
+        self, view: View, guard_id: str, guard: Guard, watched: GuardPlan, now: float
+    ) -> Result | Awaitable[Result]:
+        """Write the first step of a canary once its version has a ready instance."""
+        canary = guard.canary
+        if canary is None or not is_awaited(view, guard.meshes[0], canary.service, canary.to):
+            return self._advance(view, guard_id, guard, watched)
+        if now < self._runs[guard_id].began_at + limits.INSTANCE_WAIT_S:
+            return now + limits.CHECK_S
+        return self._give_up(view, guard_id, guard, watched, f"no instance with {canary.to} has become ready")
 
     def _is_overdue(self, guard: Guard) -> bool:
         longest_s = time_limit_s(guard) * (len(guard.canary.steps) + 1 if guard.canary else 1)

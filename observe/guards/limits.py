@@ -26,6 +26,8 @@ BASELINE_S = 300.0
 # If an outage began or ended in that time, the baseline is this long, or has only the last reports.
 SHORT_BASELINE_S = 60.0
 CHECK_S = 5.0
+# How long a canary waits for the first ready instance of its version: enough to boot a host, but a typo must end.
+INSTANCE_WAIT_S = 900.0
 # How often a version split is checked, and how long it must have been without effect before it is deleted.
 SPLIT_CHECK_S = 5.0
 SPLIT_IDLE_S = 60.0

@@ -107,7 +107,7 @@ async def new_guard(
     guard = Guard(
         author=asked.author,
         reason=origin.cause,
-        message="no calls were counted yet",
+        message=f"waiting for a ready instance of {canary.to}" if canary else "no calls were counted yet",
         meshes=tuple(sorted({call.mesh for call in watched.scope})),
         canary=canary,
         step=0 if canary is None else PREPARING,

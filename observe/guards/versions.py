@@ -10,6 +10,8 @@ from mesh.admission.labels import ControlPlane
 from mesh.errors import FieldError
 from mesh.kinds.services.meshservice import MeshService, Selector
 from mesh.proxies.selection import dataplanes_of
+from mesh.proxies.serving import closed_ports_in, takes_traffic
+from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import (
     CANARY,
     DISPLAY_NAME,
@@ -44,6 +46,18 @@ def instances_of(view: View, mesh: str, service: str) -> list[Resource]:
     if stored := view.get("MeshService", mesh, service):
         return dataplanes_of(view, stored)
     return list(filter(None, (view.get(*key) for key in view.lookup("dataplane_by_service", mesh, service))))
+
+
+def is_awaited(view: View, mesh: str, service: str, to: str) -> bool:
+    """Return whether `to` is a version (KEY=VALUE) of a service that has no ready instance yet."""
+    key, _, value = to.rpartition("=")
+    for dataplane in instances_of(view, mesh, service):
+        if version_of(dataplane, service, key) != value or is_unreachable(view, *dataplane.key):
+            continue
+        closed = closed_ports_in(dataplane, view.get("DataplaneInsight", mesh, dataplane.name))
+        if any(takes_traffic(inbound, closed) for inbound in dataplane.spec.networking.inbound):
+            return False
+    return bool(key)
 
 
 def may_be_health_checked(view: View, mesh: str, service: str) -> bool:
@@ -94,7 +108,7 @@ class Versions:
         return {(self.key, value) for value in self.instances if value not in values}
 
     def expect_new(self) -> None:
-        """Raise Problem unless the new version exists beside another one."""
+        """Raise Problem unless there is a stable version beside the new one, which need not run yet."""
         if self.key:
             self._expect_version()
         elif self.value == self.service:
@@ -229,12 +243,9 @@ class Versions:
 
     def _expect_version(self) -> None:
         version = f"{self.key}={self.value}"
-        if self.value not in self.instances:
-            known = ", ".join(sorted(filter(None, self.instances))[:10]) or "none"
-            raise _refusal(
-                "to", f"no instance of {self.service} has the tag or label {version}; values: {known}"
-            )
-        if len(self.instances) == 1:
+        if not self.instances:
+            raise _refusal("service", f"{self.service} has no instances; start the stable version first")
+        if self.instances.keys() == {self.value}:
             raise _refusal("to", f"all instances of {self.service} have {version} already")
 
 

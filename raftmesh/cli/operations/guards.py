@@ -253,6 +253,8 @@ def canary(
 ) -> int:
     """Shift traffic to a new version in steps, and roll back if it performs worse.
 
+    Start it before the new instances, so that they get no traffic until the first step.
+
     The control plane continues even if the command is interrupted. The exit status is 0 after the last step, 3 if the
     canary rolled back, 4 if it stopped because its routes were changed, and 5 if it could not roll back.
     """

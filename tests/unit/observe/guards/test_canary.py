@@ -28,7 +28,7 @@ from observe.guards import limits
 from observe.guards.canary import plan_canary
 from observe.guards.changes import plan_contents
 from observe.guards.splits import Expiry
-from observe.guards.versions import Versions
+from observe.guards.versions import Versions, is_awaited
 from observe.traffic.names import Names
 from tests.support.cp.canaries import (
     BACKEND,
@@ -148,7 +148,6 @@ def test_versions_may_be_labels_of_dataplanes() -> None:
 @pytest.mark.parametrize(
     ("versions", "target", "reason"),
     [
-        (("v1", "v2"), "version=v3", "values: v1, v2"),
         (("v2",), "version=v2", "already"),
         (("v1",), "nobody", 'there is no service "nobody"'),
         (("v1",), "backend", "must differ"),
@@ -335,3 +334,16 @@ def test_a_split_of_global_only_reaches_zones_that_may_know_its_mesh() -> None:
         Receiver(name="kuma"),
     )
     assert [ToZone(zone).convert(record, view) is not None for zone in zones] == [True, False, False]
+
+
+@dialects
+def test_a_version_that_starts_after_its_canary_gets_no_traffic_before_the_first_step(by_tags: bool) -> None:
+    view = world(by_tags, versions=("v1", "v1"))
+    made = planned(view)
+    assert "values: v1" in made.warnings[0]
+    assert is_awaited(view, "default", "backend", "version=v2")
+
+    started = applied(written(view, made.retreat), instance(3, "v2"))
+    assert not is_awaited(started, "default", "backend", "version=v2")
+    assert shares(started)[0] == {"1": 50, "2": 50}
+    assert shares(written(started, made.steps[0]))[0] == {"1": 45, "2": 45, "3": 10}
