@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
@@ -58,6 +59,42 @@ def write_private(path: Path, content: bytes, *, mode: int = 0o600, durable: boo
         # A failed write names no file, and a failed creation the temporary one.
         error.filename = str(path)
         raise
+
+
+@contextlib.contextmanager
+def keeping_owner(directory: Path) -> Iterator[None]:
+    """Give the files that root creates in a directory to its owner, whose service must use them. Raises OSError."""
+    owner = directory.stat() if os.geteuid() == 0 and directory.is_dir() else None
+    if owner is None or owner.st_uid == 0:
+        yield
+        return
+    # Older files of root may be kept from the owner on purpose. An inode number alone could be reused.
+    older = {(status.st_ino, status.st_ctime_ns) for _, status in _entries_of_root(directory)}
+    try:
+        yield
+    finally:
+        for descriptor, status in _entries_of_root(directory):
+            if (status.st_ino, status.st_ctime_ns) not in older:
+                os.fchown(descriptor, owner.st_uid, owner.st_gid)
+
+
+def _entries_of_root(directory: Path) -> Iterator[tuple[int, os.stat_result]]:
+    """Yield an open descriptor and the status of each file and directory of root below a directory.
+
+    Links are skipped, because the directory's owner could point them at any file of the host.
+    """
+    for _, directories, files, parent in os.fwalk(directory.resolve()):
+        for name in (*directories, *files):
+            mode = os.lstat(name, dir_fd=parent).st_mode
+            if not stat.S_ISDIR(mode) and not stat.S_ISREG(mode):
+                continue
+            descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent)
+            try:
+                status = os.fstat(descriptor)
+                if status.st_uid == 0 and (stat.S_ISDIR(status.st_mode) or status.st_nlink == 1):
+                    yield descriptor, status
+            finally:
+                os.close(descriptor)
 
 
 def remove_unfinished(path: Path) -> None:

@@ -39,7 +39,7 @@ from raftmesh.client.errors import Unreachable
 from raftstore.build import TooOld
 from raftstore.errors import Corrupt, StoreError
 from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
-from raftstore.private_files import private_file
+from raftstore.private_files import keeping_owner, private_file
 from raftstore.replica.offline_recovery import read_state
 from raftstore.service.backup import read_backup
 from raftstore.service.backup import restore as restore_store
@@ -210,7 +210,7 @@ def restore(
                 "--tls-dir: required with several voters, which use mutual TLS; create a new CA with `raftmesh cert ca`"
             )
         cluster = cluster_id(flags.tls_dir / CA_CERT) if flags.tls_dir else node_id
-        with Progress() as progress:
+        with Progress() as progress, keeping_owner(data_dir):
             progress.show(f"verifying {file}")
             state = read_backup(file).state
             records = _decrypted(state, flags.config)
@@ -227,7 +227,7 @@ def restore(
                 without=omitted,
                 replacements=[*lists, *merged_uses(records, newer_records, state.index)],
             )
-        kept = restore_certificate(records, data_dir) if len(voters) == 1 else None
+            kept = restore_certificate(records, data_dir) if len(voters) == 1 else None
     except (StoreError, OSError, SettingsError) as error:
         raise CommandError(str(error)) from error
     lines = [f"restored {header.records} records at index {header.index} into {data_dir} for {node_id}"]

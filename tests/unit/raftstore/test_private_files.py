@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftstore.net.certificates import create_ca
-from raftstore.private_files import private_file, remove_unfinished, write_private
+from raftstore.private_files import keeping_owner, private_file, remove_unfinished, write_private
 from tests.support.paths import ROOT
 
 
@@ -63,3 +63,18 @@ def test_no_other_code_truncates_a_file_that_it_calls_private() -> None:
         for path in (ROOT / package).rglob("*.py")
     ]
     assert [str(path) for path in files if pattern.search(path.read_text())] == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_owner_of_a_directory_gets_only_the_new_files_of_root(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    data.mkdir()
+    os.chown(data, 1234, 1234)
+    for path in (data / "older", tmp_path / "soft", tmp_path / "hard"):
+        path.touch()
+    with keeping_owner(data):
+        (data / "tls").mkdir()
+        write_private(data / "tls/key", b"key")
+        (data / "soft").symlink_to(tmp_path / "soft")
+        (data / "hard").hardlink_to(tmp_path / "hard")
+    assert {path.name for path in data.rglob("*") if path.stat().st_uid == 1234} == {"tls", "key"}

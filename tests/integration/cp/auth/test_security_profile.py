@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 from pathlib import Path
 
@@ -53,6 +54,22 @@ async def test_the_first_token_of_a_new_cluster_lasts_a_day(api: Api, is_new: bo
     claims = unverified_claims(secret.spec.value().decode())
     assert claims["exp"] - claims["iat"] == (86_400 if is_new else TEN_YEARS_S)
     assert [token["id"] for token in (await api.get("/tokens")).json["items"]] == [claims["jti"]]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+async def test_a_restore_by_root_belongs_to_the_owner_of_the_directory(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
+    state = api.store.state
+    backup(
+        tmp_path / "backup", header_of(state, term=1, voters=("a",), cluster_id="a", index=state.index), state
+    )
+    data = tmp_path / "data"
+    data.mkdir(0o700)
+    os.chown(data, 1234, 1234)
+    ran = await cli("restore", str(tmp_path / "backup"), "--data-dir", str(data))
+    assert ran.status == 0, ran.err
+    assert {path.stat().st_uid for path in data.rglob("*")} == {1234}
 
 
 @pytest.mark.parametrize("is_overridden", [False, True])
