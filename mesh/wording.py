@@ -10,3 +10,8 @@ def some_of(names: Sequence[str], limit: int = NAMED_MAX) -> str:
     listed = ", ".join(names[:limit])
     omitted = len(names) - limit
     return f"{listed} and {omitted} more" if omitted > 0 else listed
+
+
+def terminated(clause: str) -> str:
+    """Return a clause with a full stop, unless it ends with a punctuation mark, as "did you mean web?" does."""
+    return clause if clause.endswith((".", "?")) else f"{clause}."

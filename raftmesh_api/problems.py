@@ -19,6 +19,8 @@ class FailingCall(Model, frozen=True):
         rate: The rate of all calls.
         error_rate: The rate of the calls that this problem makes fail.
         retried_rate: The rate of failed attempts that were retried.
+        failed_calls: If the calls are too few for a rate, how many of them have failed; otherwise 0.
+        last_call: In that case, the time of the last one, in RFC 3339.
     """
 
     caller: str
@@ -28,6 +30,8 @@ class FailingCall(Model, frozen=True):
     rate: float
     error_rate: float
     retried_rate: float = 0.0
+    failed_calls: int = 0
+    last_call: str = ""
 
 
 class Change(Model, frozen=True):

@@ -21,6 +21,7 @@ from mesh.records import SERVICE_DETAILS
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
+from mesh.wording import terminated
 from raftmesh_api.problems import PolicyStatus
 
 EFFECTIVE = "Effective"
@@ -89,7 +90,7 @@ class Effects:
 
 
 def _condition(status: PolicyStatus) -> Condition:
-    message = " ".join(f"It {finding.message}; {finding.remedy}." for finding in status.findings)
+    message = " ".join(f"It {finding.message}; {terminated(finding.remedy)}" for finding in status.findings)
     return Condition(
         EFFECTIVE, None if status.state == "Unknown" else bool(status.affected), status.state, message
     )

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
-from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.proxies.coverage import has_mesh_ca, has_mtls
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -63,13 +63,20 @@ def is_open_to_all(reader: Reader, service: Resource, *, is_plain: bool) -> bool
     return label == "true" or (label != "false" and is_plain and not has_key)
 
 
+def may_connect(reader: Reader, service: Resource, callers: Iterable[str]) -> bool:
+    """Return whether a proxy with these service names connects to an external service directly."""
+    is_named = any(service.labels.get(DIRECT_FROM + caller) == "true" for caller in callers)
+    return is_named or is_open_to_all(reader, service, is_plain=not has_mtls(reader, service.mesh))
+
+
+def has_egress(reader: Reader, mesh: str) -> bool:
+    """Return whether an egress exists that the proxies of a mesh can use."""
+    if reader.lookup("by_label", "Dataplane", mesh, "kuma.io/listener-zoneegress", "enabled"):
+        return has_mtls(reader, mesh)
+    return has_mesh_ca(reader, mesh) and bool(ZONE_EGRESS.list(reader, ""))
+
+
 def is_unreachable(reader: Reader, service: Resource) -> bool:
     """Return whether no proxy may connect to a service, and there is no egress that could."""
-    mesh = service.mesh
-    has_ca = has_mesh_ca(reader, mesh)
-    is_plain = not has_ca and not has_issuing_identity(reader, mesh)
-    is_named = any(key.startswith(DIRECT_FROM) and value == "true" for key, value in service.labels.items())
-    if is_named or is_open_to_all(reader, service, is_plain=is_plain):
-        return False
-    listeners = reader.lookup("by_label", "Dataplane", mesh, "kuma.io/listener-zoneegress", "enabled")
-    return is_plain or not (listeners or (has_ca and ZONE_EGRESS.list(reader, "")))
+    named = (key.removeprefix(DIRECT_FROM) for key in service.labels if key.startswith(DIRECT_FROM))
+    return not may_connect(reader, service, named) and not has_egress(reader, service.mesh)

@@ -16,8 +16,8 @@ from mesh.admission.zone_naming import current_name
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.pods import is_of_headless, is_pod, name_in_zone
-from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
-from mesh.proxies.external_access import is_open_to_all, services_open_to
+from mesh.proxies.coverage import has_mesh_ca
+from mesh.proxies.external_access import may_connect
 from mesh.proxies.identity import announced_ids, caller_name, services_of
 from mesh.records.loading import Place
 from mesh.resource import DISPLAY_NAME, Resource
@@ -347,13 +347,8 @@ class NamesCache:
         ):
             external = required(view.get(*key))
             hosts = [endpoint.address for endpoint in external.spec.endpoints or ()]
-            is_plain = not has_mesh_ca(view, target.mesh) and not has_issuing_identity(view, target.mesh)
-            connects = (
-                is_open_to_all(view, external, is_plain=is_plain)
-                or proxy.kind != "Dataplane"
-                or source_of(proxy) is None
-                or key.name in services_open_to(Names(view, self._zone), proxy.mesh, services_of(proxy))
-            )
+            is_egress = proxy.kind != "Dataplane" or source_of(proxy) is None
+            connects = is_egress or may_connect(view, external, services_of(proxy))
             if connects and hosts and not any(map(_is_address, hosts)):
                 return str(hosts[0])
         return ""

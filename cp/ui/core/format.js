@@ -24,7 +24,7 @@ export function milliseconds(value, isBound = false) {
 
 /** A clause of the API as a sentence. Only a plain word is capitalized, and no name such as "web-1" or "web:". */
 export const sentence = (clause) =>
-  `${clause.replace(/^[a-z](?=[a-z]*,?( |$))/, (first) => first.toUpperCase()).replace(/\.$/, "")}.`;
+  clause.replace(/^[a-z](?=[a-z]*,?( |$))/, (first) => first.toUpperCase()).replace(/(?<![.?])$/, ".");
 
 /** "1 proxy", "2,000 proxies". */
 export function count(number, one, many = `${one}s`) {

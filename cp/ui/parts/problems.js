@@ -1,7 +1,7 @@
 /** A list of problems (mesh/analysis/diagnostic.py). Many of one kind are folded, so that they hide no others. */
 import { local, may } from "../core/data.js";
 import { h } from "../core/dom.js";
-import { percent, perSecond, sentence } from "../core/format.js";
+import { count, percent, perSecond, sentence } from "../core/format.js";
 import { href } from "../core/route.js";
 import { ago, button, callLink, icon, linkButton, muted, resourceLink, toneOf } from "./basics.js";
 import { silenceControl } from "./silences.js";
@@ -52,13 +52,14 @@ function group(code, problems, mesh) {
 }
 
 function statement(problem, mesh) {
-  const { type, message, since } = problem;
+  const { type, name, message, since, change } = problem;
+  const isDeleted = change?.action === "deleted" && change.type === type && change.name === name;
   const where = problem.mesh && problem.mesh !== mesh && muted(` · mesh ${problem.mesh}`);
   return h(
     "p",
     NOUNS[type] ?? type,
     " ",
-    resourceLink(problem),
+    isDeleted ? name : resourceLink(problem),
     " ",
     message,
     where,
@@ -67,13 +68,14 @@ function statement(problem, mesh) {
 }
 
 function failingCalls(calls) {
-  const item = ({ caller, callerMesh, service, mesh, rate, errorRate, retriedRate }) =>
+  const item = ({ caller, callerMesh, service, mesh, rate, errorRate, retriedRate, failedCalls, lastCall }) =>
     h(
       "span",
       caller
         ? callLink({ from: { mesh: callerMesh, name: caller }, to: { mesh, name: service } })
         : `other clients → ${service}`,
-      errorRate > 0 && muted(` ${percent(errorRate, rate)} of ${perSecond(rate)} fail`),
+      failedCalls > 0 && muted(` ${count(failedCalls, "call")} failed, `, ago(lastCall)),
+      !failedCalls && errorRate > 0 && muted(` ${percent(errorRate, rate)} of ${perSecond(rate)} fail`),
       !errorRate && retriedRate > 0 && muted(` ${perSecond(retriedRate)} retried`),
     );
   const more = calls.length - CALLS_SHOWN;

@@ -52,9 +52,14 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
         verdicts = {passes_on[sender] for sender in callers if sender in passes_on}
         is_excused = problem.code in _OF_INBOUNDS and verdicts == {True}
         affected = 0.0 if is_excused else _affected_rate(effect)
-        upstream = [entry for caller in callers for entry in by_caller.get(caller, ())]
+        upstream = [
+            (cause, call)
+            for caller in callers
+            for cause, call in by_caller.get(caller, ())
+            if not _had_ceased(evidence, cause, call, effect)
+        ]
         candidates = [
-            (cause.calls[call].failed, cause)
+            ((_is_current(evidence, cause, call), cause.calls[call].failed), cause)
             for cause, call in upstream
             if cause is not effect
             and _explains(cause, cause.calls[call], problem.code, affected)
@@ -121,6 +126,18 @@ def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> b
     if code == "slow-application" and cause.problem.code in _DELAYS:
         return True
     return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
+
+
+def _is_current(evidence: Evidence, cause: ProbableCause, call: Call) -> bool:
+    """Return whether an upstream call was still made during the window."""
+    past = cause.past_calls.get(call)
+    return past is None or past.last_call > evidence.traffic.now - evidence.window_s
+
+
+def _had_ceased(evidence: Evidence, cause: ProbableCause, call: Call, effect: ProbableCause) -> bool:
+    """Return whether an upstream call was last made before the service began to fail, and so is not the reason."""
+    past = cause.past_calls.get(call)
+    return past is not None and past.last_call + evidence.lag_s + effect.delay_s < effect.since
 
 
 def _was_tolerated(evidence: Evidence, cause: ProbableCause, call: Call, effect: ProbableCause) -> bool:

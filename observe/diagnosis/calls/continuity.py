@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from mesh.kinds.proxies.pods import name_in_zone
 from observe.diagnosis.calls.changes import Noted
 from observe.diagnosis.calls.comparisons.flows import flow_of
-from observe.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, call_of, of_service
+from observe.diagnosis.calls.evidence import Evidence, Onset, PastCalls, ProbableCause, call_of, of_service
 from observe.traffic.edges import Edge, Source, Values
 from observe.traffic.failures import TIMEOUTS, Failure, Reason
 from observe.traffic.history.episodes import RETRIED, SLOW, Episode, Signal
@@ -17,6 +17,9 @@ from observe.traffic.limits import MISSED_CALLS, RELAPSE_S
 _REPORTED_LATE = (*TIMEOUTS, Reason.CANCELLED, Reason.CONNECTION_FAILED, SLOW.reason, RETRIED.reason)
 # Calls have ceased, and failures have subsided, after a pause of this many times their own duration.
 _OVERDUE, _SUBSIDED = 1.5, 3.0
+# Fewer failed calls than this are reported as a number, and are no outage once nobody has repeated them for this long.
+FEW_CALLS = 5
+_UNREPEATED_S = 90.0
 
 
 def episodes_of(values: Values, symptom: Failure | Signal) -> list[Episode]:
@@ -85,7 +88,7 @@ def note_past_calls(cause: ProbableCause, edge: Edge, values: Values) -> None:
     """If the edge's rates come from its last calls instead of the current window, record their time in the cause."""
     if values.duration_s:
         cause.last_call = values.last_seen
-        cause.periods_s = {call_of(edge): values.duration_s}
+        cause.past_calls = {call_of(edge): PastCalls(values.duration_s, values.last_seen)}
 
 
 def _recovering_since(evidence: Evidence, episodes: Sequence[Episode]) -> float:
@@ -111,7 +114,7 @@ def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:
     idle_s = evidence.traffic.now - cause.last_call
     if not cause.last_call or idle_s < evidence.window_s:
         return False
-    ((call, period_s),) = cause.periods_s.items()
+    ((call, (period_s, _)),) = cause.past_calls.items()
     # Such a cause explains a failure with the present state, which is no longer that of the call.
     if cause.is_inferred and _has_changed(evidence, call.mesh, call.service, cause.last_call):
         return True
@@ -135,6 +138,16 @@ def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:
 
 def _has_changed(evidence: Evidence, mesh: str, service: str, since: float) -> bool:
     return any(evidence.suspected(of_service(mesh, service), since - evidence.lag_s))
+
+
+def is_isolated(evidence: Evidence, cause: ProbableCause) -> bool:
+    """Return whether a cause rests on a few past calls that were not repeated, unlike those of a periodic job."""
+    if not cause.last_call or not cause.past_calls:
+        return False
+    calls = max(rates.total for rates in cause.calls.values()) * evidence.window_s
+    period_s = max(past.period_s for past in cause.past_calls.values())
+    idle_s = evidence.traffic.now - cause.last_call
+    return round(calls) < FEW_CALLS and idle_s > max(_UNREPEATED_S, _OVERDUE * period_s)
 
 
 def has_subsided(evidence: Evidence, cause: ProbableCause) -> bool:

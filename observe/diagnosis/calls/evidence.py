@@ -102,6 +102,18 @@ class Onset(NamedTuple):
     quiet_s: float = 0.0
 
 
+class PastCalls(NamedTuple):
+    """The last calls between two services, if they stand in for a window that has too few.
+
+    Attributes:
+        period_s: The time that they cover.
+        last_call: The Unix time of the last one.
+    """
+
+    period_s: float
+    last_call: float
+
+
 @dataclass
 class ProbableCause:
     """A candidate root cause, with the calls that it makes fail.
@@ -119,7 +131,7 @@ class ProbableCause:
         worsened: When its calls last got worse: at its beginning, or when it returned or escalated.
         has_worked: Whether its calls are known to have been normal once.
         last_call: If it rests on calls from before the window, the Unix time of the last one; else 0.
-        periods_s: For such calls, the time that they cover. Their rates are counts divided by the window.
+        past_calls: When such calls were made. Their rates are counts divided by the window.
         lapses_when_idle: Whether it ends when its calls cease, because no success would show its repair.
         recovering_since: If its calls have only succeeded for a while, the Unix time of its last failures; else 0.
         delay_s: How long a change can take to have this effect, in addition to the delay of traffic reports.
@@ -144,7 +156,7 @@ class ProbableCause:
     worsened: Onset | None = None
     has_worked: bool = False
     last_call: float = 0.0
-    periods_s: Mapping[Call, float] = field(default_factory=dict)
+    past_calls: Mapping[Call, PastCalls] = field(default_factory=dict)
     lapses_when_idle: bool = False
     recovering_since: float = 0.0
     is_outlier: bool = False
@@ -174,8 +186,8 @@ class ProbableCause:
                 total = max(known.total, rates.total)
                 rates = Rates(total, known.failed + rates.failed, known.retried + rates.retried)
             self.calls[call] = rates
-        if effect.periods_s:
-            self.periods_s = {**self.periods_s, **effect.periods_s}
+        if effect.past_calls:
+            self.past_calls = {**self.past_calls, **effect.past_calls}
 
     def absorb(self, effect: ProbableCause) -> None:
         """Attribute the failing calls of a direct consequence to this cause, and keep the earlier start time."""

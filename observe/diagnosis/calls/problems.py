@@ -19,8 +19,9 @@ from observe.diagnosis.calls.blame import began_with
 from observe.diagnosis.calls.chains import fold_chains
 from observe.diagnosis.calls.comparisons.load import explain_by_load
 from observe.diagnosis.calls.comparisons.siblings import with_detail, with_version
-from observe.diagnosis.calls.continuity import has_subsided, possible_repair
+from observe.diagnosis.calls.continuity import FEW_CALLS, has_subsided, is_isolated, possible_repair
 from observe.diagnosis.calls.evidence import (
+    Call,
     Evidence,
     ProbableCause,
     any_of,
@@ -118,6 +119,7 @@ def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
             instances=tuple(sorted({name for member in group for name in member.instances}))[:INSTANCES_MAX],
             calls=_worst([call for member in group for call in member.calls]),
         )
+        breaks = "was deleted, which breaks" if first.change.action == "deleted" else "breaks"
         yield (
             merged
             if len(services) == 1
@@ -125,7 +127,7 @@ def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
                 merged,
                 type=first.change.type,
                 name=first.change.name,
-                message=f"breaks {format_names(services)}; for example, {first.name} {first.message}",
+                message=f"{breaks} {format_names(services)}; for example, {first.name} {first.message}",
                 service="",
             )
         )
@@ -162,14 +164,9 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
     elif has_subsided(evidence, cause):
         severity = "unknown"
         problem = with_detail(problem, "the latest calls have succeeded, but are too few to show a recovery")
-    calls = []
-    for call, rates in cause.calls.items():
-        factor = evidence.window_s / max(cause.periods_s.get(call, 0.0), evidence.window_s)
-        calls.append(
-            FailingCall(
-                *call, *(round(rate * factor, 4) for rate in (rates.total, rates.failed, rates.retried))
-            )
-        )
+    elif cause.is_counted and is_isolated(evidence, cause):
+        severity = mildest(severity, "warning")
+    calls = [_failing_call(evidence, cause, call) for call in cause.calls]
     return replace(
         problem,
         severity=severity,
@@ -177,6 +174,22 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
         since=timestamp(cause.since or (noted.time_s if noted else 0.0)) or problem.since,
         calls=_worst(calls),
         change=noted.change if noted else None,
+    )
+
+
+def _failing_call(evidence: Evidence, cause: ProbableCause, call: Call) -> FailingCall:
+    """Return the rates of an affected call, and also the number of failures if a rate would mislead."""
+    rates = cause.calls[call]
+    past = cause.past_calls.get(call)
+    window_s = evidence.window_s
+    factor = window_s / max(past.period_s, window_s) if past else 1.0
+    failing = FailingCall(
+        *call, *(round(rate * factor, 4) for rate in (rates.total, rates.failed, rates.retried))
+    )
+    if past is None or round(rates.total * window_s) >= FEW_CALLS:
+        return failing
+    return replace(
+        failing, failed_calls=round(rates.failed * window_s), last_call=timestamp(past.last_call) or ""
     )
 
 

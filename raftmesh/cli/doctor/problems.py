@@ -9,7 +9,9 @@ from urllib.parse import quote
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.errors import closest
 from mesh.formats.durations import format_latency
+from mesh.wording import terminated
 from raftmesh.cli.doctor.results import CheckResult, Status
+from raftmesh.cli.output import pluralize
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
 from raftmesh_api.problems import Change, Diagnosis, FailingCall
@@ -53,25 +55,28 @@ def _status(problem: Diagnostic) -> Status:
 
 def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
     summary = headline(problem)
-    yield summary if summary.endswith("?") else f"{summary}."
+    yield terminated(summary)
     if unnamed := [name for name in problem.instances if name not in summary]:
         more = f" and {len(unnamed) - INSTANCES_SHOWN_MAX} more" if len(unnamed) > INSTANCES_SHOWN_MAX else ""
         yield f"Instances: {', '.join(unnamed[:INSTANCES_SHOWN_MAX])}{more}."
     if calls := problem.calls:
         more = f"; and {len(calls) - CALLS_SHOWN_MAX} more" if len(calls) > CALLS_SHOWN_MAX else ""
-        yield f"Calls: {'; '.join(map(_call, calls[:CALLS_SHOWN_MAX]))}{more}."
+        yield f"Calls: {'; '.join(_call(call, now) for call in calls[:CALLS_SHOWN_MAX])}{more}."
     if problem.since:
         change = f", after {_change(problem.change)}" if problem.change else ""
         yield f"Began {age(problem.since, datetime.fromisoformat(now))} ago{change}."
-    yield f"Remedy: {problem.remedy}."
+    yield f"Remedy: {terminated(problem.remedy)}"
     if silence := problem.silence:
         yield f"Silence {silence.id} by {silence.created_by}, until {silence.ends_at}: {silence.comment}"
     elif problem.id and problem.severity != "info":
         yield f"Problem ID: {problem.id}"
 
 
-def _call(call: FailingCall) -> str:
+def _call(call: FailingCall, now: str) -> str:
     ends = f"{call.caller or 'other clients'} to {call.service or 'no service'}"
+    if call.failed_calls:
+        ago = age(call.last_call, datetime.fromisoformat(now))
+        return f"{ends}, {pluralize(call.failed_calls, 'call')} failed, {ago} ago"
     if call.error_rate:
         return f"{ends}, {call.error_rate / max(call.rate, call.error_rate):.0%} of {call.rate:.2g}/s fail"
     return ends + (f", {call.retried_rate:.2g} attempts/s fail and are retried" if call.retried_rate else "")

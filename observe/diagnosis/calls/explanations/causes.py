@@ -18,7 +18,8 @@ from mesh.analysis.diagnostic import diagnostic
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
-from mesh.proxies.external_access import DIRECT, DIRECT_FROM
+from mesh.proxies.external_access import DIRECT, DIRECT_FROM, has_egress, is_unreachable, may_connect
+from mesh.proxies.identity import services_of
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from observe.diagnosis.calls.comparisons.delivery import undelivered, while_connecting
@@ -90,7 +91,12 @@ def _unexplained(symptom: Symptom) -> ProbableCause:
 def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
     service = symptom.service
     if symptom.is_external:
-        return _egress_down(symptom) or _all_ejected(symptom) or _unresolved_name(symptom)
+        return (
+            _egress_down(symptom)
+            or _without_egress(symptom)
+            or _all_ejected(symptom)
+            or _unresolved_name(symptom)
+        )
     if cause := missing_ingress(symptom):
         return cause
     if service is None or (service.status == "empty" and not symptom.is_remote):
@@ -240,6 +246,24 @@ def _egress_down(symptom: Symptom) -> ProbableCause | None:
     return ProbableCause(
         problem, of_resources(*(evidence.resource(egress).key for egress in egresses)), is_configured=True
     )
+
+
+def _without_egress(symptom: Symptom) -> ProbableCause | None:
+    """Return a cause if the caller may not connect to an external service directly and has no egress, or None."""
+    view = symptom.evidence.view
+    service = symptom.service
+    external = view.get("MeshExternalService", service.mesh, service.resource) if service else None
+    if external is None or has_egress(view, external.mesh):
+        return None
+    if is_unreachable(view, external):
+        return _unexplained(symptom)  # the analyzer's problem, which concerns all callers, absorbs this one
+    caller = symptom.source.name
+    names = {caller, *(name for proxy in symptom.callers for name in services_of(proxy))}
+    if may_connect(view, external, names):
+        return None
+    detail = f'it does not have the label {DIRECT_FROM}{caller}: "true"'
+    problem = symptom.problem("no-egress", "has no egress, and not all callers may connect directly", detail)
+    return ProbableCause(problem, of_resources(external.key), is_configured=True)
 
 
 def _endpoints(symptom: Symptom) -> list[tuple[str, int]]:

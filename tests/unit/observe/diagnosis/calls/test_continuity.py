@@ -421,3 +421,13 @@ def test_a_delay_between_the_proxies_outlasts_a_lucky_window(cluster: Cluster) -
     assert cluster.brief() == listed
     cluster.run(60, answered(20))
     assert not cluster.brief()
+
+
+def test_one_failed_call_is_counted_and_soon_no_error(cluster: Cluster) -> None:
+    cluster.run(15, denied(1))
+    called_at = cluster.now
+    cluster.run(13 * 60)
+    (problem,) = cluster.problems()
+    (call,) = problem.calls
+    assert (problem.severity, call.failed_calls) == ("warning", 1)
+    assert datetime.fromisoformat(call.last_call).timestamp() == called_at

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.builders import TRANSPARENT, dataplane
-from chaos.traffic_reports import received, report_of, sent
+from chaos.traffic_reports import DENIED, received, report_of, sent
 from mesh.analysis.topology import topology_of
 from observe.diagnosis.calls.evidence import Evidence
 from observe.diagnosis.calls.problems import diagnose
@@ -89,3 +89,14 @@ def test_a_short_burst_of_errors_does_not_hide_the_outage_that_follows() -> None
     run(zone, 120, 200, 500)
     run(zone, 45, 500, 500)
     assert errors(zone) == {"application-errors next", "application-errors api"}
+
+
+def test_an_old_denial_does_not_explain_later_failures_of_its_caller() -> None:
+    zone = zone_with(TRANSPARENT)
+    zone.count(
+        api=report_of(sent(NEXT, 1, status=403)),
+        next=report_of(received(80, 1, status=403, details=DENIED, peer="spiffe://default/api")),
+    )
+    run(zone, 60, 0)
+    zone.count(web=report_of(sent(API, 1, status=500)), api=report_of(received(80, 1, status=500)))
+    assert "application-errors api" in errors(zone)

@@ -1027,3 +1027,20 @@ def test_a_failing_resolver_does_not_explain_an_unknown_name_of_the_mesh() -> No
 def test_a_proxyless_client_need_not_have_dialled_anything() -> None:
     client = proxy("d-1") | {"labels": {PROXYLESS: "true"}}
     assert problems({}, client, insight("d-1", state="starting")) == []
+
+
+@pytest.mark.parametrize(("labelled", "code"), [("a", "name-not-resolved"), ("b", "no-egress")])
+def test_dns_is_only_blamed_if_the_caller_may_connect_to_the_external_service(
+    labelled: str, code: str
+) -> None:
+    spec = {
+        "match": {"type": "HostnameGenerator", "port": 80},
+        "endpoints": [{"address": "x.test", "port": 80}],
+    }
+    labels = {"raftmesh.io/direct": "false", f"direct.raftmesh.io/{labelled}": "true"}
+    external = {"type": "MeshExternalService", "mesh": "default", "name": "x", "labels": labels, "spec": spec}
+    (failing,) = call("ax", Failure(Reason.NO_ENDPOINTS)).values()
+    (problem,) = problems(
+        {(Source("default", "a"), Target("MeshExternalService", "default", "x")): failing}, external
+    )
+    assert problem.code == code
