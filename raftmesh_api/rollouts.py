@@ -189,10 +189,11 @@ class MtlsBackend(Model, frozen=True):
 
 
 class IdentityReadiness(Model, frozen=True):
-    """A MeshIdentity, with "ready" or the reason why it is not."""
+    """A MeshIdentity, with "ready" or the reason why it is not. On Global, `zone` is the zone that wrote it."""
 
     name: str
     status: str
+    zone: str = ""
 
 
 class TrustedDomain(Model, frozen=True):
@@ -217,6 +218,7 @@ class IdentityStatus(Model, frozen=True):
         proxies_by_issuer: The number of connected proxies with a certificate from each issuer.
         rollout: The unfinished rollout.
         awaited_by_switch: The proxies that switching mTLS on or off waits for, each with the reason.
+        issuer: The enabled CA backend, or else "MeshIdentity"; "" if the mesh has no mTLS.
     """
 
     mesh: str
@@ -228,6 +230,7 @@ class IdentityStatus(Model, frozen=True):
     without_identity: tuple[ProxyWithoutIdentity, ...]
     rollout: RolloutStatus | None
     awaited_by_switch: dict[str, str]
+    issuer: str = "unknown"
 
 
 class MissingTrusts(Model, frozen=True):

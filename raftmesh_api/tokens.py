@@ -57,7 +57,7 @@ class TokenRecord(Model, frozen=True, omit_defaults=True):
     """The record of an issued token, without the token itself. Times are in RFC 3339.
 
     Attributes:
-        status: "active", "expired", "revoked" or "key-removed".
+        status: "active", "expired", "revoked" or "key-removed"; "used" for a join token without uses left.
         issuers: The user who issued it, then the user who issued that user's token, and so on.
     """
 

@@ -105,12 +105,19 @@ class ServiceSummary(Struct, rename="camel"):
 
 
 class MeshSummary(Model, frozen=True):
-    """A mesh. `mtls` is its enabled CA backend, and `resources` counts its resources by kind."""
+    """A mesh.
+
+    Attributes:
+        mtls: Its enabled CA backend.
+        resources: The number of its resources by kind.
+        issuer: That backend, or else "MeshIdentity"; "" if the mesh has no mTLS.
+    """
 
     name: str
     mtls: str
     mesh_services: str
     resources: dict[str, int]
+    issuer: str = "unknown"
 
 
 class MeshTopology(Model, frozen=True):

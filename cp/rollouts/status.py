@@ -23,7 +23,7 @@ from cp.rollouts.waiting import (
 from kds.rules.held_changes import RETURN
 from mesh.documents.codec import rfc3339
 from mesh.kinds.security.rollout import Rollout, rollout_of
-from mesh.proxies.coverage import allows_plain_text, gap_of
+from mesh.proxies.coverage import allows_plain_text, gap_of, mtls_issuer
 from mesh.proxies.identity import is_ready
 from mesh.records.rollouts import RolloutOutline, RolloutRun
 from mesh.redaction import redact_resource
@@ -188,7 +188,8 @@ def describe_identities(state: MeshState, now_s: float, sees_mesh: SeesMesh) -> 
     identities = []
     for identity in state.all("MeshIdentity"):
         readiness = "ready" if is_ready(identity) else failure_message(identity) or unknown
-        identities.append(IdentityReadiness(identity.display_name, readiness))
+        zone = identity.zone if state.on_global else ""
+        identities.append(IdentityReadiness(identity.display_name, readiness, zone))
     issuers: Counter[str] = Counter()
     for insight in state.all("DataplaneInsight"):
         if insight.spec.is_online and insight.spec.mtls:
@@ -202,6 +203,7 @@ def describe_identities(state: MeshState, now_s: float, sees_mesh: SeesMesh) -> 
     return IdentityStatus(
         mesh=state.mesh,
         mtls=MtlsBackend(backend.type, backend.name, backend.mode) if backend else None,
+        issuer=mtls_issuer(state.view, state.mesh),
         permissive=allows_plain_text(state.view, state.mesh),
         identities=tuple(identities),
         trusts=tuple(

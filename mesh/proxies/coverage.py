@@ -118,6 +118,14 @@ def has_mtls(reader: Reader, mesh: str) -> bool:
     return has_mesh_ca(reader, mesh) or has_issuing_identity(reader, mesh)
 
 
+def mtls_issuer(reader: Reader, mesh: str) -> str:
+    """Return the source of a mesh's certificates for display: its CA backend, or "MeshIdentity"; "" without mTLS."""
+    resource = MESH.get(reader, "", mesh)
+    if resource is not None and resource.spec.enabled_ca is not None:
+        return resource.spec.enabled_ca.name
+    return MESH_IDENTITY.name if has_issuing_identity(reader, mesh) else ""
+
+
 def plain_text_selectors(reader: Reader, mesh: str) -> set[tuple[str, str]]:
     """Return the labels, tags and display names by which MeshTLS policies and binding policies select proxies."""
     selectors: set[tuple[str, str]] = set()

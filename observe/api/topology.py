@@ -20,6 +20,7 @@ from cp.runtime.view.history import History
 from cp.zones.links import known_links, public_state
 from mesh.documents.codec import rfc3339
 from mesh.kinds.mesh import Mesh
+from mesh.proxies.coverage import mtls_issuer
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -84,6 +85,7 @@ def _mesh(view: View, mesh: Resource[Mesh]) -> MeshSummary:
     return MeshSummary(
         name=mesh.name,
         mtls=mesh.spec.mtls.enabled_backend if mesh.spec.mtls else "",
+        issuer=mtls_issuer(view, mesh.name),
         mesh_services=mesh.spec.mesh_services_mode,
         resources={kind: count for kind, count in counts.items() if count},
     )

@@ -19,10 +19,11 @@ from cp.api.routing import JsonReply, route
 from cp.api.schemas import DURATION, FLAG, TEXT, TIME, one_of, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_found
+from cp.write.checks import control_plane_of
 from cp.write.impact import Derivation
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
-from mesh.resource import ResourceKey
+from mesh.resource import ORIGIN, ResourceKey
 from mesh.view import View
 from observe.diagnosis.worker import own_zone
 from observe.traffic.coverage import coverage_document, gaps
@@ -186,7 +187,12 @@ async def get_plaintext(request: web.Request, context: Context) -> Plaintext:
 
 def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:
     paths = Derivation(view, context.config).paths([mesh])
-    return SUGGESTIONS[what](summary, Reachability(view, paths, context.zone), mesh)
+    suggestion = SUGGESTIONS[what](summary, Reachability(view, paths, context.zone), mesh)
+    if control_plane_of(context.config, view).federated:
+        # A zone that has joined Global rejects documents without this label.
+        for document in suggestion.items:
+            document.setdefault("labels", {})[ORIGIN] = "zone"
+    return suggestion
 
 
 async def _summary(request: web.Request, context: Context, wanted: Query) -> Summary:

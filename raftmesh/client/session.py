@@ -21,6 +21,7 @@ import ssl
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import cache
 from typing import Any, NamedTuple, TypeVar, overload
 from urllib.parse import parse_qs, urlencode, urlsplit
@@ -366,6 +367,18 @@ class Session:
             self._with_failover(Request("GET", "/", {}), Response.read, None)
         finally:
             self._timeout_s = usual_s
+
+    def pin_replica(self) -> None:
+        """Send all further requests only to the replica that has responded last. Raises Unreachable."""
+        address = self.preferred_address
+        try:
+            # The CA of a learned replica is known only to the discovery.
+            self._tls = self._verified_tls(address)
+        except NotSent as error:
+            raise Unreachable(f"{address}: {error}") from None
+        self._control_plane = replace(self._control_plane, addresses=(address,))
+        self._addresses = [address]
+        self._discovery = None
 
     def prefer_next_replica(self) -> None:
         """Send the next request to another replica first."""

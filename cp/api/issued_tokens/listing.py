@@ -16,7 +16,7 @@ from cp.auth.issued.records import is_key_removed, keys_of, unrevoked
 from cp.auth.rights import Right, Scope
 from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
-from mesh.records import ISSUED_TOKEN
+from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
 from raftmesh_api.tokens import LIST_TOKENS, TokenPage, TokenRecord
@@ -58,7 +58,10 @@ def _position(token: IssuedToken) -> Position:
 def _unrevoked_status(reader: Reader, token: IssuedToken, now_s: float) -> str:
     if now_s >= token.expires_s:
         return "expired"
-    return "key-removed" if is_key_removed(reader, token) else "active"
+    if is_key_removed(reader, token):
+        return "key-removed"
+    uses = JOIN_TOKEN_USES.get(reader, token.id)
+    return "used" if uses is not None and 0 < uses.limit <= uses.count else "active"
 
 
 def _is_selected(request: web.Request, token: IssuedToken) -> bool:

@@ -53,8 +53,9 @@ function why(mesh, type, { from, overruled }) {
 
 /** Who may call a service, by the permissions at one of its proxies. */
 export function permissions(mesh, proxy) {
-  const { mtls, resources = {} } = mesh.meshes.find((known) => known.name === mesh.name) ?? {};
-  if (!mtls && !resources.MeshIdentity) {
+  const { issuer } = mesh.meshes.find((known) => known.name === mesh.name) ?? {};
+  if (proxy.role === "gateway") return empty("All clients. Permissions do not apply to the listeners of a gateway.");
+  if (!issuer) {
     return empty("All clients. mTLS is disabled in this mesh, so permissions have no effect.");
   }
   const type = "MeshTrafficPermission";

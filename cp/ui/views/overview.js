@@ -30,6 +30,7 @@ import { table } from "../parts/table.js";
 import { problemList } from "../parts/problems.js";
 
 const CERTIFICATES_SHOWN = 5;
+const LIFETIME_LEFT_MIN = 0.15; // as in mesh/analysis/proxy_state.py
 const FEATURES = {
   Permissions: "MeshTrafficPermission",
   Metrics: "MeshMetric",
@@ -121,12 +122,20 @@ function clusterProblems() {
   ].filter(Boolean);
 }
 
+/** Whether a certificate was not renewed in time. */
+function isOverdue(proxy, mesh) {
+  const issued = Date.parse(proxy.certificateIssued);
+  const expires = Date.parse(proxy.certificateExpires);
+  const now = Date.parse(mesh.diagnosis.time ?? mesh.time);
+  return expires - now < LIFETIME_LEFT_MIN * (expires - issued) || expires < now;
+}
+
 function certificates(mesh) {
   const holders = mesh.proxies.filter((proxy) => proxy.certificateExpires);
-  const next = holders.sort((a, b) => (a.certificateExpires < b.certificateExpires ? -1 : 1)).slice(
-    0,
-    CERTIFICATES_SHOWN,
-  );
+  const next = holders
+    .filter((proxy) => isOverdue(proxy, mesh))
+    .sort((a, b) => (a.certificateExpires < b.certificateExpires ? -1 : 1))
+    .slice(0, CERTIFICATES_SHOWN);
   const list = h(
     "dl.facts",
     next.map((proxy) => h("div", h("dt", resourceLink(proxy)), h("dd", ago(proxy.certificateExpires)))),
@@ -134,12 +143,12 @@ function certificates(mesh) {
   const all = linkButton(href("proxies", { "proxies.sort": "Certificate expires" }), "All certificates");
   return card(
     "Certificates expiring soon",
-    next.length ? list : empty("No proxy has a certificate."),
-    next.length > 0 && all,
+    next.length ? list : empty(holders.length ? "None: all are renewed in time." : "No proxy has a certificate."),
+    holders.length > 0 && all,
   );
 }
 
-function meshCard(mesh, { name, mtls, meshServices, resources }) {
+function meshCard(mesh, { name, issuer, meshServices, resources }) {
   const ofKind = (type, one, many) =>
     resources[type] > 0 && link(href("resources", { kind: type }), count(resources[type], one, many));
   const features = Object.entries(FEATURES).map((
@@ -154,9 +163,7 @@ function meshCard(mesh, { name, mtls, meshServices, resources }) {
     );
   };
   const content = facts({
-    mTLS: mtls || resources.MeshIdentity
-      ? badge("ok", `on: ${mtls || "MeshIdentity"}`)
-      : badge("warning", "off: traffic is not encrypted"),
+    mTLS: issuer ? badge("ok", `on: ${issuer}`) : badge("warning", "off: traffic is not encrypted"),
     Identities: ofKind("MeshIdentity", "MeshIdentity", "MeshIdentities"),
     Trust: ofKind("MeshTrust", "MeshTrust"),
     ...Object.fromEntries(features),
@@ -169,7 +176,7 @@ function meshCard(mesh, { name, mtls, meshServices, resources }) {
     "Runner versions": versions("version"),
     "Envoy versions": versions("envoyVersion"),
   });
-  const rotate = Boolean(mtls || resources.MeshIdentity) && rolloutButton(mesh);
+  const rotate = Boolean(issuer) && rolloutButton(mesh);
   return card(`Mesh ${name}`, content, rotate, linkButton(hrefOf({ type: "Mesh", name }), "YAML"));
 }
 

@@ -161,6 +161,8 @@ class Rivalry:
             effect: The record to update.
             as_caller: Whether to assume that these proxies call all destinations in the mesh.
         """
+        if self._kind.name == PERMISSION and group.proxy.gateway == "BUILTIN":
+            return False  # a gateway's listeners check no permissions
         has_effect, population = False, self._population
         for element, rivals, callee in contests:
             spend(1)

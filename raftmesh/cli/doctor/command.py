@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterator, Sized
 from dataclasses import replace
 from importlib.util import find_spec
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -197,8 +198,12 @@ def _check_cluster(
         if own_address and may_be_stopped:
             control_plane = ControlPlane(addresses=(own_address,))
     answered: dict[Client, replicas.Replica] = {}
-    for address in control_plane.addresses if config else _with_fallback(connection, answered):
-        client = connection.client(control_plane=replace(control_plane, addresses=(address,)))
+    clients = [
+        connection.client(control_plane=replace(control_plane, addresses=(address,)))
+        for address in control_plane.addresses
+    ]
+    for client in chain(clients, () if config else _fallback(connection, answered)):
+        (address,) = client.addresses
         try:
             client.find_replica(_probe_s(connection))
             answered[client] = replicas.examine(client)
@@ -225,18 +230,18 @@ def _check_cluster(
     return list(dict.fromkeys(results))
 
 
-def _with_fallback(connection: Connection, answered: Sized) -> Iterator[str]:
-    """Yield the configured addresses, and then that of a discovered replica if none of them has responded."""
+def _fallback(connection: Connection, answered: Sized) -> Iterator[Client]:
+    """Yield a client for a discovered replica if no configured address has responded."""
     client = connection.client()
-    yield from client.addresses
     if not answered and client.known_addresses != client.addresses:
         # The configured addresses have just failed.
         for _ in client.addresses:
             client.prefer_next_replica()
         with contextlib.suppress(CommandError):
             client.find_replica(_probe_s(connection))
-            if client.last_url not in client.addresses:
-                yield client.last_url
+            if client.preferred_address not in client.addresses:
+                client.pin_replica()
+                yield client
 
 
 def _probe_s(connection: Connection) -> float:

@@ -189,14 +189,15 @@ def _awaited_lines(proxies: Mapping[str, str]) -> list[str]:
 
 
 def _status_lines(status: IdentityStatus) -> Iterator[str]:
-    backend = status.mtls
-    yield (
-        f'Mesh.mtls: {backend.type} backend "{backend.name}", {backend.mode}' if backend else "Mesh.mtls: off"
-    )
+    states = {"": "off", "unknown": "unknown"}
+    yield f"mTLS: {states.get(status.issuer, 'on')}"
+    if backend := status.mtls:
+        yield f'Mesh.mtls: {backend.type} backend "{backend.name}", {backend.mode}'
     if status.permissive:
         yield "MeshTLS: Permissive; plaintext is also accepted"
     for identity in status.identities:
-        yield f'MeshIdentity "{identity.name}": {identity.status}'
+        where = f" in zone {identity.zone}" if identity.zone else ""
+        yield f'MeshIdentity "{identity.name}"{where}: {identity.status}'
     for trust in status.trusts:
         yield f'MeshTrust "{trust.name}": {trust.trust_domain}'
     for issuer, count in status.proxies_by_issuer.items():

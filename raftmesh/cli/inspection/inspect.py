@@ -31,6 +31,8 @@ from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, flag, output_option, pass_flags
 from raftmesh.cli.tables import age, fit_table, table
 from raftmesh.client.client import Client, path_of
+from raftmesh.client.errors import NotFound
+from raftmesh_api.topology import GET_TOPOLOGY
 
 Document = Mapping[str, Any]
 PROXY_TYPES = ("policies", "config", "config-dump", "stats", "clusters", "status", *ASPECTS)
@@ -157,6 +159,8 @@ def _list(client: Client, kind_name: str, mesh: str, flags: InspectFlags, output
     path = path if path.startswith("/") else f"/meshes/{mesh}/{path}"
     params = {"gateway": "true"} if flags.gateway else {}
     items = client.items(path + _tags(flags.tags), params)
+    if kind_name == "services":
+        items += _services_without_insight(client, mesh, {item["name"] for item in items})
     if flags.ingress:
         items = [item for item in items if _is_ingress(item)]
     if output == "name":
@@ -165,6 +169,31 @@ def _list(client: Client, kind_name: str, mesh: str, flags: InspectFlags, output
         return render({"total": len(items), "items": items, "next": None}, output)
     columns, rows = TABLES[path.strip("/").split("/")[-1 if kind_name in ("meshes", "services") else -2]]
     return _table(columns, rows, items, is_wide=output == "wide")
+
+
+def _services_without_insight(client: Client, mesh: str, listed: set[str]) -> list[dict[str, Any]]:
+    """Return the services that resources declare, in the form of the insights that only services by tags have."""
+    try:
+        topology = client.request(GET_TOPOLOGY)
+    except NotFound:  # Kuma has no topology
+        return []
+    statuses = {"online": "online", "degraded": "partially_degraded", "unknown": "not_available"}
+    insights = []
+    for service in topology.services:
+        if service.mesh != mesh or not service.type or service.name in listed:
+            continue
+        is_remote = service.zone not in ("", topology.zone)
+        insight: dict[str, Any] = {
+            "type": service.type,
+            "mesh": mesh,
+            "name": f"{service.name}@{service.zone}" if is_remote else service.name,
+            "status": statuses.get(service.status, "offline"),
+        }
+        # A zone does not know the proxies of other zones, and an external service has none.
+        if service.proxies or (service.role == "service" and not is_remote):
+            insight["dataplanes"] = {"online": service.serving, "total": len(service.proxies)}
+        insights.append(insight)
+    return insights
 
 
 def _is_ingress(overview: Document) -> bool:
@@ -256,8 +285,20 @@ def _affected(client: Client, kind: Kind, mesh: str, name: str, flags: InspectFl
     if is_named_only:
         return HEADING + "".join(f"  {item['name']}\n" for item in page["items"])
     if kind.is_policy:
-        return affected_text(page)
+        return affected_text({"items": [*page["items"], *_affected_gateways(client, kind, mesh, name, page)]})
     return "".join(f"{item['dataplane']['name']}\n" for item in page["items"])
+
+
+def _affected_gateways(client: Client, kind: Kind, mesh: str, name: str, page: Document) -> list[Document]:
+    """Return entries for the builtin gateways that a policy affects, which Kuma's older format omits from its page."""
+    if kind.name == "MeshTrafficPermission":
+        return []  # it selects gateways, but has no effect there
+    listed = {(item.get("dataplane") or {}).get("name") for item in page["items"]}
+    try:
+        selected = client.items(f"{path_of(kind, mesh, name)}/_resources/dataplanes")
+    except NotFound:
+        return []
+    return [{"dataplane": dataplane} for dataplane in selected if dataplane["name"] not in listed]
 
 
 def policies_text(rules: Document) -> str:

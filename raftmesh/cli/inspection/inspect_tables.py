@@ -9,7 +9,8 @@ from typing import Any
 
 from mesh.documents.codec import decode
 from mesh.overview import dataplane_status
-from mesh.resource import Resource
+from mesh.proxies.unreachable import UNREACHABLE_LABEL
+from mesh.resource import ORIGIN, SERVING, Resource
 from raftmesh.cli.resources.columns import tags_of
 from raftmesh.cli.tables import age
 
@@ -49,18 +50,18 @@ SPARE = (
 )
 _ZONES = ("NAME", "STATUS", *_CONNECTION, "ZONE-CP VERSION", "BACKEND")
 _ZONE_PROXIES = ("NAME", "STATUS", *_CONNECTION, "KUMA-DP VERSION", "ENVOY VERSION")
-# The kinds that Kuma counts per mesh, in the order of its columns.
+# Kuma's columns for a mesh, each with its legacy kind and the kinds that have replaced it.
 _COUNTED = {
-    "TRAFFIC PERMISSIONS": "TrafficPermission",
-    "TRAFFIC ROUTES": "TrafficRoute",
-    "CIRCUIT BREAKERS": "CircuitBreaker",
-    "HEALTH CHECKS": "HealthCheck",
-    "FAULT INJECTIONS": "FaultInjection",
-    "EXTERNAL SERVICES": "ExternalService",
-    "TRAFFIC TRACES": "TrafficTrace",
-    "TRAFFIC LOGS": "TrafficLog",
-    "PROXY TEMPLATES": "ProxyTemplate",
-    "RATE LIMITS": "RateLimit",
+    "TRAFFIC PERMISSIONS": ("TrafficPermission", "MeshTrafficPermission"),
+    "TRAFFIC ROUTES": ("TrafficRoute", "MeshHTTPRoute", "MeshTCPRoute"),
+    "CIRCUIT BREAKERS": ("CircuitBreaker", "MeshCircuitBreaker"),
+    "HEALTH CHECKS": ("HealthCheck", "MeshHealthCheck"),
+    "FAULT INJECTIONS": ("FaultInjection", "MeshFaultInjection"),
+    "EXTERNAL SERVICES": ("ExternalService", "MeshExternalService"),
+    "TRAFFIC TRACES": ("TrafficTrace", "MeshTrace"),
+    "TRAFFIC LOGS": ("TrafficLog", "MeshAccessLog"),
+    "PROXY TEMPLATES": ("ProxyTemplate", "MeshProxyPatch"),
+    "RATE LIMITS": ("RateLimit", "MeshRateLimit", "MeshGlobalRateLimit"),
 }
 
 
@@ -147,10 +148,14 @@ def _zone(overview: Document, now: datetime) -> list[str]:
     insight = overview.get("zoneInsight") or {}
     enabled = _at(overview, "zone", "enabled") is not False
     last = _last(insight)
+    connection = _connection(insight, now)
+    if last.get("zoneInstanceId") and not last.get("status"):
+        # raftmesh does not store a link's counters; `raftmesh zone status` shows its progress.
+        connection[1:] = ["-"] * len(connection[1:])
     return [
         overview["name"],
         "Online" if enabled and _is_online(insight) else "Offline",
-        *_connection(insight, now),
+        *connection,
         str(_at(last, "version", "kumaCp", "version") or ""),
         _backend(last.get("config") or ""),
     ]
@@ -167,6 +172,11 @@ def _backend(config: str) -> str:
 def _zone_proxy(member: str) -> Row:
     def row(overview: Document, now: datetime) -> list[str]:
         insight = overview.get(member) or {}
+        labels = overview.get("labels") or {}
+        if labels.get(ORIGIN) == "global" and not insight.get("subscriptions"):
+            # The ingress of another zone connects there, and that zone reports its state in labels.
+            is_down = labels.get(SERVING) == "false" or UNREACHABLE_LABEL in labels
+            return [overview["name"], "Offline" if is_down else "Online", *["-"] * len(_ZONE_PROXIES[2:])]
         status = "Online" if _is_online(insight) else "Offline"
         return [overview["name"], status, *_connection(insight, now), *_versions(insight)]
 
@@ -175,17 +185,19 @@ def _zone_proxy(member: str) -> Row:
 
 def _mesh(insight: Document, now: datetime) -> list[str]:
     online, total = (_at(insight, "dataplanes", part) or 0 for part in ("online", "total"))
-    counts = [str(_at(insight, "policies", kind, "total") or 0) for kind in _COUNTED.values()]
+    by_kind = {**(insight.get("resources") or {}), **(insight.get("policies") or {})}
+    counts = [str(sum(_at(by_kind, kind, "total") or 0 for kind in kinds)) for kinds in _COUNTED.values()]
     return [insight["name"], f"{online}/{total}", *counts]
 
 
-_STATUS = {"online": "Online", "partially_degraded": "Partially degraded"}
+_STATUS = {"online": "Online", "partially_degraded": "Partially degraded", "not_available": "Unknown"}
 
 
 def _service(insight: Document, now: datetime) -> list[str]:
     online, total = (_at(insight, "dataplanes", part) or 0 for part in ("online", "total"))
     status = _STATUS.get(insight.get("status") or "", "Offline")
-    return [insight["name"], status, f"{online}/{total}"]
+    is_counted = "dataplanes" in insight or not insight.get("type", "").startswith("Mesh")
+    return [insight["name"], status, f"{online}/{total}" if is_counted else "-"]
 
 
 # by the last part of the list's path that names a kind

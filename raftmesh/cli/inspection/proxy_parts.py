@@ -107,7 +107,7 @@ def layout_text(layout: Document) -> str:
         ("OUTBOUND", "outbounds"),
     )
     rows = [row for title, member in parts for row in _rows(title, layout.get(member) or ())]
-    return table(["DIRECTION", "PORT", "PROTOCOL", "KRI", "ENVOY NAME"], rows)
+    return table(["DIRECTION", "PORT", "PROTOCOL", "KRI", "UNIFIED NAME"], rows)
 
 
 def _rows(title: str, parts: Sequence[Document]) -> Iterator[list[str]]:

@@ -55,7 +55,7 @@ def _mesh(mesh: MeshSummary, topology: MeshTopology) -> Document:
     services = [service for service in topology.services if service.mesh == mesh.name]
     return {
         "name": mesh.name,
-        "mtls": mesh.mtls or ("MeshIdentity" if "MeshIdentity" in mesh.resources else "off"),
+        "mtls": mesh.issuer or "off",
         "proxies": {"connected": sum(state.status != "offline" for state in proxies), "total": len(proxies)},
         "services": len(services),
         "policies": sum(

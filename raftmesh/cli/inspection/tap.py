@@ -7,6 +7,7 @@ import math
 import sys
 import time
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from typing import Any
 
 import click
@@ -113,7 +114,7 @@ def line_of(request: TappedRequest) -> str:
     if request.grpc_status is not None:
         outcome += f" grpc={request.grpc_status}"
     cells = (
-        request.time[11:23].removesuffix("Z").ljust(12),  # the API omits trailing zeros
+        datetime.fromisoformat(request.time).time().isoformat("milliseconds"),
         request.proxy,
         "in " if request.direction == "inbound" else "out",
         f"{request.caller or '?'} -> {request.destination or '?'}",

@@ -7,6 +7,7 @@ completed without it, and `cluster members` shows pending changes.
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import time
 from pathlib import Path
@@ -22,12 +23,14 @@ from raftmesh.cli.operations.rotate_keys import rotate_keys
 from raftmesh.cli.output import pluralize, show, warn
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, exclusive, output_option
 from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
 from raftmesh_api.cluster import (
     ADD_MEMBER,
     CREATE_REPLICA_TOKEN,
     DISCARD_UNREADABLE,
     FINISH_UPGRADE,
     GET_CLUSTER,
+    GET_PROGRESS,
     PROMOTE_MEMBER,
     REMOVE_MEMBER,
     TRANSFER_LEADER,
@@ -41,6 +44,7 @@ from raftmesh_api.cluster import (
 )
 from raftmesh_api.transport.join_token import parse_join_token
 from raftstore.errors import StoreError
+from raftstore.private_files import keeping_owner
 from raftstore.replica import offline_recovery
 
 USUAL_REPLICAS = 3
@@ -70,11 +74,13 @@ cluster.add_command(rotate_keys)
 @connection_options
 def members(output: str, connection: Connection) -> None:
     """List the replicas, as one of them sees them."""
-    status = connection.client().request(GET_CLUSTER)
+    client = connection.client()
+    status = client.request(GET_CLUSTER)
     if output != "table":
         show(output, status, *(member.id for member in status.members))
         return
-    rows = [_row(member, status) for member in status.members]
+    indexes = _log_indexes(client, status)
+    rows = [_row(member, indexes.get(member.id)) for member in status.members]
     sys.stdout.write(table(("ID", "ADDRESS", "ROLE", "CONNECTED", "LOG", "PENDING"), rows))
     if not status.has_quorum:
         warn(f"{status.id} has no quorum; this is the last state that it received")
@@ -84,9 +90,18 @@ def members(output: str, connection: Connection) -> None:
         warn(f"{status.id} does not serve new proxies: {status.stale_reason}")
 
 
-def _row(member: ClusterMember, status: ClusterStatus) -> tuple[str, ...]:
-    """Return a member's table row. LOG is its last log index, which only the member itself and the leader know."""
-    index = status.durable_index if member.id == status.id else member.match_index
+def _log_indexes(client: Client, status: ClusterStatus) -> dict[str, int]:
+    """Return the log index that each member is known to have reached."""
+    indexes = {member.id: member.match_index for member in status.members if member.match_index is not None}
+    indexes[status.id] = status.durable_index
+    # Only the leader tracks the logs of the others, so a follower has to query them.
+    if any(member.connected and member.id not in indexes for member in status.members):
+        with contextlib.suppress(CommandError):
+            return client.request(GET_PROGRESS).indexes | indexes
+    return indexes
+
+
+def _row(member: ClusterMember, index: int | None) -> tuple[str, ...]:
     pending = {"voter": "becomes a voter", "removed": "is being removed"}.get(member.wanted, "-")
     connected = "yes" if member.connected else "no"
     address = member.address or "-"
@@ -304,8 +319,9 @@ def recover_cluster(
         )
         if not unsafe_new_cluster:
             raise CommandError(f"{warning}; to continue, add --unsafe-new-cluster")
-        offline_recovery.new_cluster(data_dir)
-    except StoreError as error:
+        with keeping_owner(data_dir):
+            offline_recovery.new_cluster(data_dir)
+    except (StoreError, OSError) as error:
         raise CommandError(str(error)) from error
     print(f"Warning: {warning}.", file=sys.stderr)
     show(

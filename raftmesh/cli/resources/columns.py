@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from mesh.registry import Kind
+from mesh.resource import ORIGIN, ZONE_TAG
 from raftmesh.cli.names import ORIGIN_COLUMNS, label_of
 from raftmesh.cli.tables import age
 from raftmesh_api.problems import PolicyStatus
@@ -16,6 +17,8 @@ from raftmesh_api.topology import ProxyState
 Document = Mapping[str, Any]
 Column = tuple[str, Callable[[Document], str]]
 STATUS = "computedStatus"
+# In the row of a Mesh: whether a MeshIdentity issues its certificates.
+HAS_IDENTITY = "hasIssuingIdentity"
 
 
 def columns_of(kinds: Sequence[Kind], *, is_wide: bool, has_status: bool = False) -> tuple[Column, ...]:
@@ -75,7 +78,13 @@ def _mtls(document: Document) -> str:
     for backend in _at(document, "mtls", "backends") or []:
         if backend["name"] == _at(document, "mtls", "enabledBackend"):
             return f"{backend['type']}/{backend['name']}"
-    return "off"
+    return "MeshIdentity" if document.get(HAS_IDENTITY) else "off"
+
+
+def _locality(document: Document) -> str:
+    # The setting only concerns services by tags. Calls to all other services prefer the caller's zone.
+    has_no_tags = _at(document, "meshServices", "mode") == "Exclusive"
+    return "on" if has_no_tags or _at(document, "routing", "localityAwareLoadBalancing") else "off"
 
 
 def _on_off(*path: str) -> Callable[[Document], str]:
@@ -121,6 +130,9 @@ def _hostnames(document: Document) -> str:
 
 def _proxies(document: Document) -> str:
     counts = _at(document, "status", "dataplaneProxies")
+    if label_of(document, ORIGIN) == "global" and label_of(document, ZONE_TAG) and not counts:
+        # Another zone only reports whether its service is available.
+        return str(_at(document, "spec", "state") or "-")
     return "-" if counts is None else f"{counts.get('healthy', 0)}/{counts.get('total', 0)}"
 
 
@@ -163,7 +175,7 @@ _COLUMNS: dict[str, tuple[Column, ...]] = {
     "Mesh": (
         _field("name"),
         ("mTLS", _mtls),
-        ("LOCALITY", _on_off("routing", "localityAwareLoadBalancing")),
+        ("LOCALITY", _locality),
         ("ZONEEGRESS", _on_off("routing", "zoneEgress")),
     ),
     "Dataplane": (

@@ -35,12 +35,12 @@ from raftmesh.cli.names import (
 )
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, exclusive, output_option
-from raftmesh.cli.resources.columns import STATUS, columns_of, readiness_of
+from raftmesh.cli.resources.columns import HAS_IDENTITY, STATUS, columns_of, readiness_of
 from raftmesh.cli.resources.prune import key_of, requirements_of, selector_option
 from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client, label_filters, path_of
-from raftmesh.client.errors import ApiError
+from raftmesh.client.errors import ApiError, NotFound
 from raftmesh_api.endpoint import Document
 from raftmesh_api.history import Commit
 from raftmesh_api.problems import LIST_STATUSES, PolicyStatus
@@ -304,6 +304,8 @@ def _formatted(
         item | {STATUS: statuses[key]} if (key := key_of(item)) in statuses else item
         for item in page["items"]
     ]
+    if client is not None and kinds == [KINDS["Mesh"]]:
+        rows = _with_identities(client, rows)
     columns = columns_of(kinds, is_wide=output == "wide" or has_namespaces, has_status=bool(statuses))
     if client is not None and kinds == [KINDS["Dataplane"]]:
         states = _proxy_states(client, page["items"])
@@ -313,6 +315,16 @@ def _formatted(
             cells = {key: readiness_of(state) for key, state in states.items()}
             columns += (("STATUS", lambda document: cells.get(key_of(dict(document)), "-")),)
     return table([name for name, _ in columns], [[cell(row) for _, cell in columns] for row in rows])
+
+
+def _with_identities(client: Client, meshes: Sequence[Document]) -> list[Document]:
+    """Add HAS_IDENTITY to the documents of Meshes, which do not show whether a MeshIdentity gives them mTLS."""
+    try:
+        identities = client.items("/meshidentities") if meshes else []
+    except NotFound:  # older Kuma versions lack this kind
+        identities = []
+    issuing = {identity["mesh"] for identity in identities if identity.get("spec", {}).get("provider")}
+    return [mesh | {HAS_IDENTITY: mesh["name"] in issuing} for mesh in meshes]
 
 
 def _proxy_states(client: Client, dataplanes: Sequence[Document]) -> dict[ResourceKey, ProxyState]:
@@ -355,7 +367,13 @@ def _watch(client: Client, selection: _Selection, output: str) -> None:
     widest = ["MODIFIED", *headings[1:]]
     for n, changes in enumerate(_changes(client, selection)):
         if output in _TABLES:
-            rows = [[event, *(cell(document) for _, cell in columns)] for event, document in changes]
+            documents = [document for _, document in changes]
+            if selection.kinds == [KINDS["Mesh"]]:
+                documents = _with_identities(client, documents)
+            rows = [
+                [event, *(cell(document) for _, cell in columns)]
+                for (event, _), document in zip(changes, documents, strict=True)
+            ]
             widest = [max(cells, key=len) for cells in zip(widest, *rows, strict=True)]
             heading, _, *lines = table(headings, [widest, *rows]).splitlines(keepends=True)
             sys.stdout.write("".join(lines if n else [heading, *lines]))

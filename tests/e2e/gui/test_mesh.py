@@ -162,7 +162,7 @@ async def test_ui_shows_callers_permissions_and_change_impact_in_a_healthy_mesh(
     async with user.asks("How much traffic, how many errors, how slow?", clicks=0):
         await user.sees_on_map("edge calls web", r"[\d.]+/s, p95 [\d.]+ m?s")
     async with user.asks("Which certificates expire soon?", clicks=0):
-        await user.sees("Certificates expiring soon", "backend-1in 24 h")
+        await user.sees("Certificates expiring soon", "None: all are renewed in time")
     async with user.asks("What would this change do?", clicks=2):
         await user.click("Policies")
         await user.click("Edit", user.main.get_by_role("row", name="shop"))

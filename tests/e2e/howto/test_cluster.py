@@ -120,11 +120,18 @@ def test_the_blocks_of_the_readme_form_a_cluster_and_use_any_replica(shell: Term
     assert "0 errors" in run(shell, 3, report)
     wait_for_voters(shell, 1, 2, 3)
 
+    for host in (1, 2, 3):
+        run(shell, host, "raftmesh cluster members | grep -Ec ' yes +[0-9]+ '", "3\n")
+
     generate, export, write, read = readme_block("Use the API through any replica")
     export = export.replace("=TOKEN", "=" + run(shell, 2, generate).strip())
     run(shell, 2, f"{export}\n{write}")
     power_off(shell, 2)
     assert "staging" in run(shell, 2, f"{export}\n{read}")
+    report = run(shell, 2, f"{export}\nraftmesh doctor || true")
+    assert "Connection refused" in report and "cannot verify" not in report
+    # The meshes are checked, too: staging has no permission yet.
+    assert "traffic-denied" in report
 
 
 def clone(shell: Terminal, original: int) -> None:

@@ -12,15 +12,15 @@ from playwright.async_api import Browser, async_playwright
 PATH = os.environ.get("CHROMIUM") or shutil.which("chromium")
 MISSING = "Chromium is not installed: install the package chromium, or set CHROMIUM to its path"
 # It resolves no name, so it can reach nothing but the control plane's address.
-_ONLY_LOOPBACK = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+_ONLY_ADDRESS = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {}"
 
 
 @contextlib.asynccontextmanager
-async def chromium() -> AsyncIterator[Browser]:
+async def chromium(address: str = "127.0.0.1") -> AsyncIterator[Browser]:
     """A headless browser. Requires PATH."""
     async with async_playwright() as playwright:
         arguments = [
-            _ONLY_LOOPBACK,
+            _ONLY_ADDRESS.format(address),
             "--no-proxy-server",
             "--disable-gpu",
             "--font-render-hinting=none",
