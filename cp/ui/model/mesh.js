@@ -68,7 +68,10 @@ function select(topology, diagnosis, wanted) {
     const members = service.proxies.map((proxyName) => proxyNamed(proxyName));
     const own = problemsOf({ ...service, type: "Service" }).filter((problem) => inZone(problem, service));
     const problems = [...new Set([...own, ...members.flatMap(problemsOf)])];
-    return withStatus({ ...service, id: `${service.name}@${service.zone}`, members, problems }, problems);
+    // Another zone only reports that its service is unavailable, and not whether it has proxies.
+    const isRemote = topology.zone && service.zone !== topology.zone;
+    const status = isRemote && service.status === "empty" ? "offline" : service.status;
+    return withStatus({ ...service, status, id: `${service.name}@${service.zone}`, members, problems }, problems);
   };
   const declared = topology.services.filter((service) => service.mesh === name);
   const services = [...declared, ...vanished(diagnosis.items, name, declared, topology.zone)].map(complete);

@@ -42,6 +42,7 @@ HEALTHY: Outputs = {
     "global: raftmesh get meshes": ["default MeshIdentity on off"],
     "east: raftmesh mesh status": ["^mTLS: on", r"certificate of \S+: 4", "!off|without identity"],
     "global: raftmesh mesh status": ["^mTLS: on", "in zone east: ready", "in zone west: ready"],
+    "east: raftmesh mesh tls": ["api 3000 strict protected", "!permissive"],
     # Six services include the gateway, as in the web UI.
     "east: raftmesh status": ["Zone links: 1/1", "default MeshIdentity 4/4 6 8", "!error"],
     "global: raftmesh status": ["Zone links: 2/2", "default MeshIdentity 5/5 6", "!error"],
@@ -176,8 +177,8 @@ BROKEN: Outputs = {
 }
 BROKEN_VIEWS: Outputs = {
     "overview": ["Services healthy 3 / 6", "payments has no egress"],
-    "services": ["!(db|stock) Online", "api Online"],
-    "proxies": ["!db-1 Online", "api-1 Online"],
+    "services": ["db Offline", "stock Offline", "payments Failing", "api Online"],
+    "proxies": ["db-1 Not ready", "api-1 Online"],
 }
 
 # The new version of web has started.

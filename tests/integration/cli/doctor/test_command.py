@@ -149,7 +149,9 @@ async def test_an_even_voter_count_and_a_pending_membership_change_are_reported(
 
     assert faults(Member("d", "", "observer", True)) == []
     assert faults(Member("d", "", "follower", True)) == ["4 voters tolerate no more failures than 3"]
-    assert faults(Member("d", "", "observer", True, wanted="voter")) == ["a change of d is pending"]
+    assert faults(Member("d", "", "observer", True, wanted="voter")) == [
+        "a membership change for d is pending"
+    ]
 
 
 WEB = {
