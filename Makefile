@@ -173,8 +173,14 @@ test-wheel: setup
 	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
 	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
 
+# The build takes minutes, and needs some of these only at its end.
+.PHONY: package-tools
+package-tools:
+	@missing=; for tool in git micromamba dpkg-deb rpmbuild; do command -v $$tool >/dev/null || missing="$$missing $$tool"; done; \
+	[ -z "$$missing" ] || { echo "these programs are missing:$$missing; see docs/start/installation.md" >&2; exit 2; }
+
 .PHONY: packages
-packages: setup ## build the wheel, the .deb, the .rpm and the tarball in dist/; needs micromamba, dpkg-deb and rpmbuild
+packages: package-tools setup ## build the wheel, the .deb, the .rpm and the tarball in dist/; needs micromamba, dpkg-deb and rpmbuild
 	@work=$$(mktemp -d); trap 'rm -rf $$work' EXIT; export PYTHON=$(BIN)/python SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct); \
 	scripts/wheel.sh $$work && scripts/package/tree.sh $$work/*.whl $$work/tree && \
 	scripts/package/pack.sh $$work/tree dist && cp $$work/*.whl dist && ls dist

@@ -55,6 +55,7 @@ from raftmesh.cli.processes.dp_service import (
     with_ingress_address,
 )
 from raftmesh.cli.processes.dp_variables import read_variables, with_variables
+from raftmesh_api.transport.join_token import is_join_token
 from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, installed_version, version
 
 log = logging.getLogger("raftmesh.dp")
@@ -301,6 +302,7 @@ def complete_options(
             else options
         )
 
+    flags = _with_detected_join_token(flags)
     if flags.follow_address and described.address:
         raise BadInput("--follow-address: cannot be combined with --address; omit one of them")
     has_addresses = bool(flags.cp_addresses or read_variables().control_plane_url)
@@ -325,6 +327,18 @@ def complete_options(
     options = connect(with_variables(options), complete=partial(with_address, flags=flags))
     log_ports(options, flags)
     return options
+
+
+def _with_detected_join_token(flags: RunFlags) -> RunFlags:
+    """Treat a token file that holds a join token as --join-token-file, so that one systemd unit serves both kinds."""
+    path = flags.dataplane_token_file
+    # A pipe can be read only once, and a second token is reported as a conflict later.
+    if not os.path.isfile(path) or flags.join_token or flags.join_token_file:
+        return flags
+    content = read_limited(path, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")
+    if not is_join_token(content.decode(errors="replace").strip()):
+        return flags
+    return replace(flags, dataplane_token_file="", join_token_file=path)
 
 
 def _with_kept_name(options: Options, service: str, flags: RunFlags) -> Options:

@@ -108,7 +108,7 @@ class RunFlags:
         "--dataplane-token-file",
         variables="DATAPLANE_RUNTIME_TOKEN_PATH",
         type=FILE,
-        help="a file with the proxy's token; it may be replaced while the proxy runs",
+        help="a file with the proxy's token or a join token; it may be replaced while the proxy runs",
     )
     ca_cert_file: str = _flag(
         "--ca-cert-file",

@@ -13,6 +13,7 @@ from chaos.harness.clusters import START_S
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.systemd import SystemdMachine
 from chaos.waiting import eventually
+from tests.support.howto.pages import steps
 from tests.support.paths import ROOT
 
 
@@ -39,8 +40,14 @@ async def test_the_template_forms_a_cluster_that_a_host_rejoins_after_a_boot(har
         return len(re.findall(r"(leader|follower) +yes", members)) == 3
 
     await eventually(has_three_voters, "the cluster has formed", START_S, poll_s=2.0)
+    page = (ROOT / "docs/start/installation.md").read_text()
+    section = page[page.index("## Proxies under systemd") : page.index("## The container image")]
+    for step in steps(section):
+        await hosts[0].shell(step.script.replace("10.0.0.1", hosts[0].address))
     await hosts[0].shut_down()
     await hosts[0].boot()
     await eventually(has_three_voters, "the host has returned", START_S, poll_s=2.0)
+    # The gateway's join token is used up, so it must have kept its own token.
+    await hosts[0].shell("raftmesh doctor dataplane edge-1 --wait 90s")
     for host in hosts:
         assert await host.shell("systemctl show --value -p NRestarts raftmesh-cp") == "0"
