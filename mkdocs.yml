@@ -70,10 +70,8 @@ nav:
     - howto/rate-limits.md
     - howto/opa.md
     - howto/guard-a-change.md
-    - howto/switch-mtls-on.md
     - howto/allow-only.md
     - howto/external-services.md
-    - howto/renew-tokens.md
     - howto/open-a-gateway.md
     - howto/metrics-and-traces.md
     - howto/back-up-and-restore.md
@@ -110,7 +108,6 @@ nav:
   - kubernetes/*
 - Security:
   - security/profile.md
-  - security/mtls.md
   - security/identity.md
   - security/external-authorities.md
   - security/tokens.md

@@ -10,6 +10,8 @@
 #
 # Each zone has a network of its own. Only control planes, ingresses and egresses are in the network `between`, so
 # that a fault can cut a zone off from Global, or the zones from each other.
+#
+# This topology tests the ZoneEgress, which needs Mesh.mtls. For zones of your own, follow docs/howto/federation.md.
 
 x-image: &image
   image: raftmesh

@@ -186,7 +186,7 @@ def to_identity(
     if backend is None:
         raise _refusal(
             f"mesh {state.mesh!r} uses plaintext; enable mtls in the Mesh first, then retry. STRICT rejects clients "
-            "without a proxy: see `raftmesh docs howto/switch-mtls-on`"
+            "without a proxy: see `raftmesh docs kuma/mtls`"
         )
     identities = () if is_covered else (_new(state, identity or _default_identity(state, left)),)
     return Rollout(MIGRATE, Issuer(backend), Issuer(backend if keep_mtls else None, identities=identities))

@@ -178,7 +178,7 @@ def plain_text_errors(
             yield FieldError(
                 _FIELDS[cause.kind],
                 f"{some_of(names)} would have no identity, and would use plaintext; select them with a MeshIdentity, "
-                f"enable mtls in the Mesh, or allow plaintext with {_PERMISSIVE.format(mesh)}",
+                f"or allow plaintext with {_PERMISSIVE.format(mesh)}",
             )
 
 

@@ -66,7 +66,7 @@ CODES: dict[str, Code] = {
     "certificate-not-yet-valid": Code("error", "use the former certificate until then, or correct the clock"),
     "traffic-denied": Code(
         "error",
-        "apply MeshTrafficPermissions for the calls that you need; raftmesh suggest permissions writes them",
+        "allow each call with raftmesh mesh allow CALLER --to SERVICE, or use raftmesh suggest permissions",
     ),
     "permission-by-tags": Code(
         "error", "replace `from` with `rules` that name the SPIFFE IDs of the clients"
@@ -295,7 +295,7 @@ CODES: dict[str, Code] = {
         "run raftmesh mesh trust-zones on Global, or calls between the zones fail",
     ),
     "failover-broken": Code("warning", "run the command that the warning names"),
-    "policy-without-mtls": Code("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),
+    "policy-without-mtls": Code("warning", "turn on mTLS with raftmesh mesh init"),
     "denial-of-old-id": Code("warning", "add the client's new SPIFFE ID to `deny`"),
     "policy-at-gateway": Code(
         "warning",
@@ -346,7 +346,11 @@ CODES: dict[str, Code] = {
     ),
     "idle-at-gateway": Code("warning", "select the gateway's Dataplanes, and set idleTimeout in `rules`"),
     "no-identity": Code("warning", "correct its labels, or the MeshIdentity"),
-    "tags-ignored": Code("warning", "restart it with a token from raftmesh generate dataplane-token -f FILE"),
+    "tags-ignored": Code(
+        "warning",
+        "restart it with a token that has them: raftmesh generate join-token --service SERVICE --label K=V "
+        "(for kuma-dp: generate dataplane-token -f FILE)",
+    ),
     "resource-ignored": Code(
         "warning",
         "apply the proxy's file, or delete the stored resource and restart the proxy",
@@ -447,7 +451,8 @@ CODES: dict[str, Code] = {
     ),
     "unbound-token": Code(
         "warning",
-        "restart it with a token from raftmesh generate dataplane-token -f FILE, and only then revoke the old one",
+        "restart it with a token from raftmesh generate join-token (for kuma-dp: generate dataplane-token -f FILE), "
+        "and only then revoke the old one",
     ),
     "traffic-unknown": Code(
         "unknown",

@@ -83,7 +83,7 @@ SYMPTOMS = (
             "requests to the application at {} failed", "the response had a 5xx status", "see its log"),
     Symptom("permission", r"(?:http\.)?(.*?)\.?", ("rbac.denied",),
             "calls of {} were denied", "a caller was denied (MeshTrafficPermission)",
-            "allow the caller in a MeshTrafficPermission: `raftmesh docs howto/allow-only`"),
+            "allow the caller with `raftmesh mesh allow CALLER --to SERVICE`"),
     Symptom("OPA", r"http\.(.+)\.", ("ext_authz.opa.denied",),
             "requests at {} were denied by OPA", "a request was denied (MeshOPA)",
             "if they are legitimate, allow them in the MeshOPA"),

@@ -439,12 +439,8 @@ MESH = Kind(
     has_insight="MeshInsight",
     validate=validate,
     example="""
-        # A mesh with mTLS from a generated CA. Calls are denied until a MeshTrafficPermission allows them.
+        # As `raftmesh mesh init --mesh shop` creates it. That command also adds a MeshIdentity, which turns on mTLS.
         name: shop
         meshServices: {mode: Exclusive}
-        mtls:
-          enabledBackend: ca-1
-          backends:
-          - {name: ca-1, type: builtin}
     """,
 )

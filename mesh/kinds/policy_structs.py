@@ -130,7 +130,7 @@ class SpiffeIDMatch(Model):
 
     Attributes:
         type: Whether the ID must equal `value` or begin with it.
-        value: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+        value: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
     """
 
     type: Literal["Exact", "Prefix"]

@@ -92,9 +92,9 @@ _DISCOVERY_SINCE = {
 _FOR_NEW_ENVOYS = (KEEPALIVE_FEATURE, FULL_HANDSHAKE_FEATURE)
 
 TOKEN_REQUIRED = (
-    "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
-    "--valid-for 720h > FILE` (for a ZoneIngress or ZoneEgress: `generate zone-token`) and start the proxy with "
-    "--dataplane-token-file=FILE"
+    "dataplaneToken: is required; start the proxy with --join-token and the output of `raftmesh generate join-token`. "
+    "For kuma-dp, generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE --valid-for 720h > FILE` "
+    "(for a ZoneIngress or ZoneEgress: `generate zone-token`) and start the proxy with --dataplane-token-file=FILE"
 )
 NOT_A_CA = (
     "caCert: is not a CA certificate (its basic constraints have CA: false); set --ca-cert-file of the proxy to the "

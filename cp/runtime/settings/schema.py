@@ -48,7 +48,7 @@ class General(Section, frozen=True):
             own. If empty, OpenSSL's defaults apply.
         work_dir: The directory in whose subdirectory `tls` the self-signed certificate is kept. If empty, it is
             `raft.dataDir`.
-        data_source_dir: The directory with the files to which resources may refer (docs/security/mtls.md). If empty,
+        data_source_dir: The directory with the files to which resources may refer (docs/kuma/mtls.md). If empty,
             they may refer to no file.
     """
 

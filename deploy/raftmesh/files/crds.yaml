@@ -1028,7 +1028,7 @@ spec:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
@@ -2786,7 +2786,7 @@ spec:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
@@ -7477,7 +7477,7 @@ spec:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
@@ -8794,7 +8794,7 @@ spec:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
@@ -9533,7 +9533,7 @@ spec:
                                     description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
                                   value:
-                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                     type: string
                               sni:
                                 description: A condition on the server name (SNI) in the client's TLS handshake.
@@ -9564,7 +9564,7 @@ spec:
                                     description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
                                   value:
-                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                     type: string
                               sni:
                                 description: A condition on the server name (SNI) in the client's TLS handshake.
@@ -9594,7 +9594,7 @@ spec:
                                     description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
                                   value:
-                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
+                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                     type: string
                               sni:
                                 description: A condition on the server name (SNI) in the client's TLS handshake.

@@ -1,7 +1,7 @@
 """The analyzer of meshes that have mTLS, but no MeshTrafficPermission.
 
 Then the proxies deny all requests between them with status 403, as in Kuma. Whoever enables mTLS seldom expects that,
-so the response says it before the write (`plan`) and after it (`apply`), with a document that allows all traffic.
+so the response says it before the write (`plan`) and after it (`apply`), with a remedy.
 """
 
 from __future__ import annotations
@@ -16,10 +16,6 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 
 PERMISSION = "MeshTrafficPermission"
-_OWN_DOMAIN = (
-    "; if a MeshIdentity sets spiffeID.trustDomain, use that as the prefix, "
-    "as `raftmesh mesh init --allow-all` does"
-)
 
 
 @analyzer(
@@ -39,16 +35,20 @@ def check_denied_traffic(mesh: Resource, context: AnalysisContext) -> Iterator[D
         # After a single PUT, the permission can only follow. Like Kuma, say nothing while there are no proxies.
         if context.write.is_single and not view.list("Dataplane", mesh.name):
             return
-        warning = format_warning(mesh.name) + (_OWN_DOMAIN if has_issuing_identity(view, mesh.name) else "")
+        warning = _warning(mesh.name, view)
     message = "has mTLS and no MeshTrafficPermission: all requests are denied"
     yield diagnostic("traffic-denied", ("Mesh", mesh.name, mesh.name, ""), message, warning)
 
 
-def format_warning(mesh: str) -> str:
-    """Return the warning that a mesh denies all requests, including a policy that would allow them."""
+def _warning(mesh: str, view: Reader) -> str:
+    """Return the warning that a mesh denies all requests, with the way to allow them."""
+    if has_issuing_identity(view, mesh):
+        remedy = f"To allow a call, run `raftmesh mesh allow CALLER --to SERVICE --mesh {mesh}`"
+    else:
+        remedy = f"To allow all traffic within the mesh, apply {allow_all(mesh)}"
     return (
         f"mTLS is enabled in mesh {mesh!r}, and it has no {PERMISSION}: its proxies deny all requests with status 403. "
-        f"To allow all traffic within the mesh, apply {allow_all(mesh)}"
+        f"{remedy}"
     )
 
 

@@ -142,6 +142,6 @@ KIND = PolicyKind(
           rules:
           - default:
               allow:
-              - spiffeID: {type: Exact, value: "spiffe://default/web"}
+              - spiffeID: {type: Exact, value: "spiffe://default.east.mesh.local/service/web"}
     """,
 )

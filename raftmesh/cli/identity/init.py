@@ -185,7 +185,7 @@ def _require_unused(client: Client, mesh: dict[str, Any]) -> None:
     if not all(map(_is_held, client.items(f"/meshes/{name}/dataplanes/_overview"))):
         raise CommandError(
             f'mesh "{name}" has proxies, whose calls would fail; '
-            f"enable mTLS in steps (`raftmesh docs howto/switch-mtls-on`), then {migrate}"
+            f"enable mTLS in steps (`raftmesh docs kuma/mtls`), then {migrate}"
         )
 
 

@@ -101,8 +101,8 @@ zone status  # the links between zones and the global control plane
 zone join-token east  # on Global: invite a cluster as the zone east
 zone join --join-token-file east.join  # in that cluster
 migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes applies it
-generate dataplane-token -f web-1.yaml --valid-for 30d  # for one proxy
-generate join-token -f web-1.yaml --uses 10  # for the hosts of an auto-scaling group
+generate join-token --service web --uses 10  # for the hosts of a service
+generate dataplane-token -f web-1.yaml --valid-for 30d  # for one kuma-dp
 generate user-token --name jane --group ops --valid-for 24h  # for the API
 gui  # the web UI, signed in
 login  # at the OpenID Connect provider of the current context
@@ -115,6 +115,7 @@ readmit dataplane web-1  # end that revocation
 readmit expired-tokens  # after hosts were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
+mesh init --allow-all  # turn on mutual TLS, before the first proxy starts
 mesh status  # which identities the proxies of the mesh "default" have
 mesh tls permissive api db  # let two services accept callers without a proxy
 mesh tls  # who still calls in plaintext

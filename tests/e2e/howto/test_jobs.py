@@ -17,7 +17,7 @@ _AFTER = ORDER.index("rate-limits.md") + 1
 ORDER[_AFTER:_AFTER] = ["share-a-rate-limit.md", "require-tokens.md"]
 # They wait long for limits, guards, restarts and diagnoses, and none of the other pages depends on them.
 LONG = ("share-a-rate-limit.md", "guard-a-change.md", "upgrade.md", "why-a-request-fails.md")
-IN_CI = [page for page in ORDER[: ORDER.index("renew-tokens.md")] if page not in LONG]
+IN_CI = [page for page in ORDER[: ORDER.index("open-a-gateway.md")] if page not in LONG]
 # What the guide to migration starts from. Without KUMA_CP, a second raftmesh is the source: it has Kuma's API.
 KUMA = """
 export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SERVER_PORT=6678
@@ -86,6 +86,36 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
         for page in ("README.md", "enroll.md", "any-replica.md", "share-a-cluster.md"):
             for step in steps((PAGES / page).read_text()):
                 made.follow(step)
+
+
+def start_cluster_without_identity(shell: Terminal) -> None:
+    for step in steps((PAGES / "README.md").read_text()):
+        if "mesh init" not in step.script:
+            shell.follow(step)
+
+
+@pytest.mark.process
+@pytest.mark.envoy
+@pytest.mark.long
+def test_a_plaintext_mesh_gets_mtls_as_the_page_says(tmp_path: Path) -> None:
+    with terminal(tmp_path) as shell:
+        start_cluster_without_identity(shell)
+        for step in steps((PAGES / "add-a-service.md").read_text()):
+            # The output on that page is that of a mesh with mTLS.
+            if step.shown is None:
+                shell.follow(step)
+        shell.follow(Step("curl -s http://127.0.1.1:29001", "backend v1\n"))
+        for page in ("call-a-service.md", "../kuma/mtls.md"):
+            for step in steps((PAGES / page).read_text()):
+                shell.follow(step)
+
+
+@pytest.mark.process
+@pytest.mark.envoy
+@pytest.mark.long
+def test_the_migration_from_kuma_works_as_it_is_written(tmp_path: Path) -> None:
+    with terminal(tmp_path) as made:
+        start_cluster_without_identity(made)
         made.follow(Step(KUMA.format(program=os.environ.get("KUMA_CP", "raftmesh cp")), None))
         made.follow(Step(KUMA_TOKEN, "issued\n"))
         for step in steps((PAGES / "migrate-from-kuma.md").read_text()):
@@ -122,7 +152,7 @@ def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cac
 
 def test_every_job_is_listed_and_shows_a_result() -> None:
     index = (PAGES / "README.md").read_text()
-    assert len(ORDER) == 19
+    assert len(ORDER) == 17
     for page in ORDER[1:]:
         assert f"]({page})" in index
         assert any(step.shown for step in steps((PAGES / page).read_text())), page

@@ -19,6 +19,6 @@ from tests.support.policies.opa import OPA, needs_opa
 def test_the_page_works_as_it_is_written(tmp_path: Path) -> None:
     path = os.pathsep.join((os.path.dirname(sys.executable), os.path.dirname(OPA), os.environ["PATH"]))
     with terminal(tmp_path) as made:
-        for page in ("README.md", "add-a-service.md", "opa.md"):
+        for page in ("README.md", "add-a-service.md", "call-a-service.md", "opa.md"):
             for step in steps((PAGES / page).read_text()):
                 made._replace(environ={"PATH": path}).follow(step)

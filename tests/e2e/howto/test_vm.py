@@ -10,8 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.howto.machines import Failed, Machine, Network, docker, network, replaced, retry
-from tests.support.howto.vm import BASE, IMAGE, booted
+from tests.support.howto.machines import Failed, Machine, Network, docker, network
+from tests.support.howto.vm import IMAGE, booted
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]
@@ -23,22 +23,6 @@ raftmesh cert ca --dir /certs
 raftmesh cert node cp-1 --dir /certs --host $(hostname -i)
 export RAFTMESH_RAFT_TLS_DIR=/certs RAFTMESH_RAFT_NODE_ID=cp-1
 exec raftmesh cp run
-"""
-MESH = """
-type: Mesh
-name: default
-meshServices: {mode: Exclusive}
-mtls:
-  enabledBackend: ca
-  backends: [{name: ca, type: builtin}]
----
-type: MeshTrafficPermission
-mesh: default
-name: all
-spec:
-  from:
-  - targetRef: {kind: Mesh}
-    default: {action: Allow}
 """
 # Sends requests, each over a new connection, until its standard input ends. Prints how many were answered, how many
 # failed, the longest time without an answer, and the last failure.
@@ -84,7 +68,7 @@ def requests(machine: Machine) -> Iterator[list[str]]:
 
 def control_plane(net: Network) -> Machine:
     made = net.machine("cp", IMAGE, "-ec", CONTROL_PLANE, options=["--user=root", "--entrypoint=/bin/sh"])
-    retry(lambda: made.run("raftmesh apply -f -", text=MESH), 90)
+    made.run("raftmesh mesh init --allow-all --wait 90s")
     return made
 
 
@@ -103,27 +87,20 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         with capsys.disabled():
             print(f"[{time.monotonic() - began:.0f} s] {text}", flush=True)
 
-    on_cp, on_vm = documented()
-    assert len([on_cp, *on_vm]) <= 5
+    # The image has raftmesh already. test_packages.py covers the installation of the package.
+    generate_token, (_, documented_install) = documented()
     with network(f"raftmesh-howto-{os.getpid()}") as net:
-        vm, web = booted(net, "vm", BASE), booted(net, "web", IMAGE)
+        vm, web = booted(net, "vm", IMAGE), booted(net, "web", IMAGE)
         cp = control_plane(net)
-        *prepare, install = [replaced(command, {"10.0.0.1": cp.address}) for command in on_vm]
-        vm.run("cp /wheels/raftmesh-*.whl .")
-        for command in prepare:
-            vm.run(command)
+        install = documented_install.replace("TOKEN", cp.run(generate_token).strip())
+        web_token = cp.run(generate_token.replace("backend", "web")).strip()
         serve(vm)
-        say("raftmesh is installed")
-        for machine, service in ((web, "web"), (vm, "backend")):
-            cp.run(on_cp.replace("backend", service))
-            copy(cp, machine, f"{service}-1.token")
-        vm.run("umask 077; echo wrong > wrong.token")
         before = vm.run(STATE)
-        refused(vm, install.replace("backend-1.token", "wrong.token"), "token was refused")
-        refused(vm, install.replace(":5678", ":5682"), "is not the data-plane port")
+        refused(vm, documented_install.replace("TOKEN", web_token), "join token")
+        refused(vm, f"{install} --cp-address https://{cp.address}:5682", "is not the data-plane port")
         assert vm.run(STATE) == before
         vm.run(install)
-        web.run(install.replace("backend", "web"))
+        web.run(documented_install.replace("backend", "web").replace("TOKEN", web_token))
         is_served(web)
         say("web reaches backend by its name")
         refused(
@@ -131,7 +108,7 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         )  # it has no certificate
         ssh = f'import socket; assert socket.create_connection(("{vm.address}", 22), 3).recv(4) == b"SSH-"'
         cp.run(f"python3 -c '{ssh}'")
-        refused(vm, install.replace("backend-1 ", "other "), "can only have one")
+        refused(vm, f"{install} --name other", "can only have one")
 
         with requests(web) as found:
             vm.run("kill -9 $(systemctl show --property MainPID --value raftmesh-dp)")
@@ -150,7 +127,7 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         serve(vm)
         is_served(web)
         say("both machines were restarted without a control plane")
-        vm.run("/opt/raftmesh/bin/raftmesh dp uninstall")
+        vm.run("raftmesh dp uninstall")
         assert vm.run(STATE) == before
         say("everything is removed")
 
@@ -158,9 +135,3 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
 def refused(machine: Machine, command: str, reason: str) -> None:
     with pytest.raises(Failed, match=reason):
         machine.run(command)
-
-
-def copy(source: Machine, target: Machine, token: str) -> None:
-    """Copy a token, and the CA of the control planes."""
-    target.run(f"umask 077; cat > {token}", text=source.run(f"cat {token}"))
-    target.run("cat > ca.pem", text=source.run("cat /certs/ca.pem"))

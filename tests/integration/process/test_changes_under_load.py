@@ -1,6 +1,6 @@
 """Traffic through a real cluster and real Envoys while everything changes once: no request fails, without retries.
 
-The mesh uses `Mesh.mtls`, with which a running mesh switches mTLS on and off (docs/howto/switch-mtls-on.md).
+The mesh uses `Mesh.mtls`, with which a running mesh switches mTLS on and off (docs/kuma/mtls.md).
 """
 
 from __future__ import annotations

@@ -18,6 +18,16 @@ CONCEPTS = ROOT / "docs/concepts"
 # The examples that enable mTLS say that it needs permissions.
 NO_PERMISSION = "no MeshTrafficPermission"
 MESH = "type: Mesh\nname: default\nmeshServices: {mode: Exclusive}\n"
+# As `raftmesh mesh init` writes it in the zone `east`.
+IDENTITY = """
+type: MeshIdentity
+mesh: default
+name: main
+spec:
+  selector: {dataplane: {matchLabels: {}}}
+  spiffeID: {trustDomain: default.east.mesh.local, path: "/service/{{ .Service }}"}
+  provider: {type: Bundled, bundled: {autogenerate: {enabled: true}, insecureAllowSelfSigned: true}}
+"""
 
 
 def examples(page: Path) -> list[str]:
@@ -52,7 +62,7 @@ async def test_the_example_of_every_kind_is_accepted(make_api: ApiFactory) -> No
 
 @pytest.mark.parametrize("page", sorted(filter(examples, CONCEPTS.glob("*.md"))), ids=lambda page: page.stem)
 async def test_the_examples_of_a_concept_are_accepted(api: Api, page: Path) -> None:
-    assert await apply(api, MESH) == ""
+    assert await apply(api, f"{MESH}---{IDENTITY}") == ""
     documents = examples(page)
     assert await apply(api, "---\n".join(documents)) == ""
 
