@@ -78,9 +78,10 @@ class LastResorts:
         self._offers: dict[ResourceKey, _Offers] = {}
 
     def spared(self, source: Resource, view: View) -> Resource:
-        """Return a resource as Kuma should get it; the same object if none of its offers is withdrawn.
+        """Return the resource to send to Kuma, hiding unreachable services whose callers have a reachable alternative.
 
-        A ZoneIngress loses its withdrawn entries, and a withdrawn MeshService gets the state Unavailable.
+        A ZoneIngress loses those `availableServices`, and such a MeshService gets the state Unavailable. If there is
+        nothing to hide, the result is `source` itself.
         """
         if source.kind not in ("ZoneIngress", "MeshService") or source.key not in self._withdrawn(view):
             return source

@@ -61,7 +61,7 @@ class Generation:
         return False
 
     def save(self) -> None:
-        """Record the state. Raises OSError and Unwritable."""
+        """Write this Envoy's handover state to state.json, for the next runner. Raises OSError and Unwritable."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
         write_private(self.folder / _STATE, json.dumps(self.state._asdict()).encode())
 

@@ -25,7 +25,7 @@ class Reporter:
         context.on_stop(release)
 
     async def reconcile(self, key: None, view: View, now: float) -> None:
-        """Write an Event for each Service that has the problem now."""
+        """Write an Event for each Service whose pods currently reject plain-text calls to their pod IPs."""
         if not any(has_mtls(view, mesh.name) for mesh in MESH.list(view)):
             return  # no call is refused, so the diagnosis is not worth its time
         problems = await self._diagnostician.now()

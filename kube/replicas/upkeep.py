@@ -45,7 +45,11 @@ async def _renew_certificate(context: Context, pod: Pod) -> None:
 
 
 async def _keep_record(context: Context, pod: Pod) -> None:
-    """Repair a record that was deleted, or restored from a backup of etcd; renew the CA, and follow its renewal."""
+    """Reconcile the Kubernetes Secret that holds the Raft cluster's ID, CA and members.
+
+    Repair it if it was deleted, or restored from a backup of etcd. Renew its CA when that is due, and copy a changed
+    CA to this replica's TLS directory.
+    """
     tls_dir = Path(pod.config.raft.tls_dir)
     record, status = await pod.read(), await context.services.get(EncryptedStore).status()
     own, wanted = certificates.read_cluster_ca(tls_dir), record

@@ -80,7 +80,10 @@ class Transitions(Generic[T]):
             self.objects.put(ref, "", Transition(running.former, Stage.SWITCHED))
 
     def advance(self, ref: Ref, now: float) -> float | None:
-        """Enter the next stage if it is due. Returns the time of the next call, or None after the last stage."""
+        """Move the make-before-break change of a Kubernetes object to its next `Stage`, if that is due.
+
+        Returns the time at which to call again, or None if the change is complete.
+        """
         running = self.objects.get(*ref)
         if running is None:
             return None

@@ -88,7 +88,7 @@ def _struct(info: mi.StructType, value: dict[str, Any]) -> dict[str, Any]:
 
 
 def _zero(info: mi.Type) -> Any:
-    """Return the zero value that null stands for as an item of a list or map."""
+    """Return the replacement for a null item of a list or map: "" for a string, {} for a message, otherwise None."""
     while isinstance(info, mi.Metadata):
         info = info.type
     if isinstance(info, mi.StrType):

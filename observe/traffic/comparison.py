@@ -157,7 +157,7 @@ class Sample(NamedTuple):
 
     @property
     def failed(self) -> Proportion:
-        """The failures among the calls."""
+        """The proportion of calls that failed, as a pair of counts: the failures, and all calls."""
         return Proportion(self.failures, self.calls)
 
     @staticmethod

@@ -313,7 +313,9 @@ def _changes(view: View, copies: _Copies) -> list[Change]:
         try:
             copy = decode_value(key, value, view.index, 0, 0)
         except BadRequest as error:
-            raise CannotInspect(f"it cannot read {key.kind} {key.name[:253]}: {error.detail}") from None
+            raise CannotInspect(
+                f"it cannot decode {key.kind} {key.name[:253]} to check Global's change: {error.detail}"
+            ) from None
         known = stored and redact_resource(stored, stays_valid=True)
         if isinstance(new := rules.stored_as(copy, known), Resource):
             changes.append((key, new))

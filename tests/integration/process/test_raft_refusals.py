@@ -79,7 +79,7 @@ async def test_a_log_whose_end_is_torn_loses_only_what_was_never_acknowledged(on
     assert found.index > 20
 
 
-async def test_a_log_that_lost_its_first_segment_is_refused(one: Cluster) -> None:
+async def test_a_replica_exits_as_corrupt_if_a_log_segment_lacks_its_first_bytes(one: Cluster) -> None:
     node = one["n1"]
     assert node.stop() == Exit.STOPPED
     segment = log_segment(node)

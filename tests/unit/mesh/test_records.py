@@ -50,7 +50,7 @@ ON_DISK = [
 ]
 
 
-def test_no_name_on_disk_is_lost() -> None:
+def test_all_internal_record_names_that_earlier_builds_stored_are_still_registered() -> None:
     assert set(ON_DISK) <= {record.name for record in RECORDS}
 
 

@@ -161,7 +161,11 @@ def members(ctx: Context, policies: PolicySet) -> ByKind:
 
 
 def _in_force(ctx: Context, selected: list[Meta], direction: Direction) -> list[Meta]:
-    """Leave out the policies that would weaken a binding one, and those that are in the set only for that purpose."""
+    """Return the selected policies, except those that would weaken a binding (mandatory) policy.
+
+    For the direction "proxy", kinds without proxy-wide settings are dropped too. Their binding policies were selected
+    only to block MeshProxyPatches.
+    """
     bindable = (policy_config.policy_of(ctx, *meta.key) for meta in selected if meta.kind in BINDABLE_KINDS)
     remaining = in_force(list(filter(None, bindable)), at_gateway=direction == "outbound")
     kept = {policy.meta.key for policy in remaining}

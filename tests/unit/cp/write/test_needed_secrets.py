@@ -40,7 +40,9 @@ def test_a_local_endpoint_needs_an_administrator(address: str) -> None:
 
 
 @pytest.mark.parametrize("address", ["unix:///run/a.sock", "/run/a.sock"])
-def test_an_extension_does_not_switch_validation_off(address: str) -> None:
+def test_endpoint_addresses_are_validated_even_if_an_external_service_sets_spec_extension(
+    address: str,
+) -> None:
     document = external(address, extension={"type": "custom"})
     assert [fault.field for fault in faults(document)] == ["spec.endpoints[0].address"]
 

@@ -267,7 +267,7 @@ def test_the_api_refuses_the_manifest_of_a_namespace() -> None:
     assert [each.field for each in refused.value.invalid] == ["metadata.namespace"]
 
 
-def test_an_exported_copy_is_the_same_object_again() -> None:
+def test_a_policy_keeps_its_key_when_exported_and_reapplied_as_a_kubernetes_manifest() -> None:
     stored = admitted(timeout("shop", ALL)).resource
     (exported,) = arrange_documents([to_document(stored)])
     manifest = to_kubernetes(decode(exported))

@@ -11,7 +11,7 @@ from mesh.resource import Resource
 from raftstore.types import Put
 
 
-def test_a_renewal_right_after_the_registration_leaves_the_dataplane_to_its_proxy() -> None:
+def test_a_newly_registered_dataplane_is_still_owned_by_its_proxy_after_a_token_renewal() -> None:
     metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
     spec = DataplaneInsight(metadata=metadata, registered_version=THIS_VERSION)
     insight = Resource("DataplaneInsight", "default", "web-1", spec=spec, version=7)
