@@ -54,5 +54,7 @@ def _gap(reader: Reader, policy: Resource) -> str:
     if restricts(policy) and not (
         has_mesh_ca(reader, policy.mesh) or has_issuing_identity(reader, policy.mesh)
     ):
-        return "would refuse no call, because its mesh has no mTLS; enable mTLS first, with `raftmesh mesh init`"
+        return (
+            "would refuse no call, because its mesh has no mTLS; enable mTLS first, with `raftmesh mesh init`"
+        )
     return ""

@@ -107,9 +107,9 @@ def test_the_block_of_the_readme_ends_in_a_report() -> None:
 def test_none_is_reported_for_the_mended_twin() -> None:
     shell("docker compose down; docker compose -f compose.yaml -f compose.mended.yaml up --detach")
     output = shell(TEST.script)
-    assert output.endswith("The check fails if any of these is down: db, nginx, redis, vote.\n30 passed, 0 failed"), (
-        output
-    )
+    assert output.endswith(
+        "The check fails if any of these is down: db, nginx, redis, vote.\n30 passed, 0 failed"
+    ), output
     # Only the check itself could time out on a frozen entry point.
     assert with_effect("hangs") == {"pause:nginx"}
 
