@@ -17,7 +17,7 @@ from tests.support.kubernetes.workloads import mesh_without_retries
 
 pytestmark = pytest.mark.long
 
-# Each leaves global-ca.pem, global.token and west.token, as the guide's Global does.
+# Each leaves global-ca.pem, global.token and west.token.
 KUMA = """
 KUMA_MODE=global KUMA_GENERAL_WORK_DIR=$PWD/kuma nohup $KUMA_CP run > global.log 2>&1 &
 curl -sf --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:5681/tokens/user -o global.token \\
@@ -25,7 +25,7 @@ curl -sf --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:5681/tok
 cp kuma/kuma-cp.crt global-ca.pem
 echo ignored > west.token
 """
-# Kuma has no transactions, so the guides' `raftmesh apply -f -` on Global becomes that of kumactl.
+# Kuma has no transactions, so `raftmesh apply -f -` on Global becomes that of kumactl.
 WITH_KUMACTL = """
 $KUMACTL config control-planes add --name global --address https://$GLOBAL:5682 --ca-cert-file global-ca.pem \\
   --auth-type tokens --auth-conf token=$(cat global.token)
@@ -47,6 +47,7 @@ on_global zone token east > east.token
 kubectl create namespace kuma-system
 kubectl create secret generic zone-token -n kuma-system --from-file token=east.token
 """
+# Kuma knows neither the identity of `mesh init` nor join tokens, so these tests replace those steps of the guides.
 MESH = """
 raftmesh config control-planes add --name global --address https://$GLOBAL:5682 --ca-cert-file global-ca.pem \\
   --auth-type tokens --auth-conf token=$(cat global.token)
@@ -63,26 +64,44 @@ kubectl set selector service/outside -n kuma-system app=raftmesh-control-plane
 kubectl get secret raftmesh-replicas -n kuma-system -o 'jsonpath={.data.ca\\.pem}' | base64 -d > global-ca.pem
 kubectl exec -n kuma-system raftmesh-control-plane-0 -- raftmesh zone token west > west.token
 """
-# A client of the guide's service `reviews`, in the same zone.
-CLIENT = """
-cat > client.yaml <<END
-type: Dataplane
+PERMISSIONS = """
+allow() {
+raftmesh apply -f - <<END
+type: MeshTrafficPermission
 mesh: default
-name: client-1
-networking:
-  address: $WEST
-  admin: {port: 9911}
-  inbound: [{port: 8081, tags: {kuma.io/service: client}}]
-  outbound: [{port: 10003, backendRef: {kind: MeshService, name: reviews, port: 8080}}]
+name: ${1%%_*}-to-${2%%_*}
+spec:
+  targetRef: {kind: MeshSubset, tags: {kuma.io/service: $2}}
+  rules: [{default: {allow: [{spiffeID: {type: Exact, value: "spiffe://default/$1"}}]}}]
 END
-raftmesh generate dataplane-token -f client.yaml --valid-for 1h > client.token
-nohup raftmesh dp run --dataplane-file client.yaml --dataplane-token-file client.token \\
-  --cp-address https://localhost:5678 --ca-cert-file west/tls/server.pem > client-proxy.log 2>&1 &
+}
+for caller in web_shop_svc_8080 report_shop_svc billing reviews; do allow $caller cart_shop_svc_8080; done
+for server in billing reviews; do allow web_shop_svc_8080 $server; done
+allow cart_shop_svc_8080 stock_shop_svc_8080
 """
+WEST = """
+cat > west.yaml <<EOF
+raft: {dataDir: west}
+multizone:
+  zone:
+    name: west
+    globalAddress: grpcs://$GLOBAL:5685
+    kds: {rootCaFile: global-ca.pem, auth: {tokenPath: west.token}}
+EOF
+nohup raftmesh cp run --config west.yaml > west.log 2>&1 &
+"""
+# A client of the guide's service `reviews`, in the same zone.
+CLIENT = "nohup raftmesh dp run client --outbound 10003=reviews:8080 > client-proxy.log 2>&1 &"
+
+
+def _start_west(machines: Machines) -> None:
+    machines["west"].follow(Step(WEST, None))
+    machines["west"].follow(Step("raftmesh get meshes | grep -c default", "1"))
+    machines.follow("kubernetes-zones.md", "Then start a zone ingress", "## Call across zones")
 
 
 def _follow_the_guides(cluster: Kubernetes, machines: Machines, directory: Path, token: str = "") -> None:
-    machines["workstation"].follow(Step(MESH, None))
+    machines["workstation"].follow(Step(MESH + PERMISSIONS, None))
     link = {
         "kdsGlobalAddress": f"grpcs://{machines['workstation'].environ['GLOBAL']}:5685",
         "tls": {"kdsZoneClient": {"cert": (directory / "global-ca.pem").read_text()}},
@@ -92,10 +111,9 @@ def _follow_the_guides(cluster: Kubernetes, machines: Machines, directory: Path,
     ingress = {"enabled": True, "replicas": 1, "service": {"type": "NodePort"}}
     values = merged(chart.values_of_the_guide(cluster), {"controlPlane": link, "ingress": ingress})
     asyncio.run(chart.install(cluster, values))
-    machines.follow("kubernetes.md", "The three replicas have formed", "So far, everything is allowed")
-    machines.follow("kubernetes.md", "With mTLS, everything", "Then enable mTLS")
-    machines.follow("kubernetes.md", "`web` may call `cart`")
-    machines.follow("kubernetes-zones.md", "## Start the second zone")
+    machines.follow("kubernetes.md", "The three replicas have formed", without="raftmesh mesh ")
+    _start_west(machines)
+    machines.follow("kubernetes-zones.md", "At the workstation:")
 
 
 @pytest.mark.skipif(bool(kuma.missing()), reason=kuma.missing())
@@ -131,7 +149,7 @@ def test_custom_resources_of_a_global_decide_the_requests_of_a_zone(
     asyncio.run(cluster.apply_when_ready(mesh, permission))
     with Machines(cluster, tmp_path, GLOBAL=address) as machines:
         machines["workstation"].follow(Step(TOKENS, None))
-        machines.follow("kubernetes-zones.md", "## Start the second zone", "## Call across zones")
+        _start_west(machines)
         machines["west"].follow(Step(CLIENT, None))
         machines["west"].follow(Step(call, '{"service": "reviews", …}'))
         on_global = f"kubectl exec -n kuma-system {chart.CONTROL_PLANE}-1 -- raftmesh"

@@ -46,7 +46,7 @@ def problem(command: str) -> str:
     if any(not is_confidential(url.replace("grpc:", "http:")) for url in _PLAIN_TEXT.findall(command)):
         return "a token would cross the network in plain text"
     if re.search(r"\bdp (?:run|install) .*--cp-address", command) and not re.search(
-        "--ca-cert-file|…", command
+        "--ca-cert-file|--join-token|…", command
     ):
         return "the proxy is not told the CA"
     return "a protection is switched off" if _UNSAFE.search(command) else ""

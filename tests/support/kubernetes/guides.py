@@ -77,9 +77,14 @@ class Machines(contextlib.ExitStack):
             self._started[name] = self._start(name)
         return self._started[name]
 
-    def follow(self, page: str, first: str = "", end: str = "") -> None:
-        """Run and print the steps of `steps_of`. Raises AssertionError if one does not do what the page says."""
+    def follow(self, page: str, first: str = "", end: str = "", *, without: str = "") -> None:
+        """Run and print the steps of `steps_of`. Raises AssertionError if one does not do what the page says.
+
+        without: skip the steps that contain this text.
+        """
         for machine, step in steps_of(page, first, end):
+            if without and without in step.script:
+                continue
             began = time.monotonic()
             print(f"\n[{machine}] $ {step.script.rstrip()}", flush=True)
             printed = self[machine].follow(step)
