@@ -11,7 +11,9 @@ _CAS = "tests/unit/cp/pki/certificates/test_ca_backends.py::"
 _GENERATED = "tests/unit/cp/services/test_core.py::"
 _GATEWAY = "tests/unit/xds/envoy/resources/gateway/test_gateway.py::"
 _MEMBERS = "tests/unit/mesh/kinds/proxies/test_dataplane_membership.py::"
-_CHECKS = "tests/unit/xds/envoy/observability/test_health_checks.py::test_a_probe_sets_how_it_is_checked"
+_CHECKS = (
+    "tests/unit/xds/envoy/observability/test_health_checks.py::test_probe_fields_override_check_defaults"
+)
 _STATUS = "tests/unit/cp/pki/controllers/test_identity_status.py::"
 _BUNDLED = "tests/unit/cp/pki/certificates/test_bundled.py::"
 _SPIFFE = "tests/unit/xds/model/identity/test_spiffe.py::"
@@ -51,7 +53,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_PROFILES}test_a_guard_tolerates_errors_and_latency_only_within_the_profile": "errorPercentage latencyP95",
     },
     "Dataplane": {
-        f"{_ON_DEMAND}test_a_dataplane_overrides_its_mesh": "networking.transparentProxying.loading",
+        f"{_ON_DEMAND}test_the_dataplane_loading_mode_overrides_the_mesh_setting": (
+            "networking.transparentProxying.loading"
+        ),
         _CHECKS: " ".join(
             f"networking.inbound[].serviceProbe.{field}"
             for field in ("interval", "timeout", "unhealthyThreshold", "healthyThreshold", "tcp")
@@ -61,7 +65,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         "tests/integration/cp/auth/test_token_life.py::test_keys_are_rotated_without_an_outage": "data"
     },
     "Mesh": {
-        f"{_ON_DEMAND}test_switching_off_keeps_the_holding_chains_for_a_step_and_then_leaves_no_trace": (
+        f"{_ON_DEMAND}test_disabling_on_demand_loading_removes_its_filter_chains_after_a_delay": (
             "networking.outbound.loading"
         ),
         "tests/unit/xds/envoy/test_kuma_versions.py::test_services_by_tags_exist_unless_only_resources_are_services": (

@@ -14,7 +14,7 @@ SEEDS = 20
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_the_cores_keep_their_promises(seed: int) -> None:
+def test_kds_sync_violates_no_guarantee_under_random_link_faults(seed: int) -> None:
     assert violation(seed, Build()) is None
 
 

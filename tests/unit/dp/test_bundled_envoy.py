@@ -10,11 +10,15 @@ import pytest
 from dp.envoy.process import bundled_envoy, find_envoy
 
 
-def test_the_package_envoy_is_not_imported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_bundled_binary_is_found_without_importing_the_envoy_python_package(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(sys.modules, "envoy", None)  # importing it now fails
     assert Path(find_envoy("")).is_file()
 
 
-def test_a_name_is_looked_up_in_the_path(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_bare_envoy_binary_name_is_resolved_through_the_path_variable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("PATH", str(Path(bundled_envoy()).parent))
     assert find_envoy("envoy") == bundled_envoy()

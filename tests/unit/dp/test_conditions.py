@@ -22,7 +22,9 @@ def proc(directory: Path, files: dict[str, str]) -> Path:
 
 
 @pytest.mark.parametrize(("pause_s", "holds_s"), [(15, CALM_S), (200, 400)])
-def test_a_crash_loop_holds_until_the_next_exit_is_overdue(pause_s: int, holds_s: float) -> None:
+def test_repeated_envoy_exits_report_a_crash_loop_that_clears_after_a_quiet_period(
+    pause_s: int, holds_s: float
+) -> None:
     monitor = HostMonitor()
     monitor.note_exit(-9, 0)
     assert not monitor.conditions(1)
@@ -33,7 +35,7 @@ def test_a_crash_loop_holds_until_the_next_exit_is_overdue(pause_s: int, holds_s
 
 
 @pytest.mark.parametrize(("destinations", "is_exhausted"), [(1, True), (2, False)])
-def test_local_ports_are_used_up_for_one_destination(
+def test_ephemeral_port_exhaustion_is_detected_per_destination(
     tmp_path: Path, destinations: int, is_exhausted: bool
 ) -> None:
     lines = [
@@ -50,7 +52,7 @@ def test_local_ports_are_used_up_for_one_destination(
 @pytest.mark.parametrize(
     ("count", "limit", "is_full"), [(999, 1000, True), (500, 1000, False), (500, 0, False)]
 )
-def test_connection_tracking(tmp_path: Path, count: int, limit: int, is_full: bool) -> None:
+def test_a_full_conntrack_table_is_detected(tmp_path: Path, count: int, limit: int, is_full: bool) -> None:
     prefix = "sys/net/netfilter/nf_conntrack"
     files = {f"{prefix}_count": f"{count}\n", f"{prefix}_max": f"{limit}\n"}
     assert bool(check_conntrack(proc(tmp_path, files))) == is_full
@@ -70,7 +72,7 @@ def test_a_resolver_fails_if_no_lookup_succeeds_for_a_while() -> None:
 
 
 @pytest.mark.parametrize("has_worked", [True, False])
-def test_a_new_runner_misses_the_rules_that_worked_at_their_installation(
+def test_broken_redirection_is_reported_only_if_it_worked_at_installation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_worked: bool
 ) -> None:
     monkeypatch.setattr(record, "DIRECTORY", tmp_path)

@@ -60,7 +60,7 @@ def test_a_dataplane_that_breaks_the_rules_is_refused_with_the_field() -> None:
 
 
 @pytest.mark.parametrize(("given", "port"), [("", 10001), (", port: 9", 9)])
-def test_an_ingress_has_a_port(given: str, port: int) -> None:
+def test_a_zone_ingress_gets_the_default_port_unless_it_sets_one(given: str, port: int) -> None:
     text = f"{{type: ZoneIngress, name: i, networking: {{address: 10.0.0.1{given}}}}}"
     assert load_resource(text, {}, "ingress")["networking"]["port"] == port
 

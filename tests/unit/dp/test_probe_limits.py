@@ -18,7 +18,7 @@ def _application(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(probes, "request", lambda *_, **__: Response(200, Message(), b"orders_total 7\n"))
 
 
-def test_a_scrape_counts_until_its_response_is_released() -> None:
+def test_a_scrape_holds_its_concurrency_slot_until_the_response_is_released() -> None:
     slots = threading.Semaphore(1)
     proxy = ProbeProxy("127.0.0.1", ["/scrape/80/metrics"], slots)
 
@@ -30,7 +30,7 @@ def test_a_scrape_counts_until_its_response_is_released() -> None:
     assert slots.acquire(blocking=False)
 
 
-def test_an_escaped_slash_is_not_the_declared_path() -> None:
+def test_a_percent_encoded_slash_does_not_match_a_declared_probe_path() -> None:
     proxy = ProbeProxy("127.0.0.1", ["/80/health/db%3Amain"])
 
     assert proxy.respond(Request("/80/health/db:main", {})) == HEALTHY

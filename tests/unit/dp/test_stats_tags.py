@@ -22,7 +22,7 @@ NAMES = (
 
 
 @pytest.mark.parametrize("slow", FASTER)
-def test_a_faster_pattern_finds_the_same_parts(slow: str) -> None:
+def test_optimized_tag_regexes_capture_the_same_groups_as_the_originals(slow: str) -> None:
     matches = [re.search(slow, name) for name in NAMES]
     assert any(matches)
     found = [match and match.regs for match in matches]

@@ -54,7 +54,7 @@ class Log:
 
 
 @pytest.mark.parametrize("written_since", [0, 1, 5])
-def test_a_revert_is_noticed_once_however_long_the_log_has_become(written_since: int) -> None:
+def test_a_log_rollback_is_detected_once_regardless_of_later_writes(written_since: int) -> None:
     original = Log(1)
     kept = original.write()
     reverted = Log(2, original)

@@ -26,7 +26,9 @@ def config(issuer: str) -> Config:
     ("kind", "value", "reason"),
     [("Denied", "True", "policy"), ("InvalidRequest", "True", "BadRequest"), ("Ready", "False", "Failed")],
 )
-def test_a_final_condition_is_a_refusal(kind: str, value: str, reason: str) -> None:
+def test_a_terminal_certificate_request_condition_is_reported_with_its_reason(
+    kind: str, value: str, reason: str
+) -> None:
     condition = {"type": kind, "status": value, "reason": reason, "message": "no"}
     assert status(condition).refusal() == f"{reason}: no"
 

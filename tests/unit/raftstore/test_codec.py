@@ -116,7 +116,7 @@ def test_any_msgpack_value_decodes_or_raises_codec_error(value: object) -> None:
             decode(data)
 
 
-def test_a_pickle_is_just_bad_bytes() -> None:
+def test_decoding_a_pickle_raises_codec_error() -> None:
     with pytest.raises(CodecError):
         decode_batch(pickle.dumps(("os.system", 1)))
 
@@ -126,7 +126,7 @@ def test_deep_nesting_is_refused() -> None:
         decode_txn(b"\x91" * 100_000)
 
 
-def test_one_bad_transaction_leaves_its_neighbours() -> None:
+def test_a_malformed_transaction_does_not_affect_the_others_in_its_batch() -> None:
     good = Txn((Put(K, b"v"),))
     data = codec.join_batch(5, [codec.encode_txn(good), b"\xc1", codec.encode_txn(good)])
     assert decode_batch(data).txns == (good, None, good)
@@ -164,7 +164,7 @@ def test_text_that_is_not_unicode_is_refused() -> None:
         check_txn(Txn((), actor="\ud800"))
 
 
-def test_limits_do_not_decide_how_an_entry_is_applied() -> None:
+def test_size_limits_are_not_enforced_when_decoding_a_log_entry() -> None:
     """Else two releases with different limits would diverge over the same log."""
     big = Txn((Put(K, bytes(limits.VALUE_BYTES_MAX + 1)),))
     assert decode_batch(codec.encode_batch(0, [big])).txns == (big,)

@@ -79,7 +79,7 @@ def test_a_watch_from_a_snapshot_passes() -> None:
     check_watch(items, LOG)
 
 
-def test_every_promise_has_a_named_error() -> None:
+def test_every_store_guarantee_has_its_own_violation_error() -> None:
     promised = (
         "Durable ExactlyOnce ReadYourWrites Ordered Unique Atomic Reliable Resumable Bookmarkable Convergent "
         "Fenced"
@@ -166,7 +166,7 @@ VIOLATIONS: list[tuple[type[g.Violation], str, Callable[[], None]]] = [
 
 
 @pytest.mark.parametrize(("promise", "evidence", "judge"), VIOLATIONS)
-def test_a_broken_promise_is_named(
+def test_a_violating_history_raises_the_error_of_the_violated_guarantee(
     promise: type[g.Violation], evidence: str, judge: Callable[[], None]
 ) -> None:
     with pytest.raises(promise, match=evidence) as caught:

@@ -26,7 +26,7 @@ def test_a_link_is_replaced_and_not_followed(tmp_path: Path, prepare: Callable[[
     assert path.lstat().st_mode == stat.S_IFREG | 0o600
 
 
-def test_a_prepared_temporary_file_gets_no_key(tmp_path: Path) -> None:
+def test_the_ca_key_is_not_written_through_a_planted_temp_file_symlink(tmp_path: Path) -> None:
     (tmp_path / "ca.key.tmp").symlink_to(tmp_path / "other")
     create_ca(tmp_path)
     assert not (tmp_path / "other").exists()
@@ -55,7 +55,7 @@ def test_a_pipe_is_not_replaced(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_no_other_code_truncates_a_file_that_it_calls_private() -> None:
+def test_no_product_code_creates_private_files_with_o_trunc_or_touch() -> None:
     pattern = re.compile(r"O_TRUNC|touch\(mode=0o600\)")
     files = [
         path
@@ -66,7 +66,7 @@ def test_no_other_code_truncates_a_file_that_it_calls_private() -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_the_owner_of_a_directory_gets_only_the_new_files_of_root(tmp_path: Path) -> None:
+def test_keeping_owner_chowns_new_files_but_not_old_files_or_link_targets(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.mkdir()
     os.chown(data, 1234, 1234)

@@ -69,7 +69,7 @@ def test_invalid_json_config_is_rejected_with_the_reason(text: str, why: str) ->
         StoreConfig.from_json(text)
 
 
-def test_addresses() -> None:
+def test_host_port_addresses_are_parsed_and_malformed_ones_rejected() -> None:
     assert parse_address("x", "[::1]:80") == ("::1", 80)
     assert parse_address("x", "h:0") == ("h", 0)
     for text in ("h", "h:", ":x", "h:-1", "h:٣", "h:" + "9" * 5000, "h" * 300 + ":80"):

@@ -213,7 +213,7 @@ def test_no_reference_dangles_and_the_end_equals_the_mesh(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
-def test_rejections_cost_the_rejected_resources_only(seed: int) -> None:
+def test_random_nacks_do_not_block_the_delivery_of_valid_resources(seed: int) -> None:
     rig = Rig(seed, rejects=0.15)
     for _ in range(STEPS):
         # No reconnects: Envoy would claim the version before of a resource that it did apply.

@@ -41,7 +41,7 @@ def test_a_rejected_resource_is_not_sent_again_until_it_changes() -> None:
     assert playbook.session.status.of(ENDPOINT).rejected == 0
 
 
-def test_a_rejected_change_that_is_taken_back_is_sent_all_the_same() -> None:
+def test_reverting_a_nacked_change_resends_the_previous_version() -> None:
     """What a client holds after a rejection, only it knows."""
     assert (
         warm()

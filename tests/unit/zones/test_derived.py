@@ -62,7 +62,7 @@ def test_client_destinations_equal_those_under_kuma(zones: Zones, mesh: str) -> 
         ("egress", "", "egress", "egress"),
     ],
 )
-def test_zone_proxies_know_all_server_names_of_kumas(
+def test_zone_proxies_match_every_sni_recorded_from_kuma(
     zones: Zones, proxy: str, mesh: str, proxy_type: str, golden: str
 ) -> None:
     ours = server_names(zones.config(VIEWER, proxy, mesh, proxy_type))
@@ -97,7 +97,7 @@ def test_an_egress_takes_all_traffic_for_other_zones_if_the_mesh_wants_it(zones:
 
 
 @pytest.mark.parametrize("mesh", documents.MESHES)
-def test_host_names_and_states_of_services_here_and_elsewhere(zones: Zones, mesh: str) -> None:
+def test_service_hostnames_and_states_equal_those_recorded_from_kuma(zones: Zones, mesh: str) -> None:
     view = zones.zones[VIEWER].cluster.view
     kinds = ("MeshService", "MeshMultiZoneService", "MeshExternalService")
     found = {kri_of(each): summary(to_document(each)) for kind in kinds for each in view.list(kind, mesh)}
@@ -105,7 +105,7 @@ def test_host_names_and_states_of_services_here_and_elsewhere(zones: Zones, mesh
 
 
 @pytest.mark.slow
-def test_zones_under_kuma_3_0() -> None:
+def test_client_destinations_and_ingress_snis_equal_those_under_kuma_3_0() -> None:
     """It has no proxies for all meshes, and one form of server names."""
     kuma = json.loads((GOLDEN / "kuma-3.0.json").read_text())
     on_global = [
@@ -119,7 +119,7 @@ def test_zones_under_kuma_3_0() -> None:
     assert {name: ours.get(name) for name in kuma["ingress"]} == kuma["ingress"]
 
 
-def test_host_names_of_services_in_kubernetes() -> None:
+def test_kubernetes_services_and_headless_pods_get_hostnames_in_other_zones() -> None:
     """Also those of the pods behind a headless service."""
     labels = {
         "kuma.io/origin": "zone",

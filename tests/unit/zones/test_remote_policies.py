@@ -174,7 +174,7 @@ def test_explain_attributes_a_policy_only_to_the_remote_service_that_it_targets(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("identity", [False, True])
-def test_the_server_name_of_a_service_in_a_namespace(identity: bool) -> None:
+def test_clients_send_a_namespaced_service_sni_that_the_remote_ingress_matches(identity: bool) -> None:
     """A ZoneIngress of Kuma only knows hashed names, also for clients with a MeshIdentity."""
     zones = linked([of(MESH, "MeshIdentity", "identity", **documents.IDENTITY)] if identity else [])
     sni = destinations(zones.config("west", "web", MESH))[FAR]["sni"]
@@ -183,7 +183,7 @@ def test_the_server_name_of_a_service_in_a_namespace(identity: bool) -> None:
 
 
 @pytest.mark.slow
-def test_a_third_zone_does_not_disturb_the_way_to_a_service() -> None:
+def test_a_third_zone_cannot_cause_duplicate_sni_matches_or_weight_overflow() -> None:
     """Envoy refuses a listener with two chains for one server name, and weights whose sum exceeds 32 bits."""
     zones = linked(
         west=[{"type": "ZoneEgress", "name": "egress", "networking": {"address": "10.2.8.1", "port": 1}}]

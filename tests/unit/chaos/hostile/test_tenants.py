@@ -20,13 +20,13 @@ def answered(call: Call, *servers: str) -> Observation:
     return Observation(statuses={call: 200}, arrivals=[Arrival(server, request) for server in servers])
 
 
-def test_a_tenant_does_not_own_a_resource_by_getting_its_name_into_it() -> None:
+def test_a_changed_victim_resource_is_a_violation_even_if_it_mentions_the_tenant() -> None:
     for route, expected in (("route 1", []), ("route 2", ["configuration"])):
         resources = {**BEFORE.envoys["web-1"].resources, route: "other_guest_east"}
         assert clauses(Observation({"web-1": EnvoyState(resources)})) == expected
 
 
-def test_a_mirror_counts_although_the_call_succeeds() -> None:
+def test_a_request_mirrored_across_namespaces_is_an_isolation_violation() -> None:
     to_victim = Call("web-1", "pay.shop", "/", 200, "pay-1.shop")
     to_tenant = Call("web-1", "api.guest", "/", 200, "api-1.guest")
     assert clauses(answered(to_victim, "pay-1.shop")) == []
@@ -35,6 +35,6 @@ def test_a_mirror_counts_although_the_call_succeeds() -> None:
     assert clauses(answered(to_tenant, "pay-1.shop", "api-1.guest")) == ["borrowed-identity"]
 
 
-def test_a_varied_field_gets_the_fields_that_it_needs() -> None:
+def test_setting_a_nested_field_fills_in_required_fields_so_the_sample_stays_valid() -> None:
     path = ("spec", "to", 0, "rules", 0, "default", "filters", 0, "requestHeaderModifier", "set", 0, "value")
     assert is_valid(with_field(sample(KINDS["MeshHTTPRoute"]), path, "marker"))

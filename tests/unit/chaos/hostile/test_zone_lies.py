@@ -24,12 +24,12 @@ def is_valid(copy: Copy) -> bool:
 
 
 @pytest.mark.slow
-def test_each_kind_that_other_zones_get_has_valid_variations() -> None:
+def test_the_hostile_zone_generates_valid_resources_of_every_cross_zone_kind() -> None:
     valid = [copy.kind for copy in lies.contents(seed=0, effort=1) if is_valid(copy)]
     shared = [kind.name for kind in KINDS.values() if Kds.TO_OTHER_ZONES in kind.kds]
     assert [kind for kind in shared if valid.count(kind) < 5] == []
 
 
-def test_each_kind_that_a_zone_sends_and_that_may_hold_a_key_is_tried_with_one() -> None:
+def test_inline_key_samples_cover_every_zone_synced_kind_that_may_hold_a_key() -> None:
     sent = (kind.name for kind in KINDS.values() if Kds.ZONE_TO_GLOBAL in kind.kds)
     assert {each["type"] for each in with_key(b"key")} == set(filter(may_hold_keys, sent))

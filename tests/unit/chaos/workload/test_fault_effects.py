@@ -8,13 +8,13 @@ from chaos.workload.fault_effects import Ineffective, noticed
 
 
 @pytest.mark.slow
-async def test_noticed_polls_until_the_condition_holds() -> None:
+async def test_waiting_for_a_fault_effect_polls_until_the_condition_holds() -> None:
     asked = iter([False, False, True])
     await noticed("the third time", lambda: next(asked))
     assert next(asked, None) is None
 
 
-async def test_a_condition_may_be_awaited() -> None:
+async def test_waiting_for_a_fault_effect_accepts_an_async_condition() -> None:
     asked = iter([False, True])
 
     async def condition() -> bool:

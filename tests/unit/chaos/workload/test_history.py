@@ -51,7 +51,7 @@ def test_events_of_other_kinds_are_left_out() -> None:
     assert told_by_log(Commit(4, (event(4, kind="Mesh"),))) is None
 
 
-def test_a_log_survives_its_way_out_of_a_container() -> None:
+def test_commits_round_trip_through_text_lines() -> None:
     commits = seen(commit(1, "v1"), commit(2, "v2", None))
     assert from_lines(to_lines(commits)) == commits
 

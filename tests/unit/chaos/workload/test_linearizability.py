@@ -56,7 +56,7 @@ def test_a_non_linearizable_history_is_rejected_with_its_key(history: list[Opera
         check(history)
 
 
-def test_keys_are_registers_of_their_own() -> None:
+def test_each_key_is_checked_as_an_independent_register() -> None:
     other = Operation("c", "other", 0, 1, write="x")
     assert check([other, read(None, 2, 3)]) == 2
 

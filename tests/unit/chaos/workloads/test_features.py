@@ -50,11 +50,11 @@ OF_INSTALLED_HOSTS = {Feature.DIRECT_ACCESS}
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 
 
-def test_each_kind_of_policy_has_a_row() -> None:
+def test_every_policy_kind_has_a_chaos_workload_entry() -> None:
     assert POLICIES.keys() == POLICY_KINDS.keys(), "add a row to POLICIES in chaos/workloads/features.py"
 
 
-def test_each_kind_and_feature_meets_faults() -> None:
+def test_every_kind_and_cluster_feature_is_covered_by_a_chaos_workload() -> None:
     rows = {EVERY_CASE, *FEATURES, *OPERATIONS, *Workload, *declared()}
     features = set(Feature) - OF_INSTALLED_HOSTS - {FEATURE_OF_KIND.get(kind) for kind in NOT_IN_PROXIES}
     subjects: list[str | Feature] = [*(KINDS.keys() - NOT_IN_PROXIES), *features]

@@ -47,11 +47,11 @@ def test_older_states_of_a_restored_global_wait_for_the_operator() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("build", BROKEN[-2:], ids=lambda build: build.name)
-def test_the_validator_notices_older_states_in_a_random_schedule(build: Build) -> None:
+def test_a_build_that_rolls_resources_back_violates_the_never_backwards_check(build: Build) -> None:
     assert isinstance(Schedule(0, build).violation(), NeverBackwards)
 
 
-def test_neither_a_copy_of_global_nor_its_original_takes_a_zone_backwards() -> None:
+def test_switching_between_global_and_its_clone_never_rolls_a_zone_back() -> None:
     directed.run(directed.copied_global)
 
 

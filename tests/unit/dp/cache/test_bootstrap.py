@@ -16,7 +16,7 @@ def bootstrap(**more: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("token", ["token", "token_path"])
-def test_the_runner_connects_where_envoy_would(token: str) -> None:
+def test_the_relay_takes_over_control_plane_addresses_and_ca_from_the_bootstrap(token: str) -> None:
     made = bootstrap(features=[DELTA_FEATURE], **{token: "the-token"})
     assert control_planes_in(made, ["https://balancer:443"]) == ([("::1", 5678)], "PEM")
     assert control_planes_in(made, ["https://b:1", "https://[::1]:5678"])[0] == [("b", 1), ("::1", 5678)]

@@ -15,7 +15,7 @@ def resources() -> Resources:
     return found
 
 
-def test_a_response_counts_when_envoy_has_accepted_it(resources: Resources) -> None:
+def test_an_xds_response_is_cached_only_after_envoy_acks_it(resources: Resources) -> None:
     mirror = Mirror(resources)
     mirror.response(response(LISTENER, "b", a="2"))
     assert (versions_in(resources), mirror.changes) == ({"a": "1", "b": "1", "own": "1"}, 0)
@@ -92,7 +92,9 @@ def test_a_listener_is_dropped_if_no_version_has_its_filters(resources: Resource
     assert versions_in(resources) == {"b": "1", "own": "1"}
 
 
-def test_an_inbound_waits_for_the_parts_that_are_named_without_its_address(resources: Resources) -> None:
+def test_an_inbound_listener_is_cached_only_once_its_shared_ecds_filter_is_acked(
+    resources: Resources,
+) -> None:
     listener, part = "inbound:10.0.0.1:80", "inbound::80/tcp"
     mirror = Mirror(resources)
     mirror.request(request(FILTER, resource_names_subscribe=[part]))

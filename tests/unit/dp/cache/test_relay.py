@@ -80,7 +80,7 @@ def test_a_slow_control_plane_eventually_replaces_the_cached_configuration() -> 
 
 
 @pytest.mark.slow
-def test_the_cache_is_no_way_around_a_refusal() -> None:
+def test_the_cache_is_not_served_if_the_control_plane_rejects_the_token() -> None:
     assert received(RpcError("UNAUTHENTICATED", "revoked"), 0) == []
 
 

@@ -94,7 +94,7 @@ def test_token_is_renewed_at_half_its_lifetime_despite_restarts_and_clock_skew(t
     run(work())
 
 
-def test_an_outage_of_less_than_half_a_life_is_outlasted(
+def test_the_token_stays_valid_through_an_outage_shorter_than_half_its_lifetime(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def work() -> None:
@@ -112,7 +112,7 @@ def test_an_outage_of_less_than_half_a_life_is_outlasted(
     assert len(logged(caplog)) == 1
 
 
-def test_a_replaced_file_wins_and_a_mistake_can_be_undone(
+def test_a_new_token_file_takes_effect_and_an_invalid_one_can_be_reverted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def work() -> None:
@@ -154,7 +154,7 @@ def test_a_non_renewable_token_is_logged_once_at_startup(
     run(work())
 
 
-def test_where_the_state_is_kept(
+def test_the_renewed_token_is_saved_with_mode_0600_in_the_preferred_directory(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     options, state = Host(tmp_path).options, State("source", "a-token")

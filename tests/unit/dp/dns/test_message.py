@@ -22,6 +22,6 @@ from tests.support.dp.dns.queries import (
         query("a")[:12] + b"\1a" * 130 + b"\0\0\1\0\1",
     ],
 )
-def test_invalid_queries(data: bytes) -> None:
+def test_parsing_a_malformed_dns_query_raises_invalid(data: bytes) -> None:
     with pytest.raises(message.Invalid):
         question_of(data)

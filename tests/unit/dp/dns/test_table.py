@@ -7,7 +7,7 @@ import pytest
 from dp.dns.table import read
 
 
-def test_invalid_tables() -> None:
+def test_a_dns_record_with_an_invalid_name_or_ip_is_rejected() -> None:
     assert len(read(b'{"records": [{"name": "a.mesh."}]}')) == 1
     for record in ('{"name": "a..mesh"}', '{"name": "a", "ips": ["240.0.0.999"]}', '{"name": 1}'):
         with pytest.raises(ValueError):

@@ -16,7 +16,7 @@ def test_connections_of_the_runner_itself_do_not_count() -> None:
     assert open_connections(STATISTICS.format(count=1)) > 0
 
 
-def test_calls_of_the_application_do_not_keep_a_proxy_that_has_deregistered() -> None:
+def test_outbound_connections_do_not_delay_the_drain_of_a_deregistered_proxy() -> None:
     listeners = "inbound:10.0.0.1:80::10.0.0.1:80\noutbound:127.0.0.1:81::127.0.0.1:81\n"
     statistics = """\
 listener.10.0.0.1_80.downstream_cx_total: 2

@@ -6,7 +6,7 @@ from cp.runtime.settings.schema import Config
 from dp.envoy.reconnection import add_retry_policy
 
 
-def test_two_attempts_fit_into_the_deregistration_delay_and_another_policy_stays() -> None:
+def test_the_default_ads_backoff_allows_two_reconnects_within_the_deregistration_delay() -> None:
     services = [{"envoyGrpc": {"clusterName": "ads"}}, {"envoyGrpc": {"retryPolicy": {}}}, {"googleGrpc": {}}]
     changed = add_retry_policy({"dynamicResources": {"adsConfig": {"grpcServices": services}}})
     first, other, google = changed["dynamicResources"]["adsConfig"]["grpcServices"]

@@ -23,7 +23,9 @@ def options(*, follows: bool = True, **networking: Any) -> Options:
 
 
 @pytest.mark.parametrize(("advertised", "expected"), [(OLD, NEW), ("lb.test", "lb.test")])
-def test_only_a_detected_advertised_address_follows(advertised: str, expected: str) -> None:
+def test_an_ip_change_updates_the_advertised_address_only_if_it_was_auto_detected(
+    advertised: str, expected: str
+) -> None:
     moved = address.moved_to(options(advertisedAddress=advertised), NEW)
     assert moved.resource == {"networking": {"address": NEW, "advertisedAddress": expected}}
 
@@ -32,7 +34,7 @@ def test_only_a_detected_advertised_address_follows(advertised: str, expected: s
     ("is_lost", "source", "expected"),
     [(True, NEW, NEW), (False, NEW, OLD), (True, "127.0.0.1", OLD), (True, "169.254.0.7", OLD)],
 )
-def test_a_start_replaces_only_a_lost_address_and_never_by_a_local_one(
+def test_startup_replaces_only_a_lost_ip_and_never_with_a_local_address(
     monkeypatch: pytest.MonkeyPatch, is_lost: bool, source: str, expected: str
 ) -> None:
     monkeypatch.setattr(address, "is_lost", lambda _: is_lost)
@@ -40,7 +42,7 @@ def test_a_start_replaces_only_a_lost_address_and_never_by_a_local_one(
     assert address.address_of(address.with_current_address(options()).resource) == expected
 
 
-def test_a_host_name_cannot_be_followed() -> None:
+def test_follow_address_is_rejected_if_the_dataplane_address_is_a_hostname() -> None:
     with pytest.raises(BadInput, match="--follow-address: needs"):
         address.with_current_address(options(address="web.test"))
 
@@ -49,7 +51,7 @@ def test_a_host_name_cannot_be_followed() -> None:
     ("follows", "is_lost", "connected", "expected"),
     [(True, True, NEW, NEW), (False, True, NEW, None), (True, False, NEW, None), (True, True, "", None)],
 )
-def test_a_running_proxy_moves_only_if_it_must_and_a_control_plane_is_in_reach(
+def test_a_running_proxy_changes_its_ip_only_if_needed_and_a_control_plane_is_reachable(
     monkeypatch: pytest.MonkeyPatch, follows: bool, is_lost: bool, connected: str, expected: str | None
 ) -> None:
     monkeypatch.setattr(address, "is_lost", lambda _: is_lost)

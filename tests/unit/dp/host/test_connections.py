@@ -33,7 +33,7 @@ def test_only_connections_that_bypass_the_proxy_are_found() -> None:
     [(0, 0, False), (4, 200, False), (60, 200, True), (190, 200, False), (60_000, 3000, True)],
     ids=["busy", "within a transaction", "between requests", "before the next request", "unused"],
 )
-def test_a_connection_is_closed_early_in_a_long_pause(
+def test_a_bypassing_connection_is_closed_early_in_a_long_idle_period(
     idle_ms: int, longest_pause_ms: int, is_good: bool
 ) -> None:
     assert is_good_moment(idle_ms, longest_pause_ms) == is_good

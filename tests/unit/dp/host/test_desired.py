@@ -20,7 +20,9 @@ from dp.transparent_proxy.settings import merge_settings
         ({}, []),
     ],
 )
-def test_only_declared_ports_depend_on_an_absent_proxy(inbound: dict[str, Any], closed: list[int]) -> None:
+def test_only_declared_inbound_ports_stay_redirected_while_the_proxy_is_down(
+    inbound: dict[str, Any], closed: list[int]
+) -> None:
     settings = without_proxy(merge_settings([{"redirect": {"inbound": inbound, "dns": {"enabled": True}}}]))
     redirect = settings.redirect
     assert (redirect.inbound.enabled, redirect.inbound.include_ports) == (bool(closed), closed)
@@ -29,5 +31,5 @@ def test_only_declared_ports_depend_on_an_absent_proxy(inbound: dict[str, Any], 
     assert without_proxy(settings) == settings
 
 
-def test_the_port_of_the_application_is_declared_too() -> None:
+def test_inbound_ports_include_the_service_port() -> None:
     assert inbound_ports({"inbound": [{"port": 80, "servicePort": 8080}, {"port": 81}]}) == [80, 8080, 81]

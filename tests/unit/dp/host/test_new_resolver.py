@@ -7,7 +7,7 @@ from pathlib import Path
 from dp.dns.name_servers import NameServers
 
 
-def test_a_local_resolver_is_asked_once_the_rules_have_followed(tmp_path: Path) -> None:
+def test_a_new_local_resolver_is_used_only_after_the_redirect_rules_are_updated(tmp_path: Path) -> None:
     path = tmp_path / "resolv.conf"
     path.write_text("nameserver 127.0.0.53\n")
     servers = NameServers()

@@ -20,7 +20,7 @@ def test_an_application_that_always_listens_needs_no_report() -> None:
     assert reports("xxxx") == []
 
 
-def test_a_reload_that_binds_again_is_not_reported() -> None:
+def test_an_application_that_briefly_stops_listening_is_not_reported_as_stopped() -> None:
     assert reports("x___xx__x") == []
 
 

@@ -23,7 +23,7 @@ def test_both_access_log_line_formats_are_parsed(line: bytes, expected: Entry | 
     assert entry_of(line) == expected
 
 
-def test_lines_may_come_in_parts() -> None:
+def test_a_log_line_split_across_reads_is_reassembled() -> None:
     lines = Lines()
     assert list(lines.feed(b"one\ntw")) == [b"one"]
     assert list(lines.feed(b"o\n\nthree\n")) == [b"two", b"three"]

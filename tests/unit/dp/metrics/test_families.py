@@ -53,7 +53,7 @@ def test_the_text_format_stays_as_it_is() -> None:
     assert write(parse(text)) == text
 
 
-def test_bounds_are_written_as_numbers() -> None:
+def test_histogram_bucket_bounds_are_formatted_like_those_of_kuma_dp() -> None:
     """As Kuma's runner does: otherwise the buckets of its metrics and of ours would be different series."""
     text = '# TYPE rq_time histogram\nrq_time_bucket{le="1800000"} 1\nrq_time_bucket{le="+Inf"} 1\n'
     assert write(parse(text)) == text.replace("1800000", "1.8e+06")

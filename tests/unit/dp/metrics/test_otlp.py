@@ -9,7 +9,7 @@ from dp.metrics.otlp import encode_request
 
 
 @pytest.mark.slow
-def test_each_type_of_metric() -> None:
+def test_gauges_counters_and_histograms_are_encoded_as_otlp() -> None:
     labels = (("a", "b"),)
     metrics = [
         Metric("open", "gauge", "Help.", [Point(labels, -1.5)]),

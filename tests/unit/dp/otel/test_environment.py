@@ -17,7 +17,7 @@ def test_inventory_and_warnings_disclose_no_variable_values() -> None:
     }
 
 
-def test_the_host_may_name_the_service() -> None:
+def test_otel_variables_override_the_service_name_and_add_resource_attributes() -> None:
     environ = {"OTEL_RESOURCE_ATTRIBUTES": "service.name=a, rack=b%2C7", "OTEL_SERVICE_NAME": "c"}
     assert resource_attributes({}, "web") == {"service.name": "web"}
     assert resource_attributes(environ, "web") == {"service.name": "c", "rack": "b,7"}

@@ -31,7 +31,7 @@ def test_backend_settings_limit_environment_overrides(given: Backend, expected: 
     assert target_of(given, "logs", VARIABLES) == expected
 
 
-def test_an_address_without_a_scheme() -> None:
+def test_a_partial_collector_endpoint_gets_the_default_port_or_host_address() -> None:
     variables = {"shared": {"endpoint": "[::1]", "insecure": "False", "timeout": "1500"}}
     assert target_of(backend(), "logs", variables) == Target("::1", 4317, has_tls=True, timeout_s=1.5)
     over_http = backend(endpoint=":443", use_http=True, use_https=True, path="/otlp")

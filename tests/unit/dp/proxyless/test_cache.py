@@ -63,7 +63,7 @@ def test_a_new_runner_responds_only_once_all_subscribed_resources_are_known() ->
     assert received(cache, client) == [[b"a1", b"b1"]]
 
 
-def test_an_application_restarts_without_a_control_plane_and_the_next_one_learns_the_versions() -> None:
+def test_an_application_restarted_during_a_control_plane_outage_is_served_from_cache() -> None:
     cache = Cache()
     cache.clients.remove(connected(cache, "a"))
     update(cache, a="1")
@@ -82,12 +82,12 @@ def test_a_rejection_reaches_the_control_plane_until_a_later_version_is_accepted
     assert not cache.build_ack(response).HasField("error_detail")
 
 
-def test_the_c_core_gets_routes_of_its_own() -> None:
+def test_a_grpc_c_core_client_is_subscribed_to_the_c_core_route_variant() -> None:
     connected(cache := Cache(), "a", type_url=ROUTE, agent="gRPC C-core linux")
     assert subscribed(cache)[ROUTE] == ["a#c-core"]
 
 
-def test_node_gets_no_listener_of_a_server() -> None:
+def test_a_nodejs_client_is_not_sent_server_listeners() -> None:
     cache, server = Cache(), SERVER_LISTENER % "0.0.0.0:80"
     client = connected(cache, "a", server, agent=NODE)
     assert subscribed(cache)[LISTENER] == ["a"] and "Node" in client.refusal
@@ -97,7 +97,7 @@ def test_node_gets_no_listener_of_a_server() -> None:
     assert only.startswith(b"a1") and received(cache, other) and not other.refusal
 
 
-def test_a_listener_that_returns_to_node_differs_from_the_removed_one() -> None:
+def test_a_recreated_listener_is_sent_to_a_nodejs_client_with_different_bytes() -> None:
     client = connected(cache := Cache(), "a", "b", agent=NODE)
     update(cache, a="1", b="1")
     ((first, _),) = received(cache, client)
@@ -109,7 +109,7 @@ def test_a_listener_that_returns_to_node_differs_from_the_removed_one() -> None:
     assert received(cache, client)[0][0] != first
 
 
-def test_applications_get_neither_secrets_nor_any_number_of_names() -> None:
+def test_requests_for_secrets_or_too_many_resource_names_are_rejected() -> None:
     with pytest.raises(ValueError, match="is not served"):
         connected(Cache(), "a", type_url=SECRET)
     with pytest.raises(ValueError, match="at most"):

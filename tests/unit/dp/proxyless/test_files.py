@@ -67,6 +67,6 @@ def test_the_certificate_stays_if_its_key_cannot_be_written(tmp_path: Path, watc
     assert [path.read_text() for path in watched] == ["certificate", "key", "roots"]
 
 
-def test_an_application_of_another_user_can_read_them(watched: list[Path]) -> None:
+def test_certificate_files_are_readable_by_other_users(watched: list[Path]) -> None:
     assert watched[1].parent.stat().st_mode & 0o777 == 0o755
     assert {path.stat().st_mode & 0o777 for path in watched} == {0o644}

@@ -28,7 +28,7 @@ from dp.proxyless.server_names import omitted_server_names
         ("gRPC Go", "backend{mesh=default}", False),
     ],
 )
-def test_a_name_is_listed_while_a_library_that_omits_it_dials(
+def test_an_sni_is_listed_only_while_a_grpc_client_that_omits_it_is_connected(
     agent: str, server_name: str, is_omitted: bool
 ) -> None:
     tls = UpstreamTlsContext(sni=server_name).SerializeToString()

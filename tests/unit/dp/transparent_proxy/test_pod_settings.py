@@ -18,7 +18,7 @@ def outbound(**fields: Any) -> dict[str, Any]:
     return {"redirect": {"outbound": fields}}
 
 
-def test_the_settings_name_a_uid_and_are_not_retried() -> None:
+def test_valid_pod_settings_give_the_sidecar_uid_and_disable_retries() -> None:
     settings = read_pod_settings(json.dumps(VALID))
     assert (settings.kuma_dp_user, settings.retry.max_retries) == ("5678", 0)
 
@@ -52,6 +52,6 @@ def test_invalid_pod_settings_are_rejected(change: dict[str, Any], named: str) -
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", json.dumps(VALID) + " " * CHARS_MAX], ids=len)
-def test_a_text_that_is_no_small_object_is_refused(text: str) -> None:
+def test_pod_settings_that_are_not_a_small_json_object_are_rejected(text: str) -> None:
     with pytest.raises(BadInput, match="RAFTMESH_REDIRECTION"):
         read_pod_settings(text)

@@ -80,7 +80,7 @@ def test_bootstrap_request_has_the_resolved_redirect_and_dns_ports(
         (FLAG, rules(published_ports=[8080, 9090]), {2, 15006}, ["--protect-inbound-ports 8080"]),
     ],
 )
-def test_disagreements_name_a_remedy(
+def test_each_mismatch_between_proxy_and_installed_rules_is_reported_with_a_remedy(
     running: Options, installed: Installed, listening: set[int], remedies: list[str]
 ) -> None:
     networking = {"inbound": [{"port": 80, "servicePort": 8080}]}

@@ -14,7 +14,7 @@ from dp.transparent_proxy.settings import exclusion, merge_settings, read_file
 from dp.transparent_proxy.ssh import ssh_ports, with_open_ssh
 
 
-def test_later_sources_win() -> None:
+def test_flags_and_environment_variables_override_the_settings_file() -> None:
     file = read_file("redirect: {inbound: {excludePorts: [22, 80]}, outbound: {port: 15011}}", "a.yaml")
     variables = {"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOUND_EXCLUDE_PORTS": "443,444"}
     settings = merge_settings([file], variables, {"redirect.outbound.port": "15021"})
@@ -42,12 +42,12 @@ def test_invalid_settings_are_rejected_with_the_reason(document: dict[str, Any],
         merge_settings([document])
 
 
-def test_a_variable_without_a_setting_is_named() -> None:
+def test_an_unknown_environment_variable_is_rejected_by_name() -> None:
     with pytest.raises(BadInput, match="KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND"):
         merge_settings([], {"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND": "1"})
 
 
-def test_lists_and_maps_in_variables() -> None:
+def test_lists_maps_and_booleans_are_parsed_from_environment_variables() -> None:
     variables = {
         "REDIRECT_OUTBOUND_EXCLUDE_PORTS_FOR_UIDS": "53,3000-5000:106-108",
         "IPTABLES_EXECUTABLES": "iptables:/a, iptables-save:/b",
@@ -71,7 +71,7 @@ def test_all_errors_of_a_file_are_reported_with_its_name() -> None:
     ]
 
 
-def test_users_of_directories_have_large_ids() -> None:
+def test_port_exclusions_accept_uids_above_one_million() -> None:
     assert exclusion("tcp:22:1000000-1999999").uids == "1000000-1999999"
 
 
@@ -81,13 +81,13 @@ def test_ssh_ports_are_excluded_from_redirection(connection: str, ports: list[in
     assert set(found) >= set(ports)
 
 
-def test_rules_without_comments_are_not_removed() -> None:
+def test_removal_ignores_foreign_iptables_rules_and_fails_on_ours_without_comments() -> None:
     assert removal_text("*nat\n:OUTPUT ACCEPT [0:0]\n-A OUTPUT -p tcp -j ACCEPT\nCOMMIT\n") is None
     with pytest.raises(ValueError, match="without comments"):
         removal_text(restore_text(Rules(merge_settings([]), Host(5678), "ipv4").tables(), comments=False))
 
 
-def test_the_same_rules_for_nft() -> None:
+def test_dns_redirects_and_uid_exclusions_are_rendered_as_nftables_rules() -> None:
     settings = merge_settings(
         [{"redirect": {"dns": {"enabled": True}, "outbound": {"excludePortsForUIDs": ["53,80-90:7"]}}}]
     )

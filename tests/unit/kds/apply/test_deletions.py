@@ -52,14 +52,16 @@ def holds(check: MassDeletionCheck, missing: Resource, view: View = EMPTY, allow
         ("MeshTimeout", OF_POD | HEADLESS, False),
     ],
 )
-def test_only_resources_derived_from_pods_are_exempt(
+def test_only_resources_derived_from_pods_are_exempt_from_the_mass_deletion_check(
     kind: str, labels: dict[str, str], expected: bool
 ) -> None:
     assert follows_pods(Resource(kind, "default", "a", labels)) is expected
 
 
 @pytest.mark.parametrize(("present", "deleted", "received"), [(4, 4, 2), (20, 10, 10), (200, 20, 180)])
-def test_a_loss_exactly_at_a_threshold_is_not_suspicious(present: int, deleted: int, received: int) -> None:
+def test_a_deletion_count_exactly_at_the_threshold_is_not_a_mass_deletion(
+    present: int, deleted: int, received: int
+) -> None:
     assert not is_suspicious("MeshTimeout", present, deleted, received)
 
 
@@ -75,7 +77,7 @@ def test_a_loss_exactly_at_a_threshold_is_not_suspicious(present: int, deleted: 
         (mesh_timeout("t"), False),
     ],
 )
-def test_a_restriction_is_held_if_a_restore_could_go_unnoticed(
+def test_deleting_an_access_restriction_is_held_unless_restore_detection_is_reliable(
     document: Json, restricts_access: bool
 ) -> None:
     missing = from_global(document)
@@ -102,7 +104,7 @@ def test_a_mesh_with_proxies_is_held_with_its_contents() -> None:
     assert not meshes_in_use([ResourceKey("Zone", "", "default")], view)
 
 
-def test_a_mesh_is_held_while_any_other_kind_is() -> None:
+def test_a_mesh_deletion_is_held_while_deletions_of_another_kind_are_held() -> None:
     check = MassDeletionCheck(FromGlobal(), ["MeshTimeout"])
     assert holds(check, TIMEOUT)
     assert holds(check, MESH)

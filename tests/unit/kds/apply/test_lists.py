@@ -47,7 +47,7 @@ def test_a_complete_list_adds_updates_and_deletes() -> None:
     assert result.held is None
 
 
-def test_a_name_of_another_zone_is_refused_and_kept() -> None:
+def test_a_zone_cannot_overwrite_or_delete_a_resource_synced_from_another_zone() -> None:
     stored = view(MESH, timeout("a", "west"))
     copies = ReceivedCopies(FromZone("east", any_name=True))
     result = copies.reconcile(stored, message(timeout("a"), complete=True))
@@ -104,7 +104,7 @@ def test_an_empty_list_is_held_until_the_operator_allows_it() -> None:
         ("MeshTimeout", 100, 11, 89, True),
     ],
 )
-def test_deletions_that_look_like_a_loss(
+def test_mass_deletions_are_detected_by_kind_and_resource_counts(
     kind: str, present: int, deleted: int, received: int, expected: bool
 ) -> None:
     assert is_suspicious(kind, present, deleted, received) is expected

@@ -29,7 +29,7 @@ def as_copy(resource: Resource) -> Resource:
 
 @pytest.mark.slow
 @given(st.dictionaries(HASHES, HASHES, max_size=50))
-def test_the_parts_of_a_range_add_up_to_it(hashes: dict[int, int]) -> None:
+def test_subrange_counts_and_digests_sum_to_those_of_the_whole_hash_range(hashes: dict[int, int]) -> None:
     digests = Digests(Item(hash, value, ResourceKey("Mesh", "", str(hash))) for hash, value in hashes.items())
     parts = list(EVERYTHING.parts())
     assert len(parts) == PARTS and parts[0].start == 0 and parts[-1].start + (1 << parts[-1].bits) == 2**64
@@ -89,7 +89,7 @@ def test_comparing_nearly_equal_sets_exchanges_few_hashes() -> None:
     assert sent == {"t0"} and hashes < 5 * PARTS
 
 
-def test_a_range_names_its_parts() -> None:
+def test_a_hash_range_splits_into_evenly_spaced_subranges() -> None:
     assert [part.start for part in Range(32, 5).parts()][:3] == [32, 34, 36]
 
 

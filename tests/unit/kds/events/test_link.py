@@ -65,7 +65,7 @@ async def test_a_refusal_of_global_reaches_the_zone() -> None:
             await client.run(channel, zone.link("east", is_global=False))
 
 
-async def test_a_global_without_this_service_runs_kuma() -> None:
+async def test_connecting_to_a_global_without_the_event_service_raises_not_supported() -> None:
     async with cluster("east") as zone:
         made = grpc.aio.server()
         port = made.add_insecure_port("127.0.0.1:0")
@@ -86,7 +86,7 @@ async def test_a_global_without_this_service_runs_kuma() -> None:
 
 
 @pytest.mark.slow
-async def test_a_comparison_waits_for_no_timer() -> None:
+async def test_digest_comparison_on_an_idle_link_does_not_wait_for_the_next_bookmark() -> None:
     """The questions, answers and acknowledgements of an idle link once waited for the next bookmark."""
     async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
         index = await one.write(MESH, *(timeout(f"t{number}") for number in range(100)))

@@ -82,7 +82,7 @@ def test_bad_input_ends_the_link_with_a_reason(data: bytes, reason: str) -> None
     run(work())
 
 
-def test_clusters_may_have_equal_ids() -> None:
+def test_a_peer_with_the_same_cluster_id_is_accepted() -> None:
     """Without TLS, a cluster of one has the id of its node, which is the same for all by default."""
 
     async def work() -> None:

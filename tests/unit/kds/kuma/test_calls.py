@@ -98,7 +98,7 @@ async def connected(
         await asyncio.gather(*calls, return_exceptions=True)
 
 
-async def test_changes_travel_and_a_new_call_repeats_nothing() -> None:
+async def test_zone_changes_sync_to_global_and_a_reconnect_rewrites_nothing() -> None:
     async with sides() as (zone, central):
         await zone.put(timeout("a"), timeout("b"))
         async with connected(zone, central):

@@ -121,7 +121,7 @@ def test_the_oldest_encoded_resources_are_dropped_when_there_is_no_room() -> Non
     assert encoder.encode(resources[0]) is not first
 
 
-def test_both_forms_of_a_mesh_are_read() -> None:
+def test_a_mesh_decodes_the_same_from_protobuf_and_json() -> None:
     """Kuma 3.1 is planned to send only JSON."""
     (entry,) = sent(mesh())
     from_protobuf = decode("Mesh", entry)
@@ -170,7 +170,7 @@ def test_damaged_resources_are_refused_one_by_one() -> None:
                     encode(decode(kind, entry))
 
 
-def test_numbers_and_times_out_of_range() -> None:
+def test_nan_becomes_null_and_an_out_of_range_timestamp_raises() -> None:
     time = {"seconds": 2**62, "nanos": 5}
     metadata = {"a": float("nan"), "b": [1.0, 1.5, None]}
     insight = message_class("kuma.mesh.v1alpha1.DataplaneInsight")
@@ -182,7 +182,7 @@ def test_numbers_and_times_out_of_range() -> None:
 @pytest.mark.parametrize(
     "text", ["2026-12-18T03:44:18Z", "2026-12-18T03:44:18.503Z", "2026-12-18T03:44:18.000000001Z"]
 )
-def test_times_are_exact(text: str) -> None:
+def test_timestamps_round_trip_without_losing_precision(text: str) -> None:
     insight = message_class("kuma.mesh.v1alpha1.DataplaneInsight")
     document = {"subscriptions": [{"connectTime": text}]}
     assert to_json(to_message(insight, document)) == document

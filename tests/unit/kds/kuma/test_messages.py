@@ -41,7 +41,7 @@ def described(descriptor: Descriptor) -> set[tuple[str, str, int]]:
 
 
 @pytest.mark.parametrize("proto", PROTOS, ids=lambda path: path.stem)
-def test_the_descriptors_are_those_of_the_files(proto: Path) -> None:
+def test_generated_descriptors_match_the_proto_files(proto: Path) -> None:
     """Otherwise run scripts/make_messages.py."""
     fields = declared(proto)
     depth = package(proto).count(".") + 2

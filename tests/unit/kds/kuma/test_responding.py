@@ -133,7 +133,7 @@ def test_a_refusal_without_a_nonce_is_not_a_new_subscription() -> None:
     assert side.receive("MeshTimeout", refused="no") == []
 
 
-def test_an_old_nonce_answers_nothing() -> None:
+def test_an_ack_with_a_stale_nonce_does_not_release_the_next_response() -> None:
     side = Global(MESH, A)
     side.receive("MeshTimeout")
     side.receive("MeshTimeout", "1")

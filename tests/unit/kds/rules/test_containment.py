@@ -112,7 +112,9 @@ def of_zone(protocol: str, *stored: Resource, zone: str = "east") -> Connection:
         (replace(copy("MeshService", "cart"), mesh=""), "mesh: must be"),
     ],
 )
-def test_refused_names_and_labels(protocol: str, sent: Resource, reason: str) -> None:
+def test_a_zone_resource_with_a_forbidden_name_or_label_is_rejected_and_not_stored(
+    protocol: str, sent: Resource, reason: str
+) -> None:
     east = of_zone(protocol)
     assert reason in east.send(sent)
     assert len(east.view) == 1
@@ -138,7 +140,7 @@ def test_a_namespace_does_not_take_the_name_of_another_zone(protocol: str) -> No
     assert of_zone(protocol, steered, zone="east2").send(honest) == ""
 
 
-def test_a_name_that_an_earlier_release_accepted_blocks_nobody(protocol: str) -> None:
+def test_a_zone_reclaims_its_resource_name_from_another_zones_misnamed_copy(protocol: str) -> None:
     honest = copy("MeshService", "cart", "west")
     west = of_zone(protocol, replace(copy("MeshService", "other"), name=honest.name), zone="west")
     assert west.send(honest) == ""
@@ -151,7 +153,7 @@ def test_two_zones_cannot_write_one_name_at_the_same_time() -> None:
     assert batch.units[0].preconditions == [Absent(Key(*sent.key))]
 
 
-def test_each_name_that_other_zones_get_has_one_source() -> None:
+def test_only_one_of_two_resources_with_colliding_synced_names_is_sent_to_zones() -> None:
     """Global's own policy has priority, and the zone's is back when that is gone."""
     producer = copy("MeshTimeout", "p", labels={NAMESPACE: "shop", "kuma.io/policy-role": "producer"})
     service = copy("MeshService", "cart", labels={NAMESPACE: "shop"})
@@ -255,7 +257,9 @@ def connected(zone: str, address: str) -> Resource:
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1", "169.254.1.1", "localhost"])
 @pytest.mark.parametrize("kind", ["ZoneIngress", "MeshZoneAddress"])
-def test_a_local_address_stays_on_its_machine(kind: str, address: str) -> None:
+def test_a_local_ingress_address_is_withheld_from_zones_on_other_hosts_by_default(
+    kind: str, address: str
+) -> None:
     networking = {"port": 1, "advertisedAddress": address, "advertisedPort": 1}
     body = {"networking": networking} if kind == "ZoneIngress" else {"spec": {"address": address, "port": 1}}
     sent = copy(kind, "in", **body)

@@ -62,7 +62,7 @@ def test_every_zone_gets_the_services_of_the_others() -> None:
     assert names(clusters, "east", "MeshRetry") == ["/sample"]
 
 
-def test_a_store_that_lacks_a_copy_is_named() -> None:
+def test_the_convergence_check_names_a_resource_missing_from_a_zone() -> None:
     clusters = three()
     clusters.settle()
     west = clusters.zones["west"]
@@ -184,7 +184,9 @@ def test_a_scripted_sync_scenario_gives_the_expected_stores() -> None:
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.__name__.strip("_"))
-def test_faulty_rules_are_noticed(fault: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_sync_scenario_fails_when_a_bug_is_injected_into_the_rules(
+    fault: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     fault(monkeypatch)
     with pytest.raises(AssertionError):
         story()

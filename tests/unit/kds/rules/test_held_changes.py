@@ -98,7 +98,7 @@ def test_the_ca_that_the_zone_uses_is_not_deleted() -> None:
 
 
 @pytest.mark.parametrize("namespace", ["shop", ""], ids=["Kubernetes", "VMs"])
-def test_a_zone_that_is_scaled_to_zero_while_it_restarts(namespace: str) -> None:
+def test_deleting_all_dataplanes_of_a_zone_is_held_unless_they_are_pods(namespace: str) -> None:
     labels = {"kuma.io/origin": "zone", "kuma.io/zone": "east"} | (
         {K8S_NAMESPACE: namespace} if namespace else {}
     )

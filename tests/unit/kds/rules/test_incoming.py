@@ -82,7 +82,9 @@ def test_a_sender_owns_only_the_resources_that_came_from_it(
         (FromZone("east"), resource("Zone", EAST), None, "Zone"),
     ],
 )
-def test_refused_copies(rules: IncomingRules, copy: Resource, stored: Resource | None, reason: str) -> None:
+def test_an_unacceptable_synced_resource_is_rejected_with_the_reason(
+    rules: IncomingRules, copy: Resource, stored: Resource | None, reason: str
+) -> None:
     refused = rules.stored_as(copy, stored)
     assert isinstance(refused, Refused)
     assert reason in refused.reason

@@ -35,7 +35,7 @@ def of_global(*, is_known: bool) -> tuple[ReceivedCopies, LinkHold]:
 
 
 @pytest.mark.parametrize("known", [True, False])
-def test_a_fresh_mesh_and_new_keys_of_an_unknown_global_wait(known: bool) -> None:
+def test_mesh_and_key_overwrites_from_an_unknown_global_are_held(known: bool) -> None:
     for stored, sent in (
         (MESH, resource("Mesh", "default")),
         (KEY, resource("Secret", KEY.name, data="AQ==")),
@@ -56,7 +56,7 @@ def test_an_unknown_global_deletes_nothing_but_adds() -> None:
     assert (allowed.changes[-1].key, allowed.changes[-1].new) == (TIMEOUT.key, None)
 
 
-def test_a_mesh_with_proxies_is_not_deleted_without_a_question() -> None:
+def test_a_mesh_missing_from_globals_list_is_deleted_only_if_it_has_no_proxies() -> None:
     """It may be the only one, so that its number is not suspicious."""
     held = ReceivedCopies(FromGlobal()).reconcile(VIEW, complete("Mesh"))
     assert held.held is not None and not held.changes
@@ -150,7 +150,7 @@ def test_a_copy_that_the_log_cannot_store_is_refused_alone() -> None:
     assert [change.key for change in result.changes] == [KEY.key]
 
 
-def test_a_comparison_holds_all_kinds_if_one_looks_like_a_loss() -> None:
+def test_a_mass_deletion_found_by_digest_comparison_holds_deletions_of_all_kinds() -> None:
     timeouts = [replace(TIMEOUT, name=f"t{number}") for number in range(3)]
     view, hold = View.of([MESH, KEY, replace(KEY, name="kept"), *timeouts]), LinkHold(from_global=True)
     differences = Differences(view, FromGlobal(), frames.Compare(1, 9), to_global=False)

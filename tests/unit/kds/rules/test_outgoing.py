@@ -137,7 +137,7 @@ def test_zones_get_the_public_part_of_the_key_for_zone_tokens() -> None:
     assert isinstance(WEST.convert(resource("GlobalSecret", name=name), EMPTY), Withheld)
 
 
-def test_kinds_that_the_receiver_did_not_ask_for() -> None:
+def test_kinds_that_the_receiver_did_not_subscribe_to_are_withheld() -> None:
     zone = ToZone(Receiver(name="west", kinds=frozenset({"Mesh"})))
     withheld = zone.convert(resource("MeshGateway"), EMPTY)
     assert isinstance(withheld, Withheld)
@@ -206,7 +206,7 @@ def test_a_change_of_the_status_is_not_sent_to_zones() -> None:
     assert changed(WEST, View.of([service]), ready) == (set(), set())
 
 
-def test_zones_with_equal_abilities_share_their_copies() -> None:
+def test_zones_with_equal_capabilities_share_one_converted_resource_object() -> None:
     """So they are encoded once."""
     policy = resource("MeshTimeout")
     assert EAST.convert(policy, EMPTY) is WEST.convert(policy, EMPTY)
@@ -259,7 +259,9 @@ def with_inline_key(kind: str, source: dict[str, Any]) -> Resource:
         ("MeshGateway", {"inline": "dGhlIGtleQ=="}),
     ],
 )
-def test_a_key_stays_in_its_zone_and_the_copy_is_valid(kind: str, source: dict[str, Any]) -> None:
+def test_inline_private_keys_are_stripped_from_resources_synced_to_global(
+    kind: str, source: dict[str, Any]
+) -> None:
     own, view = with_inline_key(kind, source), View.empty()
     copy = ToGlobal("east").convert(own, view)
     assert isinstance(copy, Resource)
@@ -272,5 +274,5 @@ def test_a_key_stays_in_its_zone_and_the_copy_is_valid(kind: str, source: dict[s
     assert isinstance(for_zone, Resource) and for_zone.spec == own.spec
 
 
-def test_the_record_that_allows_a_zone_never_travels() -> None:
+def test_the_zone_permissions_record_is_never_synced() -> None:
     assert not may_travel(ZONE_PERMISSIONS.resource(Permissions(), "east"))

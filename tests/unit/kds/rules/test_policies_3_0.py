@@ -144,7 +144,7 @@ def test_a_policy_without_a_kuma_3_0_equivalent_is_withheld(kind: str, spec: Jso
     assert named in withheld.reason
 
 
-def test_a_name_means_the_policys_own_zone() -> None:
+def test_a_target_name_is_rewritten_to_labels_with_the_policys_zone() -> None:
     spec = {"targetRef": {"kind": "Dataplane", "name": "d"}, "to": [service(name="web")]}
     found = rewritten_policy(policy("MeshTimeout", spec, zone="east"))
     assert isinstance(found, Resource)
@@ -152,7 +152,7 @@ def test_a_name_means_the_policys_own_zone() -> None:
     assert found.spec.to[0].target_ref.labels == NAMED | {"kuma.io/zone": "east"}
 
 
-def test_a_name_means_the_policys_own_namespace_unless_it_says_otherwise() -> None:
+def test_a_target_name_without_a_namespace_gets_the_policys_namespace_label() -> None:
     spec = {"to": [service(name="web"), service(name="web", namespace="other")]}
     labels = {"k8s.kuma.io/namespace": "shop"}
     found = rewritten_policy(decode({"type": "MeshTimeout", "name": "a", "labels": labels, "spec": spec}))
@@ -185,7 +185,7 @@ def test_a_policy_for_both_directions_arrives_as_two() -> None:
     assert [key.name for key in found.removed] == [second.name]
 
 
-def test_a_policy_that_selects_nothing_there_is_withheld_once() -> None:
+def test_a_gateway_only_policy_is_reported_once_as_withheld_from_kuma_3_0() -> None:
     gateways = {"targetRef": {"kind": "Mesh", "proxyTypes": ["Gateway"]}, "to": [TO], "from": [FROM]}
     view = View.of([policy("MeshTimeout", gateways, origin="global")])
     found = all_copies(ToZone(kuma_3_0("north")), "MeshTimeout", view)

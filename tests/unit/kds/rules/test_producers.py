@@ -148,7 +148,7 @@ def test_the_operator_allows_a_zone_to_have_producers() -> None:
     assert [each.display_name for each in changed_copies(WEST, before, after, changes).copies] == ["p"]
 
 
-def test_which_zones_get_a_producer_policy() -> None:
+def test_a_producer_policy_is_sent_only_to_other_zones_that_support_and_match_it() -> None:
     assert ToZone(kuma_2_14("east")).convert(timeout(WEB), VIEW) is None
     assert isinstance(ToZone(Receiver(name="west")).convert(timeout(WEB), VIEW), Withheld)
     for_west = timeout(WEB, targetRef={"kind": "MeshSubset", "tags": {"kuma.io/zone": "west"}})

@@ -75,6 +75,6 @@ def test_default_hostname_generators_are_those_of_kuma(mode: Mode) -> None:
     assert {each.name: each.spec for each in hostname_generators(mode)} == sent
 
 
-def test_every_exception_is_needed() -> None:
+def test_every_listed_difference_from_kuma_occurs_in_a_recording() -> None:
     recorded = {(name, sent.kind, sent.display_name) for name in STORIES for _, sent in sent_resources(name)}
     assert recorded >= DIFFERENT

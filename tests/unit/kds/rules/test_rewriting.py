@@ -41,7 +41,7 @@ EVERYWHERE = {"meshServices": {"mode": "Everywhere"}}
         (NEW, {"compatibility": "3.0"}, EXCLUSIVE),
     ],
 )
-def test_the_mode_of_mesh_services(
+def test_the_mesh_services_mode_is_rewritten_for_the_receivers_version(
     receiver: Receiver, mesh: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     new = rewritten(decode({"type": "Mesh", "name": "m"} | mesh), receiver.abilities)
@@ -68,7 +68,7 @@ SECRET = {"type": "Secret", "secretRef": {"kind": "Secret", "name": "ca"}}
         (RAFTMESH, INLINE, INLINE),
     ],
 )
-def test_keys_of_external_services(
+def test_external_service_ca_sources_are_rewritten_for_the_receivers_version(
     receiver: Receiver, source: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     new = rewritten(external(source), receiver.abilities)
@@ -82,7 +82,7 @@ def external(source: dict[str, Any]) -> Resource:
     return decode(document | {"spec": document["spec"] | {"tls": tls}})
 
 
-def test_a_key_that_is_not_text() -> None:
+def test_an_external_service_with_a_binary_inline_ca_is_withheld_from_kuma_3_0() -> None:
     withheld = rewritten(external({"inline": "/w=="}), NEW.abilities)
     assert isinstance(withheld, Withheld)
     assert "caCert.inline" in withheld.reason
@@ -97,7 +97,7 @@ def test_external_services_without_keys_stay_as_they_are(tls: dict[str, Any]) ->
     assert rewritten(service, NEW.abilities) is service
 
 
-def test_services_for_kuma_3_0() -> None:
+def test_kafka_protocol_and_service_tag_identities_are_dropped_for_kuma_3_0() -> None:
     ports = [{"port": 1, "appProtocol": "kafka"}, {"port": 2, "appProtocol": "http"}]
     identities = [{"type": "ServiceTag", "value": "web"}, {"type": "SpiffeID", "value": "spiffe://a/b"}]
     document = {"type": "MeshService", "name": "web", "spec": {"ports": ports, "identities": identities}}
@@ -108,7 +108,7 @@ def test_services_for_kuma_3_0() -> None:
     assert rewritten(decode(document), OLD.abilities) == decode(document)
 
 
-def test_features_of_older_versions() -> None:
+def test_resources_using_features_unknown_to_kuma_2_9_are_rewritten_or_withheld() -> None:
     without = Receiver(name="z", version=(2, 9, 0)).abilities
     selector = {"meshMultiZoneService": {"matchLabels": {"a": "b"}}}
     generator = {"type": "HostnameGenerator", "name": "g", "spec": {"template": "x", "selector": selector}}
@@ -127,7 +127,7 @@ def test_features_of_older_versions() -> None:
 
 
 @pytest.mark.parametrize("kind", ["MeshGateway", "ZoneIngress"])
-def test_kinds_that_kuma_3_0_does_not_have(kind: str) -> None:
+def test_kinds_removed_in_kuma_3_0_are_withheld_from_it(kind: str) -> None:
     withheld = rewritten(decode(sample(KINDS[kind])), NEW.abilities)
     assert isinstance(withheld, Withheld)
     assert kind in withheld.reason
@@ -150,7 +150,7 @@ def test_the_fields_that_a_mesh_loses_are_reported() -> None:
     assert changed_copies(ToZone(NEW), after, view, changes).withheld == (withheld,)
 
 
-def test_a_proxy_for_a_global_of_kuma_3_0() -> None:
+def test_tagged_outbounds_are_dropped_from_dataplanes_sent_to_kuma_3_0() -> None:
     """It would refuse the whole Dataplane for an outbound by tags."""
     ref = {"kind": "MeshService", "name": "web", "port": 80}
     outbound = [{"port": 1, "tags": {"kuma.io/service": "web"}}, {"port": 2, "backendRef": ref}]

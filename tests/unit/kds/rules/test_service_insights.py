@@ -36,7 +36,7 @@ def insight(name: str, *, online: bool = True, sent: str = "", backend: str = ""
     return decode({"type": "DataplaneInsight", "name": name, "subscriptions": [subscription], **mtls})
 
 
-def test_the_insight_is_that_of_kuma() -> None:
+def test_the_computed_service_insight_equals_the_one_recorded_from_kuma() -> None:
     """After Global has lost its store, a zone sends its proxies again."""
     sent = [each for _, each in sent_resources("global-restarts-empty")]
     stored = [FromZone("east").stored_as(each, None) for each in sent if each.kind == "Dataplane"]
@@ -53,7 +53,7 @@ def test_receivers_that_need_no_service_insight_get_none(receiver: Receiver) -> 
 
 
 @pytest.mark.parametrize("mode", ["Disabled", "Everywhere", "ReachableBackends", "Exclusive"])
-def test_meshes_with_only_mesh_services_have_none(mode: str) -> None:
+def test_a_mesh_in_exclusive_mode_gets_no_service_insight(mode: str) -> None:
     mesh = decode({"type": "Mesh", "name": "default", "meshServices": {"mode": mode}})
     found = all_copies(EAST, "ServiceInsight", View.of([mesh, proxy("a", "web")])).copies
     assert len(found) == (mode != "Exclusive")

@@ -36,13 +36,13 @@ def covers(row: str, leaf: str) -> bool:
     return leaf == row or leaf.startswith((row + ".", row + "[]"))
 
 
-def test_every_kind_that_zones_send_has_rows() -> None:
+def test_every_kind_synced_from_zones_has_field_ownership_rules() -> None:
     assert FIELDS.keys() == {kind.name for kind in KINDS.values() if Kds.ZONE_TO_GLOBAL in kind.kds}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", FIELDS)
-def test_rows_and_declared_fields_agree(kind: str) -> None:
+def test_field_ownership_rules_match_the_spec_fields_of_each_kind(kind: str) -> None:
     """What reaches other zones has no `*`, and each field that names a zone is Global's."""
     declared, rows = set(leaves(mi.type_info(KINDS[kind].spec_type))), FIELDS[kind]
     assert [row for row in rows.keys() - {"*"} if not any(covers(row, leaf) for leaf in declared)] == []

@@ -86,7 +86,7 @@ def outcome(found: list[Json], prefix: str = "/") -> Any:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["Disabled", "Everywhere", "ReachableBackends", "Exclusive"])
-def test_weights_and_timeouts_in_each_mode_and_for_clients_of_all_namespaces(mode: str) -> None:
+def test_route_weights_and_timeouts_apply_to_clients_in_other_namespaces(mode: str) -> None:
     split = rule("/new/", to("web", weight=9), to("next"), timeouts={"request": "0s", "backendRequest": "2s"})
     found = routes(route("split", split, rule("/", to("web"))), client="pay-1.bank", mode=mode)
     assert (outcome(found, "/new/"), outcome(found)) == ({"web": 9, "next": 1}, {"web": 1})
@@ -153,7 +153,7 @@ EVERYTHING = route(
 
 
 @pytest.mark.slow
-def test_matches_and_filters(tmp_path: Path) -> None:
+def test_httproute_matches_and_filters_become_valid_envoy_routes(tmp_path: Path) -> None:
     redirect, _, _, _, _, changed, matched = routes(EVERYTHING)
     assert redirect["redirect"] == {"schemeRedirect": "https", "portRedirect": 443, "responseCode": "FOUND"}
     assert changed["responseHeadersToAdd"][0]["header"] == {"key": "x-share", "value": "100%%"}
@@ -179,7 +179,7 @@ def test_matches_and_filters(tmp_path: Path) -> None:
         ({"type": "RegularExpression", "method": "^Get|List$"}, ("RegularExpression", "/[^/]+/(?:Get|List)")),
     ],
 )
-def test_the_method_of_grpc_is_a_path(method: Json, path: tuple[str, str]) -> None:
+def test_a_grpcroute_method_match_becomes_a_path_match(method: Json, path: tuple[str, str]) -> None:
     (made,) = of(
         route("r", {"matches": [{"method": method}], "backendRefs": [to("web")]}, kind="GRPCRoute")
     ).resources
@@ -205,7 +205,9 @@ def test_the_method_of_grpc_is_a_path(method: Json, path: tuple[str, str]) -> No
         (to("plain", namespace="outside"), [grant("outside", "")], "BackendNotFound"),
     ],
 )
-def test_resolved_refs(backend: Json, grants: list[Json], reason: str) -> None:
+def test_the_resolved_refs_condition_gives_the_reason_for_each_backend_ref(
+    backend: Json, grants: list[Json], reason: str
+) -> None:
     conditions = of(route("r", rule("/", backend)), *grants).conditions("r")
     assert (conditions["Accepted"]["status"], conditions["ResolvedRefs"]["reason"]) == ("True", reason)
 

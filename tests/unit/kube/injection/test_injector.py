@@ -34,7 +34,9 @@ def test_the_sidecar_is_native_and_starts_before_the_pods_own_containers() -> No
     assert (given, result.pod["spec"]["futureField"], result.warnings) == (before, 1, ())
 
 
-def test_the_runner_understands_its_variables(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_pod_annotations_become_sidecar_env_vars_that_the_runner_parses(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     annotations = {
         "kuma.io/sidecar-drain-time": "1m",
         "kuma.io/envoy-log-level": "debug",
@@ -88,7 +90,9 @@ def test_the_runner_understands_its_variables(monkeypatch: pytest.MonkeyPatch, t
     assert result.variables["A"] == "b=c"
 
 
-def test_the_installer_understands_its_arguments(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_traffic_annotations_become_init_container_args_that_the_installer_parses(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     annotations = {
         "traffic.kuma.io/exclude-inbound-ports": "9100, 9101",
         "traffic.kuma.io/exclude-outbound-ips": "169.254.169.254,fd00::/8",
@@ -181,7 +185,7 @@ def test_only_the_pods_own_volumes_hold_back_the_autoscaler() -> None:
     assert local - set(result["metadata"]["annotations"][key].split(",")) == {"precious"}
 
 
-def test_a_second_call_changes_only_what_a_later_webhook_has_added() -> None:
+def test_webhook_reinvocation_changes_only_containers_added_by_later_webhooks() -> None:
     probed = {
         "name": "app",
         "readinessProbe": {"httpGet": {"port": 80, "path": "/80/x"}, "timeoutSeconds": 2},
@@ -238,7 +242,7 @@ def test_a_pod_with_the_sidecar_of_kuma_stays_as_it_is() -> None:
         ),
     ],
 )
-def test_a_mistake_is_refused_with_its_remedy(given: Json, message: str) -> None:
+def test_a_misconfigured_pod_is_rejected_with_a_4xx_code_and_a_remedy(given: Json, message: str) -> None:
     with pytest.raises(Refused, match=message) as refusal:
         injected(given)
     assert 400 <= refusal.value.code < 500
@@ -280,7 +284,7 @@ def test_the_mesh_is_that_of_the_pod_or_else_of_its_namespace() -> None:
 
 
 @pytest.mark.parametrize("keeps_probes", [False, True])
-def test_a_copy_without_labels_and_annotations_is_injected_again(keeps_probes: bool) -> None:
+def test_a_kubectl_debug_copy_of_a_pod_is_injected_like_the_original(keeps_probes: bool) -> None:
     """As `kubectl debug --copy-to` makes it, in a namespace whose pods must opt in."""
     opting_in = {"kuma.io/sidecar-injection": "disabled"}
     labels = {"kuma.io/sidecar-injection": "enabled", "kuma.io/mesh": "other"}

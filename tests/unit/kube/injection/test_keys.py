@@ -64,7 +64,7 @@ def test_an_annotation_changes_the_pod_or_gets_a_warning(key: Key) -> None:
 
 
 @pytest.mark.parametrize("name", OF_DATAPLANE)
-def test_the_other_annotations_change_the_proxy(name: str) -> None:
+def test_each_dataplane_annotation_changes_the_proxy_settings(name: str) -> None:
     def read(annotations: Json) -> object:
         of = Annotations(annotations)
         return (
@@ -99,7 +99,7 @@ def test_a_typo_and_a_misplaced_key_get_a_warning() -> None:
     )
 
 
-def test_all_invalid_values_are_named_but_no_variable() -> None:
+def test_the_error_lists_all_invalid_annotations_without_leaking_env_var_values() -> None:
     annotations = {"kuma.io/builtin-dns-port": "high", "kuma.io/sidecar-env-vars": "hunter2"}
     with pytest.raises(Refused) as refusal:
         injected(pod(annotations=annotations))

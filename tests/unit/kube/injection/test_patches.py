@@ -38,7 +38,7 @@ def test_default_patches_apply_before_those_of_the_pod() -> None:
     assert "limits" not in result.container("kuma-init")["resources"]
 
 
-def test_the_rules_exempt_the_user_that_a_patch_chooses() -> None:
+def test_a_patched_sidecar_uid_is_passed_to_the_init_container() -> None:
     operation = {"op": "replace", "path": "/securityContext/runAsUser", "value": "1234"}
     result = injected(PATCHED, patches={"mine": {"sidecarPatch": [operation]}})
     assert "--kuma-dp-user=1234" in result.container("kuma-init")["args"]
@@ -103,7 +103,7 @@ def test_a_stored_patch_with_an_unknown_field_is_a_warning() -> None:
 
 
 @pytest.mark.parametrize("name", ["kuma-init", "kuma-sidecar"])
-def test_valid_fields_are_no_mistakes(name: str) -> None:
+def test_a_patch_with_valid_container_fields_reports_no_errors(name: str) -> None:
     values = injected(pod()).container(name) | {
         "resources/limits": {"cpu": 0.5, "memory": "1e9", "example.com/device": 1},
         "resources/limits/example.com~1device": "1",

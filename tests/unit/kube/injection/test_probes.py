@@ -40,7 +40,9 @@ HOST = [{"name": "host", "value": "shop.test"}, {"name": "X-Mine", "value": "1"}
         ({"httpGet": {"port": 80, "host": "elsewhere.test"}}, None),
     ],
 )
-def test_probes_of_containers_and_of_native_sidecars(probe: Json, expected: Json | None) -> None:
+def test_probes_are_rewritten_alike_for_containers_and_native_sidecars(
+    probe: Json, expected: Json | None
+) -> None:
     container = {"ports": [{"name": "web", "containerPort": 8080}], "readinessProbe": probe}
     native = {"name": "native", "restartPolicy": "Always", **container}
     result = injected(pod({"name": "app", **container}, initContainers=[native]))
@@ -104,7 +106,9 @@ def test_scrape_annotations_lead_to_the_probe_proxy(given: Json, port: str, decl
         ({"prometheus.io/port": "none"}, 1),
     ],
 )
-def test_other_scrapes_open_nothing(given: Json, warnings: int) -> None:
+def test_unsupported_scrape_annotations_are_not_routed_through_the_probe_proxy(
+    given: Json, warnings: int
+) -> None:
     annotations = {"prometheus.io/scrape": "true", "prometheus.io/port": "80"} | given
     result = injected(pod(annotations=annotations))
     assert annotations.items() <= result.pod["metadata"]["annotations"].items()

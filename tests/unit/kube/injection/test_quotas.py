@@ -25,7 +25,7 @@ BURSTABLE = {"resources": {"limits": {"memory": "1Gi"}}}
         ("limits.cpu", {}, {"sidecarContainer": LIMITED, "initContainer": LIMITED}, False),
     ],
 )
-def test_a_quota_needs_its_limit_of_both_containers(
+def test_a_resource_quota_conflict_is_reported_if_an_injected_container_has_no_limit(
     hard: str, limit: Json, settings: Json, is_refused: bool
 ) -> None:
     metadata = {"name": "budget"}

@@ -100,7 +100,9 @@ def test_a_pod_that_has_waited_too_long_is_blocked() -> None:
         ({"terminated": {"exitCode": 0}}, False),
     ],
 )
-def test_the_watch_keeps_a_pod_with_a_sidecar_until_it_is_redirected(state: Json, is_kept: bool) -> None:
+def test_an_injected_pod_is_watched_as_unmeshed_until_its_traffic_is_redirected(
+    state: Json, is_kept: bool
+) -> None:
     assert (kept_by(UNMESHED_PODS, starting({"state": state})) is not None) == is_kept
 
 

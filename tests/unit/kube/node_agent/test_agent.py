@@ -16,7 +16,7 @@ def served(document: Json, node: str = "worker") -> Waiting | None:
     return waiting_on(node, msgspec.convert(document, AnyPod))
 
 
-def test_each_run_of_the_init_container_is_served() -> None:
+def test_a_restarted_init_container_gets_redirection_installed_again() -> None:
     first, second = served(starting(RUNNING)), served(starting(RUNNING | {"containerID": "test://2"}))
     assert first and (first.pod_uid, first.pod_address) == ("uid-1", "10.0.0.1")
     assert second and second != first
@@ -36,7 +36,7 @@ def test_a_pod_of_another_node_is_not_served() -> None:
         starting(RUNNING, pod(annotations={"raftmesh.io/redirection": "InitContainer"})),
     ],
 )
-def test_only_a_pod_that_waits_at_an_address_of_its_own_is_served(document: Json) -> None:
+def test_the_agent_skips_pods_that_are_not_waiting_or_have_no_ip_of_their_own(document: Json) -> None:
     assert served(document) is None
 
 

@@ -67,9 +67,7 @@ def endpoints(found: Zone) -> set[str]:
         ({"kind": "MeshSubset", "tags": {"kuma.io/protocol": "http"}}, False),
     ],
 )
-def test_a_strict_policy_holds_by_the_labels_that_the_control_plane_gives(
-    target: Json, is_called: bool
-) -> None:
+def test_strict_meshtls_selects_unmeshed_pods_by_their_computed_labels(target: Json, is_called: bool) -> None:
     strict = policy("MeshTLS", "strict", targetRef=target, rules=[{"default": {"mode": "Strict"}}])
     assert (UNMESHED_ADDRESS in endpoints(zone(*WEB, more=[PERMISSIVE, strict]))) == is_called
 
@@ -103,17 +101,17 @@ def test_a_strict_policy_holds_for_one_replica_by_its_name_or_node(target: Json,
     assert found.reasons("web") == ["PodsWithoutSidecar"]
 
 
-def test_a_pod_on_an_unknown_node_is_not_called_while_the_node_matters() -> None:
+def test_an_unmeshed_pod_on_an_unknown_node_is_no_endpoint_if_meshtls_selects_by_node() -> None:
     assert endpoints(zone(*WEB, more=[PERMISSIVE])) == {UNMESHED_ADDRESS}
     assert endpoints(zone(*WEB, more=[PERMISSIVE, strict_for(ON_NODE)])) == set()
 
 
-def test_replicas_share_one_group_unless_a_policy_tells_them_apart() -> None:
+def test_unmeshed_pods_on_different_nodes_are_stored_as_one_group_by_default() -> None:
     found = zone(*WEB, pod_on_other_node(), kubernetes_node(), kubernetes_node("other"), more=[PERMISSIVE])
     assert len(SERVICE_DETAILS.get(found.view, "web.shop").unmeshed) == 1
 
 
-def test_a_mesh_tls_that_governs_only_such_pods_has_an_effect() -> None:
+def test_a_meshtls_that_selects_only_unmeshed_pods_is_reported_as_active() -> None:
     strict = strict_for({"kind": "Dataplane", "labels": {"app": "web"}})
     analysis = ViewAnalysis()  # it keeps its results between runs
     for objects, state in ((WEB[:1], "NoProxies"), (WEB, "Active"), (WEB[:1], "NoProxies")):
@@ -131,7 +129,7 @@ def test_a_health_check_does_not_keep_a_pod_that_is_no_endpoint_any_more() -> No
     assert cluster["healthChecks"] and cluster.get("ignoreHealthOnHostRemoval")
 
 
-def test_the_first_step_towards_strict_mtls_shows_which_calls_end() -> None:
+def test_the_first_strict_mtls_rollout_step_drops_and_reports_unmeshed_pods() -> None:
     """A plan and the warnings of a write only see this step."""
     found = zone(*WEB, more=[MTLS_STEP.resource(mtls_rollout.SENDS_PLAIN, "default")])
     assert endpoints(found) == set()
@@ -163,7 +161,9 @@ def test_under_strict_mtls_the_problem_names_the_pods_without_a_sidecar(starting
 @pytest.mark.parametrize(
     "gone", [SERVICE_DETAILS.key("web.shop"), ResourceKey("MeshTLS", "default", "permissive")]
 )
-def test_the_status_follows_these_pods_and_the_mode(gone: ResourceKey) -> None:
+def test_service_status_goes_from_online_to_empty_when_unmeshed_pods_become_unusable(
+    gone: ResourceKey,
+) -> None:
     view = zone(*WEB, more=[PERMISSIVE]).view
     before = topology_of(view, "east")
     after = topology_of(view.with_changes(view.index + 1, [(gone, None)])[0], "east", before)
@@ -174,7 +174,7 @@ def test_the_status_follows_these_pods_and_the_mode(gone: ResourceKey) -> None:
 
 
 @pytest.mark.parametrize(("more", "is_reported"), [((), True), ((PERMISSIVE,), False)])
-def test_a_headless_service_says_that_strict_mtls_does_not_cover_such_pods(
+def test_a_headless_service_with_unmeshed_pods_gets_a_plain_text_event_under_strict_mtls(
     more: tuple[Json], is_reported: bool
 ) -> None:
     found = zone(service(address="None"), unmeshed_pod(), more=more)

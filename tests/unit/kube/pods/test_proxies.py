@@ -90,7 +90,7 @@ def test_a_service_for_a_port_of_the_sidecar_leaves_the_other_ports_alone(port: 
     assert found.reasons("web-1") == ["PortOfSidecar"]
 
 
-def test_a_pod_says_when_callers_do_not_know_its_service() -> None:
+def test_a_pod_gets_an_event_if_its_service_is_not_in_the_mesh() -> None:
     opted_in = [namespace(labels={"kuma.io/sidecar-injection": "disabled"}), pod()]
     labelled = service(metadata={"labels": {"kuma.io/mesh": "default"}})
     assert zone_of([*opted_in, service()], [EXCLUSIVE]).reasons("web-1") == ["ServiceNotInMesh"]
@@ -158,7 +158,7 @@ def test_a_pod_that_its_mesh_does_not_admit_gets_an_event() -> None:
         assert found.names("Dataplane") == [] and found.reasons("web-1") == ["NoProxy"]
 
 
-def test_annotations_of_destinations_and_metrics() -> None:
+def test_reachability_and_metrics_annotations_are_copied_to_the_dataplane() -> None:
     annotations = {
         "kuma.io/reachable-backends": "refs: [{kind: MeshService, name: db, namespace: data, port: 5432}]",
         "kuma.io/transparent-proxying-reachable-services": "a_shop_svc_80, b_shop_svc_80",
@@ -239,7 +239,9 @@ PUBLIC = {"kuma.io/ingress-public-address": "203.0.113.9", "kuma.io/ingress-publ
         ("ClusterIP", {}, (None, None)),
     ],
 )
-def test_the_public_address_of_a_zone_ingress(kind: str, annotations: Json, public: Any) -> None:
+def test_a_zone_ingress_advertises_the_address_from_its_service_or_annotations(
+    kind: str, annotations: Json, public: Any
+) -> None:
     ingress = pod(namespace="kuma-system", annotations={"kuma.io/ingress": "enabled", **annotations})
     ports = [{"port": 10001, "nodePort": 30001}]
     front = service(metadata={"namespace": "kuma-system"}, type=kind, ports=ports) | {"status": BALANCER}
@@ -293,7 +295,9 @@ def test_labelled_services_make_a_zone_proxy_of_one_mesh(namespaces: str) -> Non
         ({}, {f"{SETTINGS}INBOUND_TAGS_DISABLED": "true"}),
     ],
 )
-def test_no_pod_hides_its_namespace(annotations: Json, settings: Json) -> None:
+def test_mesh_constraints_and_certificate_tags_always_see_the_pod_namespace(
+    annotations: Json, settings: Json
+) -> None:
     tag = "k8s.kuma.io/namespace"
     objects = pod(annotations=annotations), service(selector={"app": "web", "track": "other"})
     restricted = EXCLUSIVE | {"constraints": {"dataplaneProxy": {"restrictions": [{"tags": {tag: "shop"}}]}}}

@@ -94,7 +94,7 @@ def test_a_deregistered_sidecar_is_the_last_resort_while_it_is_connected_and_not
 
 @with_and_without_tags
 @pytest.mark.parametrize("deleted_at", [None, NOON])
-def test_a_switch_opens_the_new_port_first_and_never_closes_the_old_one(
+def test_a_selector_change_opens_the_new_pods_inbound_first_and_keeps_the_old_one(
     of: Json, deleted_at: str | None
 ) -> None:
     of = of | {"mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}}
@@ -129,13 +129,13 @@ def test_a_port_closes_only_with_its_pod_or_if_its_service_is_ignored(of: Json) 
     assert ports(zone_of([namespace(), pod(), ignored], [of], before)) == [49151]
 
 
-def test_the_kept_inbounds_are_limited() -> None:
+def test_inbounds_retained_after_a_service_is_deleted_are_capped() -> None:
     many = service(ports=[{"name": f"p{port}", "port": port} for port in range(1, RETAINED_MAX + 5)])
     before = zone_of([namespace(), pod(), many], [EXCLUSIVE])
     assert len(ports(zone_of([namespace(), pod()], [EXCLUSIVE], before))) == RETAINED_MAX
 
 
-def test_a_service_without_ports_has_those_of_its_pod_which_keeps_its_identity() -> None:
+def test_a_portless_service_uses_the_container_ports_and_the_pod_keeps_its_identity() -> None:
     zone = zone_of([namespace(), pod(), service(address="None", ports=[])], [EXCLUSIVE])
     assert [each["tags"]["kuma.io/service"] for each in inbounds(zone)] == [
         "web-1_shop_svc",

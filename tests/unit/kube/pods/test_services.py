@@ -62,7 +62,7 @@ def test_a_mesh_service_is_built_from_the_cluster_ip_and_pod_ports() -> None:
     assert hashed_sni(identifier_of(resource), 80).endswith(".web.shop.80.default.ms")
 
 
-def test_the_generators_and_the_source_do_not_undo_each_other() -> None:
+def test_resyncing_a_service_keeps_generated_fields_and_updates_the_cluster_ip() -> None:
     (stored,) = zone(pod(), service()).view.list("MeshService")
     (without_pods,) = zone(service()).view.list("MeshService")
     assert merged(without_pods, stored) == replace(stored, version=without_pods.version)
@@ -79,7 +79,7 @@ def test_the_generators_and_the_source_do_not_undo_each_other() -> None:
         [service(), namespace(labels={"kuma.io/sidecar-injection": "disabled"})],
     ],
 )
-def test_services_outside_the_mesh(objects: list[Json]) -> None:
+def test_a_service_outside_the_mesh_gets_no_meshservice(objects: list[Json]) -> None:
     assert zone(pod(), *objects).names("MeshService") == []
 
 
@@ -173,7 +173,7 @@ def test_a_pod_reaches_only_what_it_declares(mode: str, annotation: str, value: 
 
 
 @pytest.mark.parametrize(("ref", "found"), [("web.shop", ["web.shop"]), ("web", []), ("web.bank", [])])
-def test_a_policy_outside_of_namespaces_names_a_service_as_commands_show_it(
+def test_a_policy_without_a_namespace_resolves_a_service_by_its_listed_name(
     ref: str, found: list[str]
 ) -> None:
     written = Meta("MeshTimeout", "default", "t", {"kuma.io/origin": "zone", "kuma.io/zone": "east"})

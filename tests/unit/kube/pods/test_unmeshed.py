@@ -118,7 +118,9 @@ def test_callers_are_prepared_for_a_pod_before_it_is_ready_and_until_it_is_gone(
 
 
 @pytest.mark.parametrize(("protocol", "has_timeout"), [("grpc", True), ("http", False)])
-def test_tcp_stands_in_for_the_pings_that_an_application_may_refuse(protocol: str, has_timeout: bool) -> None:
+def test_clusters_with_unmeshed_pods_use_tcp_user_timeout_instead_of_http2_pings(
+    protocol: str, has_timeout: bool
+) -> None:
     web = service(ports=[{"port": 80, "targetPort": 8080, "appProtocol": protocol}])
     cluster, _ = of_web(zone_of([namespace(), CALLER, web, pod(), unmeshed_pod()], [exclusive()]))
     options = cluster.get("upstreamBindConfig", {}).get("socketOptions", ())
@@ -126,7 +128,7 @@ def test_tcp_stands_in_for_the_pings_that_an_application_may_refuse(protocol: st
     assert "connectionKeepalive" not in str(cluster)
 
 
-def test_a_mesh_service_is_only_stored_while_callers_have_its_pods() -> None:
+def test_a_meshservice_is_created_after_and_deleted_before_its_unmeshed_endpoints() -> None:
     def written(labels: dict[str, str], *stored: Any) -> list[str]:
         context = Context(settings(), view_of([exclusive(), *stored], ZONE), Meta("shop", labels=labels), str)
         pods = [msgspec.convert(unmeshed_pod(), AnyPod)]
@@ -203,7 +205,9 @@ def test_no_direct_pod_listener_exists_for_an_excluded_or_headless_port(mode: st
         ({"internalTrafficPolicy": "Cluster", "sessionAffinity": "None"}, [], []),
     ],
 )
-def test_a_field_that_works_differently_gets_an_event(spec: Json, with_mtls: Any, without: Any) -> None:
+def test_a_service_field_that_behaves_differently_in_the_mesh_gets_an_event(
+    spec: Json, with_mtls: Any, without: Any
+) -> None:
     objects = [namespace(), service(**spec), pod()]
     assert zone_of(objects, [exclusive(mtls=MTLS)]).reasons("web") == with_mtls
     assert zone_of(objects, [exclusive()]).reasons("web") == without
@@ -294,7 +298,7 @@ def test_doctor_names_what_joining_would_break() -> None:
     assert "web-2 would never get a sidecar" in message
 
 
-def test_doctor_only_objects_to_strict_sidecars_once_the_namespace_leaves() -> None:
+def test_doctor_reports_strict_mtls_sidecars_only_if_namespace_injection_is_off() -> None:
     documents = exclusive(mtls=MTLS), ALLOW_ALL
     assert errors([pod()], *documents, injection="enabled") == []
     assert [check for check, _ in errors([pod()], *documents)] == ["mtls"]

@@ -33,14 +33,14 @@ def status(me: str, *roles: str, has_quorum: bool = True) -> Status:
     return Status(me, "new", "", None, 1, 1, 1, 1, has_quorum, members)
 
 
-def test_only_the_first_pod_founds_and_only_if_no_volume_may_hold_data() -> None:
+def test_only_pod_0_bootstraps_the_cluster_and_only_if_no_volume_may_hold_data() -> None:
     for others in itertools.product((None, *Holds), repeat=2):
         are_empty = all(each in (EMPTY, REMOVED) for each in others)
         assert (not why_not_found("cp-0", PODS, record(EMPTY, *others), ())) == are_empty
         assert why_not_found("cp-1", PODS, record(others[0], EMPTY, others[1]), ())
 
 
-def test_only_replicas_from_before_a_recovery_give_up_their_data_while_they_run() -> None:
+def test_only_replicas_with_a_log_from_before_a_recovery_are_superseded() -> None:
     recovered = record(MEMBER, MEMBER, MEMBER).recovered("cp-0", 100)
     assert is_superseded(status("cp-1"), recovered)
     assert not is_superseded(status("cp-0"), recovered)

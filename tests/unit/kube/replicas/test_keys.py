@@ -24,7 +24,7 @@ def test_a_resource_round_trips_through_its_kubernetes_secret(resource: Resource
     assert resource_of(mirror_of(resource, "system", names_for(resource.key)[-1])) == resource
 
 
-def test_a_mirror_has_kumas_name_and_format() -> None:
+def test_a_mirrored_kubernetes_secret_has_kumas_name_type_and_format() -> None:
     mirror = mirror_of(CA, "system", names_for(CA.key)[0])
     as_of_kuma = mirror | {"metadata": {"name": CA.name, "labels": {"kuma.io/mesh": "shop"}}}
     assert (mirror["type"], mirror["data"]) == ("system.kuma.io/secret", {"value": "a2V5"})
@@ -43,7 +43,7 @@ def test_a_secret_cannot_bring_any_record_into_the_log() -> None:
     assert resource_of(damaged) is None
 
 
-def test_no_key_is_generated_before_the_kept_ones_are_in_the_log() -> None:
+def test_no_signing_key_is_generated_until_mirrored_keys_are_restored() -> None:
     absent = provided_by(load_tree({"raft": {"statefulSet": {"name": "cp"}}}))
     assert not [need for need in absent(View.empty(), "") if "signing key" in need.name]
     assert [

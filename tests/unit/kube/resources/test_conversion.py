@@ -58,7 +58,7 @@ def by_labels(**labels: str) -> Json:
 
 
 @pytest.mark.slow
-def test_name_and_labels_come_from_the_place_of_an_object() -> None:
+def test_computed_namespace_zone_and_role_labels_override_forged_ones() -> None:
     lies = {
         ROLE: "system",
         NAMESPACE: SYSTEM,
@@ -158,7 +158,7 @@ def test_objects_are_accepted_or_rejected_with_the_expected_reason(
 @pytest.mark.parametrize(
     "junk", [1, "text", [], [1], [{"targetRef": 1}], [{"targetRef": {"name": [1]}}], {"a": None}]
 )
-def test_values_of_any_type_are_errors_of_the_user(junk: Any) -> None:
+def test_a_spec_with_wrongly_typed_values_is_rejected_as_invalid(junk: Any) -> None:
     for obj in (
         custom("MeshTimeout", "a", "shop", to=junk),
         custom("MeshTimeout", "a", "shop") | {"spec": junk},
@@ -174,7 +174,7 @@ def test_misplaced_fields_have_no_effect_and_are_reported() -> None:
     assert result.resource.spec.mesh_services is None and ".meshServices" in result.warnings[0]
 
 
-def test_a_service_is_named_by_the_rules_for_its_own_name() -> None:
+def test_the_namespace_suffix_of_a_meshservice_name_causes_no_validation_warning() -> None:
     spec = mesh_service("web")["spec"]
     result = admitted(custom("MeshService", "web", "shop", NEW, selector={}, ports=spec["ports"]))
     assert (result.key.name, result.message, result.warnings) == ("web.shop", "", ())
@@ -187,7 +187,7 @@ def test_secrets_and_kinds_of_the_cluster_keep_their_names() -> None:
     assert admitted(custom("MeshGateway", "edge") | {"mesh": "new"}).key == ("MeshGateway", "new", "edge")
 
 
-def test_global_has_the_labels_from_which_zones_name_their_copies() -> None:
+def test_a_policy_on_global_gets_name_namespace_and_origin_labels_but_no_zone() -> None:
     labels = admitted(timeout(SYSTEM, ALL), **GLOBAL).resource.labels
     assert (labels[NAME], labels[NAMESPACE], labels["kuma.io/origin"]) == ("slow", SYSTEM, "global")
     assert "kuma.io/zone" not in labels
@@ -255,12 +255,12 @@ def test_only_the_namespaces_of_zone_proxies_publish_an_address() -> None:
         assert admitted(address).reason == ("Accepted" if namespace == SYSTEM else "Refused")
 
 
-def test_a_namespace_sets_no_label_of_raftmesh() -> None:
+def test_raftmesh_io_labels_are_stripped_from_objects_in_application_namespaces() -> None:
     labels = admitted(timeout("shop", ALL, labels={"raftmesh.io/serving": "false"})).resource.labels
     assert "raftmesh.io/serving" not in labels
 
 
-def test_the_api_refuses_the_manifest_of_a_namespace() -> None:
+def test_the_http_api_rejects_a_manifest_from_an_application_namespace() -> None:
     """It would become a second policy, for all namespaces."""
     with pytest.raises(Problem) as refused:
         plan(MESHES, [PutOp(timeout("shop", ALL))], config_of(), allowed=allow_everything)
@@ -275,7 +275,7 @@ def test_a_policy_keeps_its_key_when_exported_and_reapplied_as_a_kubernetes_mani
     assert admitted(manifest).resource.key == stored.key
 
 
-def test_an_operator_names_the_services_of_virtual_machines() -> None:
+def test_only_system_namespace_policies_resolve_a_vm_service_by_bare_name() -> None:
     view = view_of([mesh_service("billing") | {"labels": {"kuma.io/origin": "zone", "kuma.io/zone": "east"}}])
     for namespace, found in ((SYSTEM, 1), ("shop", 0)):
         policy = item_of(admitted(timeout(namespace, service("billing"))).resource)
@@ -377,7 +377,7 @@ def test_a_producer_may_use_only_the_allowed_command_operators(text: str, reason
         "%START_TIME(%n)%",
     ],
 )
-def test_nobody_may_write_a_malformed_format(text: str) -> None:
+def test_a_malformed_command_operator_is_rejected_even_in_the_system_namespace(text: str) -> None:
     for policy in policies_with_format(text, SYSTEM):
         assert "command operator" in admitted(policy).message, policy
 
@@ -386,7 +386,9 @@ def test_nobody_may_write_a_malformed_format(text: str) -> None:
     ("text", "kinds"),
     [("%KUMA_MESH%", {"MeshAccessLog"}), ("%START_TIME(%a, %d)%", {"MeshAccessLog", "MeshHTTPRoute"})],
 )
-def test_a_format_is_checked_as_envoy_gets_it(text: str, kinds: set[str]) -> None:
+def test_format_strings_are_validated_as_each_policy_kind_passes_them_to_envoy(
+    text: str, kinds: set[str]
+) -> None:
     assert {
         policy["kind"] for policy in policies_with_format(text, SYSTEM) if admitted(policy).resource
     } == kinds

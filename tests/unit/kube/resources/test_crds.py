@@ -39,5 +39,5 @@ def test_the_api_server_neither_drops_nor_adds_a_field() -> None:
             assert "properties" not in schema or schema["x-kubernetes-preserve-unknown-fields"]
 
 
-def test_each_fits_the_annotation_of_kubectl_apply() -> None:
+def test_each_crd_fits_into_the_last_applied_configuration_annotation() -> None:
     assert max(len(json.dumps(spec)) for spec in SPECS.values()) < 128 << 10

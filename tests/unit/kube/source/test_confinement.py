@@ -137,7 +137,7 @@ SELECTOR = {"meshService": {"matchLabels": {"app": "pay"}}}
         ("MeshMultiZoneService", {"selector": SELECTOR, "ports": [{"port": 80}]}),
     ],
 )
-def test_some_effects_need_a_trusted_namespace(kind: str, spec: Json) -> None:
+def test_privileged_policy_fields_are_rejected_outside_trusted_namespaces(kind: str, spec: Json) -> None:
     assert "trustedNamespaces" in translated(custom(kind, "a", "shop", **spec), **TRUSTED).refusal
     for namespace in ("guest", SYSTEM):
         assert translated(custom(kind, "a", namespace, **spec), **TRUSTED).refusal == ""
@@ -166,7 +166,9 @@ def test_the_rego_of_an_untrusted_namespace_is_sent_as_sandboxed() -> None:
         ("requirements", {"team": "*"}, True),
     ],
 )
-def test_the_constraints_of_a_mesh_bind_all_kinds(rules: str, tags: Json, is_admitted: bool) -> None:
+def test_mesh_dataplane_constraints_also_restrict_services_and_routes(
+    rules: str, tags: Json, is_admitted: bool
+) -> None:
     closed = unvalidated(mesh() | {"constraints": {"dataplaneProxy": {rules: [{"tags": tags}]}}})
     selector = {"dataplaneLabels": {"matchLabels": {K8S_NAMESPACE: "guest"}}}
     own = custom("MeshService", "web", "guest", selector=selector, ports=[{"port": 80}])

@@ -211,7 +211,7 @@ async def running() -> AsyncIterator[World]:
 
 
 @virtual_time
-async def test_a_new_log_gets_policies_before_pods_whatever_is_listed_first() -> None:
+async def test_the_initial_sync_stores_policies_before_pods_in_any_listing_order() -> None:
     async with running() as world:
         await world.lead()
         await world.list(POLICIES, policy("p"))
@@ -313,7 +313,7 @@ async def test_many_missing_policies_are_held_but_not_many_that_were_seen_being_
 
 
 @virtual_time
-async def test_the_copies_of_a_kind_without_a_crd_are_held() -> None:
+async def test_synced_resources_are_not_deleted_when_their_crd_disappears() -> None:
     async with running() as world:
         await world.start((policy("p"),))
         await world.lead()
@@ -337,7 +337,7 @@ async def test_a_deleted_mesh_stays_while_it_has_proxies() -> None:
 
 
 @virtual_time
-async def test_kubernetes_takes_a_name_from_the_api_and_repairs_its_copy() -> None:
+async def test_a_kubernetes_object_overwrites_an_api_resource_and_is_restored_if_deleted() -> None:
     async with running() as world:
         await world.start()
         await world.write(resource(policy("p", "9s").document))
@@ -350,7 +350,7 @@ async def test_kubernetes_takes_a_name_from_the_api_and_repairs_its_copy() -> No
 
 
 @virtual_time
-async def test_a_new_log_waits_a_while_for_policies_that_are_forbidden() -> None:
+async def test_the_initial_sync_delays_pods_for_a_while_if_listing_policies_is_forbidden() -> None:
     async with running() as world:
         await world.lead()
         await world.list(MESHES, mesh())
@@ -375,7 +375,7 @@ async def test_a_zone_that_leaves_a_global_on_kubernetes_keeps_its_meshes() -> N
 
 
 @virtual_time
-async def test_objects_that_arrive_together_share_a_budget_and_wait_for_room() -> None:
+async def test_a_policy_over_the_namespace_budget_is_stored_once_another_is_deleted() -> None:
     kind = "MeshLoadBalancingStrategy"
     ring = {"loadBalancer": {"type": "RingHash", "ringHash": {"minRingSize": 200_000}}}
     spec = {"to": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default": ring}]}
@@ -411,7 +411,7 @@ async def test_nothing_is_deleted_by_a_list_whose_watch_has_failed_since() -> No
 
 
 @virtual_time
-async def test_a_new_log_gets_no_pods_before_it_has_a_mesh() -> None:
+async def test_the_initial_sync_does_not_watch_pods_until_a_mesh_exists() -> None:
     async with running() as world:
         await world.lead()
         await world.list(MESHES)

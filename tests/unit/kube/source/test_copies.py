@@ -125,7 +125,7 @@ def test_deleting_a_policy_with_the_name_of_a_zone_does_not_remove_that_zone() -
     assert written(deletion_of(synced(mesh_timeout("east")), **GLOBAL)) == [("MeshTimeout", "east")]
 
 
-def test_a_resource_is_handed_over_only_if_all_its_objects_ask_for_that() -> None:
+def test_kubernetes_gives_up_ownership_only_if_all_source_objects_request_it() -> None:
     graph = Graph(config_of())
     add_object(graph, Translation(kept=[TIMEOUT.key], hands_over=True))
     result = reconciled(graph, TIMEOUT, TIMEOUT)
@@ -137,7 +137,7 @@ def test_a_resource_is_handed_over_only_if_all_its_objects_ask_for_that() -> Non
     assert reconciled(graph, TIMEOUT, TIMEOUT) is None
 
 
-def test_a_name_is_taken_from_a_preferred_kind_only_once_that_is_listed_and_translated() -> None:
+def test_overwriting_a_resource_from_a_higher_priority_kind_waits_until_that_is_synced() -> None:
     graph = Graph(config_of())
     owner = add_object(graph, Translation(), "A")
     add_object(graph, Translation([TIMEOUT]), "B")

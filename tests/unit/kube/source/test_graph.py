@@ -34,7 +34,7 @@ def test_a_deletion_reaches_the_translations_that_still_depend_on_it() -> None:
     assert graph.affected_by(TEAMS, deleted.ref, "blue", None) == {kept}
 
 
-def test_sharing_memory_with_the_store_does_not_change_the_desired_resources() -> None:
+def test_a_cached_translation_reuses_the_stored_resource_object_only_if_it_is_equal() -> None:
     first, second = (decode(mesh_timeout(name)) for name in ("first", "second"))
     translator = Translator(watch=TEAMS, translate=lambda team, inputs: Translation([first, second]))
     source = Source(translator, Ref("", "shop"))

@@ -17,7 +17,7 @@ def from_blue_to_green() -> Transitions[str]:
     return transitions
 
 
-def test_no_stage_is_skipped_or_cut_short() -> None:
+def test_a_transition_spends_the_full_delay_in_every_stage() -> None:
     transitions = from_blue_to_green()
     for stage in Stage:
         due_at = transitions.advance(WEB, 100.0 * stage)
@@ -26,7 +26,7 @@ def test_no_stage_is_skipped_or_cut_short() -> None:
     assert transitions.advance(WEB, 1000.0) is None and not transitions.objects
 
 
-def test_a_second_change_starts_over_from_what_callers_use() -> None:
+def test_a_second_change_restarts_the_transition_from_the_value_that_callers_use() -> None:
     transitions = from_blue_to_green()
     transitions.advance(WEB, 0.0)
     transitions.note_change(WEB, "green", "red")

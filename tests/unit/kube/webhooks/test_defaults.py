@@ -39,7 +39,7 @@ def test_writing_an_object_again_changes_nothing() -> None:
     assert written(stored, stored, "flux") == written(manifest, stored, "flux") == stored
 
 
-def test_labels_and_author_follow_a_change() -> None:
+def test_an_update_recomputes_labels_and_only_a_spec_change_updates_the_author() -> None:
     stored = written(timeout("shop", ALL))
     metadata = written(stored | {"spec": timeout("shop", service("web"))["spec"]}, stored, "bob")["metadata"]
     assert (metadata["labels"][ROLE], metadata["annotations"][AUTHOR]) == ("producer", "bob")
@@ -47,7 +47,7 @@ def test_labels_and_author_follow_a_change() -> None:
     assert (renamed["labels"]["kuma.io/zone"], renamed["annotations"][AUTHOR]) == ("west", "alice")
 
 
-def test_a_label_of_the_manifest_stays() -> None:
+def test_a_label_set_by_the_manifest_is_not_overwritten() -> None:
     manifest = timeout("shop", ALL, labels={ROLE: "system"})
     manifest["metadata"]["managedFields"] = [{"fieldsV1": {"f:metadata": {"f:labels": {f"f:{ROLE}": {}}}}}]
     stored = written(manifest)
@@ -55,7 +55,7 @@ def test_a_label_of_the_manifest_stays() -> None:
     assert written(stored, stored) == stored
 
 
-def test_the_author_cannot_be_chosen() -> None:
+def test_the_author_annotation_cannot_be_forged() -> None:
     forged = timeout("shop", ALL)
     forged["metadata"]["annotations"] = {AUTHOR: "root"}
     stored = written(forged)
@@ -64,5 +64,5 @@ def test_the_author_cannot_be_chosen() -> None:
     assert written(forged, timeout("shop", ALL), "bob")["metadata"]["annotations"] == {}
 
 
-def test_the_origin_that_a_connected_zone_requires_is_not_added() -> None:
+def test_the_webhook_does_not_add_the_origin_label_in_a_federated_zone() -> None:
     assert "labels" not in written(timeout(SYSTEM, ALL), **CONNECTED)["metadata"]

@@ -71,7 +71,7 @@ def test_a_single_node_leads_and_applies_what_it_appends() -> None:
     assert owner.applied == [(2, 1, entry_types.NO_OP), (index, 1, entry_types.REGULAR + b"hello")]
 
 
-def test_commit_stops_at_the_limit_and_goes_on_when_it_rises() -> None:
+def test_the_commit_index_does_not_advance_past_the_commit_limit() -> None:
     owner = Owner()
     core = a_core(owner=owner)
     core.tick()

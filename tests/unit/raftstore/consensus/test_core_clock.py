@@ -22,7 +22,7 @@ def test_nested_clocks_use_the_innermost_one() -> None:
         now()
 
 
-def test_an_error_inside_gives_the_clock_back() -> None:
+def test_the_clock_override_is_removed_when_an_exception_is_raised() -> None:
     with pytest.raises(ValueError, match="inside"), Running(lambda: 1.0):
         raise ValueError("inside")
     with pytest.raises(IndexError):

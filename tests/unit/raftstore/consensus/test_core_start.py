@@ -34,7 +34,9 @@ def journal(*terms: int, first: int = 1) -> Wal:
         (journal(1, 1, 1), SnapshotMeta(2, 2, AB), [2]),  # a stale log that was to be replaced
     ],
 )
-def test_the_log_agrees_with_the_snapshot(wal: Wal, snapshot: SnapshotMeta | None, left: list[int]) -> None:
+def test_startup_trims_the_log_to_be_consistent_with_the_snapshot(
+    wal: Wal, snapshot: SnapshotMeta | None, left: list[int]
+) -> None:
     align(wal, snapshot)
     assert [index for _, index, _ in wal[:]] == left
 
@@ -54,7 +56,7 @@ def test_a_gap_between_snapshot_and_log_is_refused() -> None:
     assert [index for _, index, _ in wal[:]] == [9, 10]
 
 
-def test_the_last_change_above_the_snapshot_says_who_votes() -> None:
+def test_voters_at_startup_come_from_the_last_membership_change_after_the_snapshot() -> None:
     wal = journal(1, 1)
     for index, node in enumerate("CD", 3):
         wal.add(Change.of("add", node, frozenset(AB if node == "C" else "ABC")).encode(), index, 1)

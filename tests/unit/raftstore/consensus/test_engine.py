@@ -99,6 +99,6 @@ def test_a_lagging_follower_catches_up_in_chunks_over_a_faulty_network() -> None
     cluster.settle()
 
 
-def test_the_standard_library_stays_as_it_is() -> None:
+def test_importing_pysyncobj_does_not_break_socket_inet_ntop() -> None:
     """pysyncobj breaks this function for the whole process."""
     assert socket.inet_ntop(socket.AF_INET, b"\xc0\0\2\1") == "192.0.2.1"

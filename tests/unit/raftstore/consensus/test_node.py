@@ -307,7 +307,7 @@ def test_a_snapshot_inside_the_log_keeps_what_follows() -> None:
     assert lone.node.last_index == 8 and lone.node.applied_index == 5
 
 
-def test_a_snapshot_makes_the_proposals_below_it_unknown() -> None:
+def test_installing_a_snapshot_gives_pending_proposals_an_unknown_outcome() -> None:
     lone, results = leader(), list[ProposeResult]()
     lone.node.propose(b"x", results.append)
     lone.node.install_snapshot(SnapshotMeta(9, 2, ("A", "B", "C")), lambda: None)

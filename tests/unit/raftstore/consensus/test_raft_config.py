@@ -22,6 +22,8 @@ def test_the_defaults_are_valid() -> None:
         ({"read_timeout_s": 0}, "read_timeout_s = 0: must be greater than 0"),
     ],
 )
-def test_impossible_times_are_refused(fields: dict[str, float], message: str) -> None:
+def test_invalid_timing_settings_are_rejected_with_the_field_name(
+    fields: dict[str, float], message: str
+) -> None:
     with pytest.raises(ValueError, match=f"RaftConfig.{message}"):
         RaftConfig(**fields)  # type: ignore[arg-type]

@@ -103,7 +103,7 @@ def test_store_errors_go_to_the_caller_and_unexpected_ones_fail_the_replica() ->
     assert isinstance(clock.failures[0], KeyError)
 
 
-def test_long_computations_pause_for_their_share() -> None:
+def test_a_paced_computation_pauses_to_stay_within_its_cpu_share() -> None:
     clock = Clock()
     pace = clock.procedures.pace(0.25)
     pauses = [pace.pause_s() for _ in pace.timed(range(10))]

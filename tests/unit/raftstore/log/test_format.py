@@ -27,7 +27,7 @@ from raftstore.log.format import (
 SEEDS = seeds_of(3)
 
 
-def test_the_bytes_of_format_1() -> None:
+def test_format_1_records_and_headers_encode_to_the_pinned_bytes() -> None:
     seeds = seeds_of(3, version=1)
     assert encode_record(Type.ENTRY, (7, 2, b"cmd"), seeds).hex() == "08000000b59ee61301930702c403636d64"
     assert encode_record(Type.HARD_STATE, (3, None), seeds).hex() == "030000006714c569039203c0"
@@ -36,14 +36,14 @@ def test_the_bytes_of_format_1() -> None:
     assert seeds_of(3, version=1) == seeds_of(4, version=1), "which is why format 2 came"
 
 
-def test_the_bytes_of_format_2() -> None:
+def test_format_2_records_and_headers_encode_to_the_pinned_bytes() -> None:
     assert encode_record(Type.ENTRY, (7, 2, b"cmd"), SEEDS).hex() == "080000001e31c39201930702c403636d64"
     assert encode_record(Type.HARD_STATE, (3, None), SEEDS).hex() == "03000000ad965059039203c0"
     assert encode_header(Header("c", "n", 1, 1)).hex() == "524d57414c020700c621251394a163a16e0101"
     assert len(encode_sync(1, 0, SEEDS)) == SYNC_RECORD_BYTES
 
 
-def test_a_record_of_another_segment_is_damage_until_it_is_sealed_anew() -> None:
+def test_a_record_fails_its_checksum_in_another_segment_until_it_is_resealed() -> None:
     record = encode_record(Type.ENTRY, (7, 2, b"cmd"), SEEDS)
     for other in (seeds_of(4), seeds_of(3, version=1)):
         with pytest.raises(Damage, match="checksum mismatch"):
@@ -97,7 +97,7 @@ def test_a_later_sync_record_is_found_after_garbage() -> None:
     assert later_epoch(data, 0, 4, seeds_of(4)) is None, "of another segment's life"
 
 
-def test_holes_are_whole_zero_sectors() -> None:
+def test_has_hole_detects_only_sector_aligned_runs_of_zeros() -> None:
     full = b"\x01" * 2048
     assert not has_hole(full, 0, 2048)
     assert has_hole(full[:512] + bytes(512) + full[1024:], 0, 2048)

@@ -22,11 +22,11 @@ def log(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_verify_sums_up(log: Path) -> None:
+def test_verify_returns_a_summary_of_an_intact_log(log: Path) -> None:
     assert verify(log) == Report(1, 6, 1, 2, 2, "n3", 2, "", 2)
 
 
-def test_dump_lists_every_record_as_it_lies(log: Path) -> None:
+def test_dump_lists_every_record_in_on_disk_order(log: Path) -> None:
     lines = [line for line in dump(log) if line.kind not in ("sync", "commit")]
     assert [line.kind for line in lines] == [
         *("header", "hard_state", "hard_state", "entry", "entry", "entry", "truncate")

@@ -83,7 +83,7 @@ def test_the_batch_after_a_torn_one_may_be_torn_too() -> None:
             assert open_wal(cut(copy, FIRST, again)).last_index == 1
 
 
-def test_what_earlier_releases_kept_of_a_torn_batch_is_read() -> None:
+def test_a_torn_batch_partly_truncated_by_an_earlier_release_is_still_readable() -> None:
     """They cut off its last record alone and wrote the next batch behind it."""
     disk, ends = MemoryDisk(), []
     wal = open_wal(disk)

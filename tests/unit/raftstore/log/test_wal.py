@@ -95,7 +95,7 @@ def test_the_commit_index_never_exceeds_the_log() -> None:
     assert open_wal(MemoryDisk()).getRaftCommitIndex() == 1
 
 
-def test_clear_makes_room_for_a_snapshot() -> None:
+def test_a_cleared_log_can_restart_at_a_snapshot_index() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 3)
     wal.clear()
@@ -105,7 +105,7 @@ def test_clear_makes_room_for_a_snapshot() -> None:
     assert [entry[1] for entry in open_wal(disk)[:]] == [99, 100]
 
 
-def test_a_gap_is_refused() -> None:
+def test_appending_a_non_consecutive_index_raises() -> None:
     wal = filled(MemoryDisk(), 2)
     with pytest.raises(ValueError, match="entry 4 does not follow entry 2"):
         wal.add(b"x", 4, 1)
@@ -165,7 +165,7 @@ def test_a_segment_is_kept_until_the_next_one_which_restates_the_vote_is_durable
     assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (5, "n9")
 
 
-def test_garbage_is_kept_until_the_record_that_voids_it_is_durable() -> None:
+def test_old_segments_are_not_deleted_until_clearing_the_log_is_durable() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 20, segment_bytes=300, size=50)
     wal.clear()
@@ -374,7 +374,7 @@ def test_a_torn_write_over_a_used_file_is_torn_not_corrupt(seed: int) -> None:
     assert len(found) >= len(durable) and found == wal[:][: len(found)]
 
 
-def test_a_full_disk_takes_the_spare_files_first() -> None:
+def test_spare_segment_files_are_deleted_to_free_space_on_a_full_disk() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 20, segment_bytes=600, size=50)
     wal.drop_to(19)

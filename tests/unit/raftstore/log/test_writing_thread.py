@@ -24,7 +24,7 @@ async def write_until(wal: Wal, done: asyncio.Event) -> int:
     return batches
 
 
-async def test_a_loop_and_a_writing_thread_agree(tmp_path: Path) -> None:
+async def test_entries_appended_while_a_thread_flushes_are_all_durable(tmp_path: Path) -> None:
     wal = Wal.open(RealDisk(tmp_path), cluster_id="c", node_id="n", segment_bytes=5000)
     done = asyncio.Event()
     writer = asyncio.create_task(write_until(wal, done))

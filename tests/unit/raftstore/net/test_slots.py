@@ -24,7 +24,7 @@ def test_total_limit_evicts_from_the_address_with_the_most_connections() -> None
     assert slots.add("e1", "e") == "a1", "among equals the oldest"
 
 
-def test_members_lose_their_slots_last() -> None:
+def test_connections_from_cluster_member_addresses_are_evicted_last() -> None:
     slots: Slots[str] = Slots(total=3, per_address=3)
     for name in ("m1", "m2", "s1"):
         slots.add(name, name[0])
@@ -49,5 +49,5 @@ def test_releasing_an_unknown_slot_does_nothing() -> None:
         ("cp-1.example", "cp-1.example"),
     ],
 )
-def test_an_ipv6_client_has_a_whole_network(address: str, network: str) -> None:
+def test_ipv6_clients_are_grouped_by_network_prefix(address: str, network: str) -> None:
     assert network_of(address) == network

@@ -176,7 +176,7 @@ def test_another_replicas_data_is_not_touched(data: Path) -> None:
 # --- a lost quorum -----------------------------------------------------------------------------
 
 
-def test_the_survivor_keeps_its_whole_log_and_votes_alone(data: Path) -> None:
+def test_forcing_a_new_cluster_keeps_all_entries_and_makes_the_survivor_sole_voter(data: Path) -> None:
     name = segment(data).name
     assert new_cluster(data).log.last_index == 6
     found = verify(data)

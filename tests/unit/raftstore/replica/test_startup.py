@@ -17,7 +17,7 @@ def config(root: Path, **changed: object) -> StoreConfig:
     return StoreConfig(**{"node_id": "n1", "data_dir": str(root / "data"), **changed})  # type: ignore[arg-type]
 
 
-async def test_a_new_directory_is_made_and_held(tmp_path: Path) -> None:
+async def test_a_new_data_directory_is_created_and_locked_until_close(tmp_path: Path) -> None:
     opened = await open_replica(config(tmp_path))
     assert opened.storage.cluster_id == "n1" and opened.storage.snapshot is None and opened.tls is None
     with pytest.raises(DataDirInUse):

@@ -94,7 +94,9 @@ def test_a_write_after_a_pause_is_announced_at_once(monkeypatch: pytest.MonkeyPa
     assert three.cluster.run(STEP_S, three.is_applied_everywhere)
 
 
-def test_the_last_write_of_a_row_is_announced_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_followers_apply_the_last_write_of_a_burst_after_the_announce_delay(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     three = Counted(monkeypatch)
     three.write("A", 2)
     assert not three.cluster.run(STEP_S, three.is_applied_everywhere)

@@ -104,7 +104,7 @@ def test_a_new_leader_is_sent_everything_that_is_open_in_order() -> None:
     assert results.got == {2: Outcome(4), 1: Outcome(4)}
 
 
-def test_a_refusal_is_followed_by_a_pause_and_a_new_epoch() -> None:
+def test_a_write_rejected_by_a_non_leader_is_resent_after_a_delay_in_a_new_epoch() -> None:
     sender, results = forwarder(), Results()
     sender.set_route("n1", 0.0)
     sender.submit(txn(1), 5.0, 0.0, results.of(1))

@@ -46,7 +46,7 @@ async def test_a_directory_is_used_by_one_at_a_time(tmp_path: Path) -> None:
     await store.close()
 
 
-async def test_peers_are_refused(tmp_path: Path) -> None:
+async def test_an_embedded_store_rejects_a_configuration_with_peers(tmp_path: Path) -> None:
     with pytest.raises(BadConfig, match="cluster of one"):
         await EmbeddedStore.open(config(tmp_path, peers={"n2": "h:1"}, tls_dir="x"))
 

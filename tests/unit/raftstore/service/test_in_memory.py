@@ -37,7 +37,7 @@ async def test_writes_appear_in_the_state_and_the_feed() -> None:
     )
 
 
-async def test_a_failed_precondition_is_an_outcome_and_a_bookmark() -> None:
+async def test_a_failed_precondition_is_returned_and_appears_in_the_feed_as_a_bookmark() -> None:
     store = MemoryStore()
     await store.submit(put())
     outcome = await store.submit(Txn((Put(K, b"x"),), (Absent(K),)))

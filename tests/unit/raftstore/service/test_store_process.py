@@ -30,7 +30,7 @@ def test_each_error_maps_to_its_exit_code(error: Exception, code: Exit) -> None:
     assert exit_of(error) is code
 
 
-def test_statuses_differ_and_the_manual_names_them() -> None:
+def test_exit_codes_are_unique_and_documented() -> None:
     assert len({int(code) for code in Exit}) == len(Exit)
     assert all(f"{int(code):3}  {code.name.lower()}" in (store_process.__doc__ or "") for code in Exit)
 

@@ -18,7 +18,7 @@ SCENARIOS = sorted((FIXTURES / "raft-scenarios").glob("*.txt"))
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_the_trace_is_unchanged(path: Path) -> None:
+def test_replaying_a_scenario_reproduces_its_golden_trace(path: Path) -> None:
     text = path.read_text()
     assert replay(text) == text
 

@@ -165,7 +165,7 @@ def test_a_reader_ahead_of_an_installed_snapshot_skips_no_commit() -> None:
         drain(too_slow)
 
 
-def test_compact_lets_go_up_to_an_index() -> None:
+def test_compact_discards_history_up_to_the_index_but_not_past_the_head() -> None:
     writer = Writer()
     writer.put(count=5)
     writer.feed.compact(3)

@@ -171,7 +171,7 @@ def test_a_retry_gets_the_first_answer_in_the_same_entry_or_a_later_one() -> Non
     assert machine.duplicates == 2
 
 
-def test_a_refusal_is_remembered_too() -> None:
+def test_a_retry_of_a_failed_transaction_returns_the_original_failure() -> None:
     machine = StateMachine()
     txn = Txn((Put(B, b"1"),), (Exists(A),), request_id="r")
     apply(machine, txn)

@@ -52,7 +52,7 @@ def test_a_new_replica_is_recorded_with_its_desired_role() -> None:
     assert added({}, ABC, "d", "d:1", VOTER) == record(d=VOTER)
 
 
-def test_one_change_at_a_time_unless_it_is_the_same_replica() -> None:
+def test_a_pending_membership_change_blocks_changes_to_other_replicas() -> None:
     under_way = record(d=VOTER)
     with pytest.raises(Refused, match="one change at a time: d is waiting to become a voter"):
         added(under_way, ABC, "e", "e:1", OBSERVER)
@@ -94,7 +94,7 @@ def test_a_replacement_is_one_change_of_the_roster() -> None:
 
 
 @pytest.mark.parametrize("was", [VOTER, OBSERVER])
-def test_a_replica_that_was_added_is_replaced_like_one_of_the_first(was: Wanted) -> None:
+def test_a_replica_added_after_bootstrap_can_be_replaced(was: Wanted) -> None:
     voters = {*ABC, "d"} if was is VOTER else ABC
     both = replaced(record(d=was), voters, "d", "e", "e:1")
     assert {node_id: line.wanted for node_id, line in both.items()} == {"d": REMOVED, "e": VOTER}
@@ -115,7 +115,7 @@ def test_a_replica_is_added_when_it_has_caught_up_and_not_before() -> None:
     assert next_step(record(d=OBSERVER), ABC, "a", {"d": 9}) is None
 
 
-def test_a_leader_that_shall_go_hands_over_to_the_best_of_those_that_stay() -> None:
+def test_a_leader_being_removed_transfers_to_the_most_up_to_date_remaining_voter() -> None:
     wanted = record(a=REMOVED, c=REMOVED)
     assert next_step(wanted, ABC, "a", {"b": 7, "c": 9}) == Step("transfer", "b")
     assert next_step(record(a=REMOVED), ABC, "a", {"b": 7, "c": 9}) == Step("transfer", "c")
@@ -178,7 +178,7 @@ COMMANDS = [
     "wanted", COMMANDS, ids=lambda wanted: "+".join(f"{k}-{v.wanted}" for k, v in wanted.items())
 )
 @pytest.mark.parametrize("leader", sorted(ABC))
-def test_from_every_prefix_of_a_change_the_next_leader_reaches_the_end(
+def test_a_new_leader_completes_a_membership_change_interrupted_at_any_step(
     wanted: MembershipRecord, leader: str
 ) -> None:
     for seed in range(50):

@@ -27,7 +27,9 @@ def fold(steps: list[tuple[Key, bytes | None]]) -> tuple[Records, dict[Key, Reco
 
 @pytest.mark.slow
 @given(changes, scopes)
-def test_records_are_a_dict_with_scopes(steps: list[tuple[Key, bytes | None]], scope: Scope) -> None:
+def test_record_lookups_and_scoped_scans_match_a_plain_dict(
+    steps: list[tuple[Key, bytes | None]], scope: Scope
+) -> None:
     records, model = fold(steps)
     assert len(records) == len(model)
     assert {r.key: r for r in records.scan()} == model
@@ -96,7 +98,7 @@ def test_a_batch_edit_of_request_ids_equals_single_additions() -> None:
     assert requests == remember(4) and requests.sum == remember(4).sum
 
 
-def test_an_old_state_is_a_snapshot() -> None:
+def test_deleting_a_record_leaves_the_previous_version_of_the_collection_intact() -> None:
     key = Key("Mesh", "", "a")
     before = Records().put(Record(key, b"1", 1, 0, 0))
     after = before.delete(key)
@@ -123,7 +125,7 @@ def test_requests_are_forgotten_by_age_but_the_newest_stay() -> None:
     assert len(by_age) == 4
 
 
-def test_the_digest_covers_requests_and_forgets_with_them() -> None:
+def test_the_state_digest_includes_request_ids_until_they_expire() -> None:
     base = State().digest()
     requests = remember(3)
     assert State(requests=requests).digest() != base

@@ -125,7 +125,7 @@ def frames(data: bytes) -> list[bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("change", ["lost", "doubled", "swapped", "cut", "longer"])
-def test_chunks_that_are_intact_but_wrong_together_are_refused(change: str) -> None:
+def test_missing_duplicated_or_reordered_chunks_raise_corrupt(change: str) -> None:
     preamble, head, first, second, *rest = frames(DATA)
     wrong = {
         "lost": [preamble, head, second, *rest],

@@ -39,20 +39,20 @@ def test_implication_agrees_with_the_truth_table() -> None:
         assert implies(premise, conclusion) == expected, (premise, conclusion)
 
 
-def test_a_value_implies_its_prefixes_of_the_same_input() -> None:
+def test_an_exact_match_implies_a_prefix_match_on_the_same_input() -> None:
     assert implies(["exact", "id", "shop/web"], ["prefix", "id", "shop/"])
     assert implies(["prefix", "id", "shop/w"], ["prefix", "id", "shop/"])
     assert not implies(["prefix", "id", "shop/"], ["exact", "id", "shop/"])
     assert not implies(["exact", "sni", "shop/web"], ["prefix", "id", "shop/"])
 
 
-def test_one_more_of_many_callers_is_within_the_limit() -> None:
+def test_implication_over_ten_thousand_callers_is_proved_within_the_step_limit() -> None:
     callers: list[Condition] = [["exact", "id", str(number)] for number in range(10_000)]
     denial = negation(["opaque", "denied"])
     assert implies(all_of([denial, any_of(callers[1:])]), all_of([denial, any_of(callers)]))
 
 
-def test_nothing_is_proved_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_implies_returns_false_when_its_step_limit_is_exceeded(monkeypatch: pytest.MonkeyPatch) -> None:
     callers = any_of(["exact", "id", f"shop/{number}"] for number in range(100))
     assert implies(callers, ["prefix", "id", "shop/"])
     monkeypatch.setattr(conditions, "IMPLICATION_STEPS_MAX", 200)

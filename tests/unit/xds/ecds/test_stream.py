@@ -88,7 +88,9 @@ def by_identity(*callers: str) -> Json:
 @pytest.mark.parametrize("form", [by_tags, by_identity])
 @pytest.mark.parametrize("how", [Proxy.change, Proxy.reconnect])
 @pytest.mark.parametrize(("fewer", "more"), [("a", "a b"), ("a", "*"), ("* -a", "*"), ("a -c", "a b -c")])
-def test_only_taking_access_away_replaces_a_chain(form: Any, how: Any, fewer: str, more: str) -> None:
+def test_inbound_filter_chains_are_replaced_only_when_a_caller_loses_access(
+    form: Any, how: Any, fewer: str, more: str
+) -> None:
     proxy = Proxy(form(*fewer.split()))
     for _ in range(2):
         assert how(proxy, form(*more.split())) == set()
@@ -109,13 +111,13 @@ def test_a_chain_is_replaced_only_after_the_denial_was_accepted() -> None:
     assert proxy.deliver(responses) == INBOUNDS
 
 
-def test_a_permission_counts_as_soon_as_it_was_sent() -> None:
+def test_revoking_a_sent_but_unacked_permission_drains_the_inbounds() -> None:
     proxy = Proxy(by_tags("a"))
     unacknowledged = proxy.responses_to(by_tags("a", "b"))
     assert proxy.deliver(unacknowledged + proxy.responses_to(by_tags("a"))) == INBOUNDS
 
 
-def test_a_denial_that_was_withheld_and_undone_closes_nothing() -> None:
+def test_a_denial_reverted_before_it_was_sent_leaves_no_pending_update() -> None:
     proxy = Proxy(by_tags("a", "b"))
     proxy.session.withhold(lambda type_url, name: True)
     proxy.change(by_tags("a"))
@@ -125,7 +127,7 @@ def test_a_denial_that_was_withheld_and_undone_closes_nothing() -> None:
     assert not proxy.session.differences(LISTENER)
 
 
-def test_large_permissions_are_only_compared_within_a_stream() -> None:
+def test_extending_a_very_large_permission_drains_only_across_a_reconnect() -> None:
     callers = [f"caller-with-a-long-name-{number}" for number in range(600)]
     proxy = Proxy(by_identity(*callers[2:]))
     assert proxy.reconnect(by_identity(*callers[2:])) == set()
@@ -134,13 +136,13 @@ def test_large_permissions_are_only_compared_within_a_stream() -> None:
 
 
 @pytest.mark.parametrize("version", ["unknown", "1~~eJwDAAAAAAE=", "1~~\N{SECTION SIGN}"])
-def test_an_unreadable_version_counts_as_more_access(version: str) -> None:
+def test_reconnecting_with_an_unparsable_filter_version_drains_the_inbounds(version: str) -> None:
     proxy = Proxy(by_tags("a"))
     proxy.envoy.versions[FILTER] = dict.fromkeys(proxy.envoy.versions[FILTER], version)
     assert proxy.reconnect(by_tags("a")) >= INBOUNDS
 
 
-def test_more_audiences_and_claim_values_take_nothing_away() -> None:
+def test_removing_jwt_audiences_or_claim_values_drains_but_adding_them_does_not() -> None:
     def jwt(audiences: str, roles: str) -> Json:
         provider = {
             "issuer": "https://login.test",
@@ -179,7 +181,7 @@ def test_the_rbac_filter_of_a_patch_may_move_without_a_drain() -> None:
     assert proxy.change(by_tags("a"), patch) == set()
 
 
-def test_a_filter_with_a_matcher_can_take_access_away() -> None:
+def test_tightening_rbac_inside_extension_with_matcher_drains_the_listener() -> None:
     def wrapped(**rbac: Json) -> Json:
         inner = {"name": "rbac", "typedConfig": {"@type": HTTP_RBAC, **rbac}}
         return patched("wrapped", {"@type": WITH_MATCHER, "extensionConfig": inner})
@@ -187,7 +189,7 @@ def test_a_filter_with_a_matcher_can_take_access_away() -> None:
     assert HTTP_IN in Proxy(by_tags("a"), wrapped()).change(by_tags("a"), wrapped(rules={}))
 
 
-def test_a_filter_that_a_route_turns_off_is_not_nested() -> None:
+def test_a_filter_disabled_by_a_virtual_host_stays_named_in_the_listener() -> None:
     switch = {"@type": "type.googleapis.com/envoy.config.route.v3.FilterConfig", "disabled": True}
     host = {
         "operation": "Patch",
@@ -203,7 +205,7 @@ def test_an_older_envoy_gets_its_http_listeners_whole() -> None:
     assert Proxy(by_tags("a"), features=[]).change(by_tags("a", "b")) == INBOUNDS
 
 
-def test_a_filter_is_never_removed() -> None:
+def test_removing_a_listener_sends_no_ecds_removal_for_its_filters() -> None:
     proxy = Proxy(by_tags("a"))
     snapshot = {**snapshot_with(by_tags("a")), LISTENER: {}}
     responses = proxy.session.update(snapshot, [Delta(LISTENER, (), (TCP_IN,))], 0)
@@ -211,7 +213,7 @@ def test_a_filter_is_never_removed() -> None:
     assert [response.type_url for response in responses if isinstance(response, Send)] == [LISTENER]
 
 
-def test_each_kind_of_policy_is_changed_with_open_connections() -> None:
+def test_connection_drain_test_cases_cover_every_policy_kind() -> None:
     assert set(ROWS) == set(policies_with(lambda kind: True))
 
 
@@ -248,7 +250,7 @@ def test_a_rejected_listener_is_retried_soon_after_a_filter_was_accepted() -> No
     assert proxy.deliver(proxy.session.tick(RETRY_RELATED_S)) == INBOUNDS
 
 
-def test_all_filters_with_an_unopened_file_are_rejected_at_once() -> None:
+def test_a_nack_for_an_unopenable_log_file_rejects_all_filters_that_use_it() -> None:
     proxy = Proxy(by_tags("a"))
     backend = {"type": "File", "file": {"path": "/absent/access.log"}}
     log = policy(

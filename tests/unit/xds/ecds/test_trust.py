@@ -98,21 +98,21 @@ def test_the_drain_begins_only_when_the_old_ca_is_refused() -> None:
     assert server.deliver(responses) == INBOUNDS
 
 
-def test_a_replica_that_has_not_issued_yet_drains_nothing() -> None:
+def test_reconnecting_to_a_replica_that_has_issued_no_certificate_yet_drains_nothing() -> None:
     server = Server(BOTH)
     server.change(NEW)
     assert server.reconnect(None) == set()
     assert server.change(NEW) == set()
 
 
-def test_an_upgrade_sends_nothing() -> None:
+def test_reconnecting_after_a_control_plane_upgrade_resends_no_resources() -> None:
     server = Server(BOTH._replace(trust=None))
     server.reconnect(BOTH)
     assert server.envoy.received == []
     assert server.change(NEW) == INBOUNDS
 
 
-def test_the_drain_is_predicted() -> None:
+def test_a_drain_is_predicted_for_removing_a_ca_but_not_for_adding_one() -> None:
     both = BOTH._replace(name=TRUST_BUNDLE_SECRET)
     new = NEW._replace(name=TRUST_BUNDLE_SECRET)
     assert predict_trust_drain(both, new, FEATURES)

@@ -36,7 +36,7 @@ def inbound(protocol: str, *domains: str) -> Encoded:
 
 
 @pytest.mark.parametrize("protocol", ["http", "tcp"])
-def test_only_the_loss_of_trust_drains(protocol: str) -> None:
+def test_removing_a_trust_domain_drains_the_inbound_but_adding_one_does_not(protocol: str) -> None:
     alone = inbound(protocol, "east")
     federated = inbound(protocol, "east", "west")
     assert drain_reason(alone, federated, (TCP_FEATURE, HTTP_FEATURE)) is None

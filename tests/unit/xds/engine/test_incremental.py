@@ -97,7 +97,7 @@ def test_each_node_runs_once_in_a_wave_even_below_a_diamond() -> None:
     assert engine.runs["test_incremental.total"] == engine.runs["test_incremental.page"] == 1
 
 
-def test_reads_are_recorded() -> None:
+def test_the_engine_records_the_keys_indexes_and_queries_that_a_derivation_reads() -> None:
     engine = Engine(VIEW)
     engine.watch(odd_names.query())
     engine.watch(number.query("a"))
@@ -108,7 +108,7 @@ def test_reads_are_recorded() -> None:
     assert reads.queries == tuple(parity.query(name) for name in "abc")
 
 
-def test_a_failure_is_a_value_that_reaches_readers_and_heals() -> None:
+def test_a_derivation_failure_propagates_to_dependents_until_its_input_is_fixed() -> None:
     engine = Engine(VIEW)
     engine.watch(parity.query("z"))
     assert engine.step(100) == (parity.query("z"),)
@@ -192,7 +192,7 @@ def test_an_unwatched_result_is_cached_until_the_next_step() -> None:
     assert len(engine) == 0
 
 
-def test_watches_are_counted() -> None:
+def test_a_result_stays_cached_until_its_last_watcher_unwatches_it() -> None:
     engine = Engine(VIEW)
     query = number.query("a")
     engine.watch(query)
@@ -216,13 +216,13 @@ def egg(ctx: Context) -> int:
     return chicken(ctx) + 1
 
 
-def test_a_cycle_is_named() -> None:
+def test_a_dependency_cycle_fails_the_derivation_with_a_cycle_error() -> None:
     with pytest.raises(DerivationFailed) as failed:
         Engine(VIEW).get(chicken)
     assert isinstance(failed.value.cause, Cycle)
 
 
-def test_the_view_cannot_move_under_a_running_derivation() -> None:
+def test_changing_the_view_during_a_derivation_raises_engine_busy() -> None:
     engine = Engine(VIEW)
     _, changes = VIEW.having({"a": ("g", 2)})
 

@@ -17,7 +17,7 @@ def _changed(index: int) -> tuple[View, Changed]:
     return View.empty().with_changes(index, ())[0], Changed((("Dataplane", "default", f"dp-{index}"),))
 
 
-def test_the_first_view_is_taken_at_once_and_only_once() -> None:
+def test_take_returns_the_first_offered_view_immediately_and_only_once() -> None:
     pending = PendingViews()
     assert pending.take() is None
     pending.offer(*_changed(1))
@@ -27,7 +27,7 @@ def test_the_first_view_is_taken_at_once_and_only_once() -> None:
     assert not pending and pending.take() is None
 
 
-def test_a_long_cycle_is_interrupted_at_intervals_that_double() -> None:
+def test_a_long_recomputation_takes_newer_views_at_doubling_intervals() -> None:
     pending, taken = PendingViews(), []
     for slices in range(100):
         pending.offer(*_changed(slices + 1))

@@ -20,7 +20,7 @@ CLUSTER = "envoy.config.cluster.v3.Cluster"
 ROUTER = "envoy.extensions.filters.http.router.v3.Router"
 
 
-def test_any_and_struct_at_any_depth() -> None:
+def test_nested_any_and_struct_values_are_converted_to_protobuf() -> None:
     draft = {
         "name": "c",
         "metadata": {"filter_metadata": {"a": Fields({"b": ["c", {"d": 1}]})}},
@@ -36,7 +36,7 @@ def test_an_unknown_field_is_named() -> None:
         message(CLUSTER, {"nonsense": 1})
 
 
-def test_a_copy_can_be_edited() -> None:
+def test_editing_a_copied_draft_leaves_the_original_unchanged() -> None:
     draft = {"f": [named_extension("s", ROUTER, {"x": [1]})]}
     twin = copy_draft(draft)
     twin["f"][0]["typed_config"]["x"].append(2)
@@ -57,11 +57,11 @@ def test_durations_of_one_nanosecond() -> None:
     assert duration_ns(1) == {"seconds": 0, "nanos": 1}
 
 
-def test_addresses() -> None:
+def test_ip_addresses_become_socket_addresses_and_unix_urls_become_pipes() -> None:
     assert socket_address("10.0.0.1", 80) == {"socket_address": {"address": "10.0.0.1", "port_value": 80}}
     assert socket_address("unix:///run/x.sock", 0) == {"pipe": {"path": "/run/x.sock"}}
 
 
-def test_names_in_statistics() -> None:
+def test_stat_names_replace_dots_and_colons_with_underscores() -> None:
     assert stat_name("inbound:10.0.0.1:80") == "inbound_10_0_0_1_80"
     assert stat_name("a-b_c") == "a-b_c"

@@ -61,7 +61,7 @@ def test_rds_routes_equal_the_inline_routes() -> None:
     assert inline[LISTENER] == apart[LISTENER]
 
 
-def test_a_proxy_that_does_not_say_so_gets_no_route_resources() -> None:
+def test_a_proxy_without_the_rds_feature_gets_no_route_resources() -> None:
     assert ROUTE not in rendered(snapshot(world("v1")))
 
 

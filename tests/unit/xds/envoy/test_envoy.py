@@ -51,7 +51,7 @@ WORLDS = {
 
 @pytest.mark.envoy
 @pytest.mark.parametrize("world", WORLDS)
-def test_envoy_accepts(world: str, tmp_path: Path) -> None:
+def test_envoy_accepts_the_configuration_of_each_sample_mesh(world: str, tmp_path: Path) -> None:
     documents, name = WORLDS[world]
     admin = {"dataplane.admin.port": "9901", "dataplane.readinessReporter.port": "9902"}
     config = rendered(snapshot(documents, name, **admin))
@@ -61,7 +61,7 @@ def test_envoy_accepts(world: str, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("world", WORLDS)
-def test_a_second_decoder_reads_the_same(world: str) -> None:
+def test_resources_round_trip_through_an_independent_protobuf_decoder(world: str) -> None:
     documents, name = WORLDS[world]
     for type_url, resources in snapshot(documents, name).items():
         full_name = type_url.rpartition("/")[2]

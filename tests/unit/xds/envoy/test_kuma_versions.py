@@ -51,7 +51,7 @@ def test_services_by_tags_exist_unless_only_resources_are_services(version: str,
         ("3.0", False, True),
     ],
 )
-def test_whether_a_proxy_that_declares_no_destinations_reaches_them(
+def test_version_and_restrict_outbound_decide_if_undeclared_backends_are_reachable(
     version: str, setting: bool | None, reached: bool
 ) -> None:
     assert bool(outbounds(config(version, *API, restrict_outbound=setting))) is reached
@@ -61,14 +61,14 @@ def test_whether_a_proxy_that_declares_no_destinations_reaches_them(
 
 
 @pytest.mark.parametrize(("version", "passes"), [("2.14", True), ("3.0", False)])
-def test_whether_unknown_destinations_are_reached_without_a_policy(version: str, passes: bool) -> None:
+def test_the_outbound_passthrough_default_depends_on_the_kuma_version(version: str, passes: bool) -> None:
     assert ("outbound:passthrough:ipv4" in config(version)[CLUSTER]) is passes
     allowed = {"networking": {"outbound": {"passthrough": True}}}
     assert "outbound:passthrough:ipv4" in config(version, settings=allowed)[CLUSTER]
 
 
 @pytest.mark.parametrize(("version", "protected"), [("2.14", False), ("3.0", True)])
-def test_whether_the_certificates_of_the_mesh_protect_metrics(version: str, protected: bool) -> None:
+def test_mtls_on_the_metrics_listener_depends_on_the_kuma_version(version: str, protected: bool) -> None:
     prometheus = {"port": 5670, "path": "/metrics", "clientId": "main", "tls": {"mode": "ActiveMTLSBackend"}}
     default = {"backends": [{"type": "Prometheus", "prometheus": prometheus}]}
     found = config(version, policy("MeshMetric", "m", default=default), settings={"mtls": MTLS})
@@ -104,26 +104,30 @@ def matched(path_type: str = "", value: str = "", **conditions: Any) -> dict[str
 
 
 @pytest.mark.parametrize(("version", "paths"), [("2.14", ["/only", "/"]), ("3.0", ["/only"])])
-def test_whether_requests_without_a_matching_rule_reach_the_service(version: str, paths: list[str]) -> None:
+def test_the_catch_all_route_for_unmatched_requests_depends_on_the_kuma_version(
+    version: str, paths: list[str]
+) -> None:
     """Envoy answers 404 to a request without a route, and UNIMPLEMENTED if it is one of gRPC."""
     assert [path for path, _ in routed(version, matched("Exact", "/only"))] == paths
 
 
 @pytest.mark.parametrize("refs", [[], [{"kind": "MeshService", "name": "gone", "port": 80}]])
-def test_whether_a_rule_without_backends_fails(refs: list[dict[str, Any]]) -> None:
+def test_a_rule_without_backends_returns_500_in_kuma_3_0_but_not_in_2_14(refs: list[dict[str, Any]]) -> None:
     rule = matched("Exact", "/gone") | {"default": {"backendRefs": refs}}
     assert routed("3.0", rule) == [("/gone", {"status": 500})]
     assert all("status" not in target for _, target in routed("2.14", rule))
 
 
 @pytest.mark.parametrize(("version", "order"), [("2.14", ["regex", "header"]), ("3.0", ["header", "regex"])])
-def test_whether_a_match_without_a_path_precedes_regular_expressions(version: str, order: list[str]) -> None:
+def test_the_order_of_header_only_and_regex_routes_depends_on_the_kuma_version(
+    version: str, order: list[str]
+) -> None:
     header = matched(headers=[{"type": "Exact", "name": "a", "value": "b"}])
     found = [path for path, _ in routed(version, header, matched("RegularExpression", "/.*"))]
     assert ["regex" if isinstance(path, dict) else "header" for path in found[:2]] == order
 
 
-def test_both_forms_of_certificates_of_external_services_are_equal() -> None:
+def test_insecure_inline_and_inline_string_ca_certificates_give_equal_clusters() -> None:
     def clusters(**authority: Any) -> dict[str, Any]:
         tls = {"enabled": True, "verification": {"caCert": authority}}
         spec = {

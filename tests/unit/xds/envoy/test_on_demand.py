@@ -53,13 +53,13 @@ def test_a_requested_destination_gets_the_same_resources_as_with_full_loading() 
     envoy.check()
 
 
-def test_many_answers_do_not_delay_the_listeners_for_which_they_wait() -> None:
+def test_forty_destinations_requested_together_are_all_loaded_without_delay() -> None:
     envoy = Envoy(Plane(40))
     envoy.ask(*map(address_of, range(40)))
     assert envoy.loaded == envoy.answered == set(map(address_of, range(40)))
 
 
-def test_the_chains_of_meshpassthrough_are_tried_after_the_holding_one_and_as_envoy_prefers_them() -> None:
+def test_meshpassthrough_chains_match_after_the_on_demand_chain_by_specificity() -> None:
     matches = [
         {"type": "CIDR", "value": "0.0.0.0/0", "protocol": "tcp"},
         {"type": "IP", "value": "192.0.2.7", "protocol": "tcp"},
@@ -89,7 +89,7 @@ def test_a_looped_back_connection_is_not_held_again() -> None:
         assert inputs == {"DirectSourceIPInput"}
 
 
-def test_a_dataplane_overrides_its_mesh() -> None:
+def test_the_dataplane_loading_mode_overrides_the_mesh_setting() -> None:
     plane = Plane(10, settings("All"), caller("web-2", loading="OnDemand"))
     assert (Envoy(plane).loaded, Envoy(plane, "web-2").loaded) == (EVERYTHING, set())
 
@@ -270,7 +270,7 @@ def test_a_proxy_that_was_away_during_the_switch_keeps_everything_at_first() -> 
     assert WAY_BACK in envoy.has[LISTENER]
 
 
-def test_switching_off_keeps_the_holding_chains_for_a_step_and_then_leaves_no_trace() -> None:
+def test_disabling_on_demand_loading_removes_its_filter_chains_after_a_delay() -> None:
     plane = Plane()
     envoy = Envoy(plane)
     envoy.ask(A)
@@ -293,7 +293,7 @@ def test_inspection_shows_all_that_a_proxy_could_ask_for() -> None:
 
 
 @pytest.mark.slow
-def test_a_scan_ends_in_a_list_of_addresses_which_every_replica_keeps_to() -> None:
+def test_after_an_ip_scan_only_service_addresses_are_matched_even_after_a_restart() -> None:
     plane = Plane()
     envoy = Envoy(plane)
     envoy.ask(*(f"250.0.{number >> 8}.{number & 255}" for number in range(5_000)))
@@ -347,13 +347,13 @@ def test_a_proxy_stops_asking_before_a_new_stream_would_be_refused_for_its_reque
 
 
 @pytest.mark.parametrize("name", [MARKER, f"{PREFIX}range:202601311200:{A}"])
-def test_no_service_can_have_the_name_of_the_marker_or_of_an_answer(name: str) -> None:
+def test_reserved_on_demand_resource_names_are_invalid_service_names(name: str) -> None:
     with pytest.raises(ValueError, match="tag value must consist of"):
         resource(caller(service=name))
 
 
 @pytest.mark.slow
-def test_a_proxy_that_keeps_asking_waits_for_its_plans_and_gets_the_last_one() -> None:
+def test_a_request_flood_is_throttled_and_the_latest_request_is_still_answered() -> None:
     plane = Plane()
     envoy = Envoy(plane)
     for minute in range(1_000):

@@ -174,7 +174,7 @@ def test_listener_inspectors_are_disabled_for_server_first_protocols() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_matched_mode_filter_chains(tmp_path: Path) -> None:
     validate(config(restricted("Matched", *PLACES, *SPEAKS_FIRST)), tmp_path)
 
 
@@ -183,7 +183,7 @@ def test_envoy_accepts_a_closed_mesh(tmp_path: Path) -> None:
     validate(config(restricted("None")), tmp_path)
 
 
-def test_without_policy_the_mesh_decides() -> None:
+def test_the_mesh_passthrough_setting_applies_without_a_policy() -> None:
     assert allowed_of((), True) == Allowed(True)
     assert allowed_of((), False) == Allowed(False)
     assert Match("IP", "192.0.2.1", 0, "mysql").chain == "meshpassthrough_tcp_192.0.2.1_*"

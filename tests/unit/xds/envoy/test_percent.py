@@ -20,7 +20,7 @@ from xds.envoy.draft import fraction
         (0.5, {"numerator": 50, "denominator": "TEN_THOUSAND"}),
     ],
 )
-def test_fractions(value: Any, expected: Any) -> None:
+def test_a_percentage_is_converted_to_an_envoy_fractional_percent(value: Any, expected: Any) -> None:
     assert fraction(value) == expected
 
 

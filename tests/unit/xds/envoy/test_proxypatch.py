@@ -76,7 +76,7 @@ def test_origin_match_patches_only_resources_of_that_origin() -> None:
     assert (found["backend"]["connectTimeout"], found["localhost:8080"]["connectTimeout"]) == ("5s", "9s")
 
 
-def test_clusters_and_listeners_come_and_go() -> None:
+def test_a_patch_can_add_a_cluster_and_remove_a_listener() -> None:
     added = {"operation": "Add", "value": "name: mine\ntype: STATIC\nconnectTimeout: 1s"}
     removed = {"operation": "Remove", "match": {"tags": {"kuma.io/service": "backend"}}}
     found = config({"cluster": added}, {"listener": removed})
@@ -107,7 +107,7 @@ def test_filters_are_put_into_a_listener_that_was_added() -> None:
     assert [each["typedConfig"]["cluster"] for each in chain["filters"]] == ["backend"]
 
 
-def test_json_patches_of_a_listener() -> None:
+def test_a_json_patch_sets_a_field_of_the_matched_listener() -> None:
     change = {
         "operation": "Patch",
         "match": {"name": IN},
@@ -148,7 +148,7 @@ def test_network_filters_are_patched_in_their_configuration_and_removed() -> Non
 
 
 @pytest.mark.parametrize("features", [[], ["feature-dynamic-routes"]])
-def test_virtual_hosts_wherever_the_routes_are(features: list[str]) -> None:
+def test_virtual_host_patches_apply_to_inline_and_rds_routes(features: list[str]) -> None:
     added = {"operation": "Add", "match": {"origin": "outbound"}, "value": "name: v\ndomains: [v.test]"}
     patched = {"operation": "Patch", "match": {"name": "backend"}, "value": "retryPolicy: {retryOn: 5xx}"}
     found = config({"virtualHost": added}, {"virtualHost": patched}, features=features)
@@ -204,7 +204,9 @@ def test_unselected_proxies_are_not_patched() -> None:
         ({"op": "copy", "from": "/b", "path": "/a/0"}, {"a": [{"c": 3}, 1, 2], "b": {"c": 3}}),
     ],
 )
-def test_json_patch(operation: dict[str, Any], expected: Any) -> None:
+def test_json_patch_operations_apply_without_mutating_the_input(
+    operation: dict[str, Any], expected: Any
+) -> None:
     document = {"a": [1, 2], "b": {"c": 3}}
     assert apply(document, [operation]) == expected
     assert document == {"a": [1, 2], "b": {"c": 3}}

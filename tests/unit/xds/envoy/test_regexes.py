@@ -134,17 +134,17 @@ def patch(change: Json) -> Json:
     return policy("MeshProxyPatch", "p", default={"appendModifications": [change]})
 
 
-def test_a_value_of_a_patch_is_refused() -> None:
+def test_an_invalid_regex_in_a_proxy_patch_value_is_rejected() -> None:
     (error,) = proxypatch_values.validation_errors(resource(patch(BY_VALUE)).spec)
     assert "urlPath.path.safeRegex.regex: invalid regular expression" in error.reason
 
 
-def test_a_json_patch_is_warned_of() -> None:
+def test_an_invalid_regex_in_a_json_patch_gives_a_warning() -> None:
     (warning,) = warnings_of(patch(BY_JSON_PATCH))
     assert warning.startswith("spec.default.appendModifications[0].virtualHost.jsonPatches[0].value: invalid")
 
 
-def test_a_limit_in_the_matcher_itself_is_checked() -> None:
+def test_a_regex_that_exceeds_its_max_program_size_is_a_violation() -> None:
     value = {"regex": "a{50}", "googleRe2": {"maxProgramSize": 10}}
     (found,) = violations(proto.from_json("envoy.type.matcher.v3.RegexMatcher", value))
     assert "maxProgramSize" in found
@@ -161,7 +161,7 @@ def test_a_stored_patch_withholds_only_the_listener_that_it_changes(change: Json
 # --- completeness ----------------------------------------------------------------------------------
 
 
-def test_each_choice_of_a_regular_expression_in_a_kind_is_known() -> None:
+def test_regex_validation_covers_every_resource_model_with_a_regex_field() -> None:
     """A new one needs a check in its kind (`validate` or `pattern_warnings`), and a case above."""
     found, seen = set(), set()
     pending: list[Any] = [kind.spec_type for kind in KINDS.values()]
@@ -178,7 +178,7 @@ def test_each_choice_of_a_regular_expression_in_a_kind_is_known() -> None:
     assert found == {"PathMatch", "QueryParamsMatch", "HeaderMatch", "Selector"}
 
 
-def test_each_message_of_envoy_with_a_regular_expression_is_known() -> None:
+def test_regex_validation_covers_every_envoy_message_with_a_regex_field() -> None:
     data = zlib.decompress(Path(xds.__file__).with_name("descriptors.bin").read_bytes())
     pending = [
         (file.package, each) for file in FileDescriptorSet.FromString(data).file for each in file.message_type

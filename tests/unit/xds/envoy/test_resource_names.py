@@ -67,7 +67,7 @@ BOTH = {"direct_access_10.0.0.9:9000"}
 NOWHERE = "self_transparentproxy_no_destination_inbound"
 
 
-def test_legacy_listener_and_cluster_names() -> None:
+def test_listeners_and_clusters_have_legacy_names_by_default() -> None:
     listeners, clusters = names()
     passthrough = {f"{way}:passthrough:ipv{n}" for way in ("inbound", "outbound") for n in (4, 6)}
     assert listeners == BOTH | passthrough | {
@@ -99,7 +99,7 @@ def test_legacy_listener_and_cluster_names() -> None:
     }
 
 
-def test_unified_names() -> None:
+def test_unified_naming_gives_listeners_and_clusters_kri_self_and_system_names() -> None:
     listeners, clusters = names("feature-unified-resource-naming")
     passthrough = {
         f"self_transparentproxy_passthrough_{way}_ipv{n}" for way in ("inbound", "outbound") for n in (4, 6)

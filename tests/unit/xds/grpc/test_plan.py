@@ -54,7 +54,7 @@ def dialable(view: Any) -> set[str]:
     return {name for name in sent(view)[LISTENER] if not name.startswith("grpc/server")}
 
 
-def test_a_client_can_dial_the_grpc_ports_that_its_dataplane_leaves_it() -> None:
+def test_outbounds_and_reachable_backends_restrict_which_grpc_services_are_dialable() -> None:
     cart = {"kind": "MeshService", "name": "cart", "port": 9000}
     assert dialable(world()) == {"cart:9000", "stock:9000"}
     assert dialable(world(outbound=[{"port": 10001, "backendRef": cart}])) == {"cart:9000"}
@@ -76,7 +76,7 @@ def test_a_policy_for_the_listeners_of_gateways_does_not_concern_a_proxyless_wor
 
 
 @pytest.mark.parametrize("kind", POLICY_KINDS)
-def test_each_kind_is_followed_or_named_and_a_security_policy_closes_the_server(kind: str) -> None:
+def test_unsupported_policies_are_reported_and_unsupported_security_ones_deny_all(kind: str) -> None:
     spec = yaml.safe_load(POLICY_KINDS[kind].example)["spec"] | {
         "targetRef": TARGETS.get(kind, {"kind": "Dataplane"})
     }

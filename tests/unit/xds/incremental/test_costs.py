@@ -44,7 +44,7 @@ def test_no_slice_runs_many_derivations_whatever_changes() -> None:
         assert world.source.engine.ran - before > SLICE, "it was more than one slice's work"
 
 
-def test_a_proxy_with_much_of_its_own_does_not_hold_up_the_loop_when_it_connects() -> None:
+def test_a_large_snapshot_for_a_connecting_proxy_is_computed_in_bounded_slices() -> None:
     world = World(proxies=1)
     new = proxy(1)
     del new["networking"]["transparentProxying"]["reachableBackends"]  # it may reach everything

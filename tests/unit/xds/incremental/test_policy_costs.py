@@ -109,7 +109,7 @@ def test_the_first_route_costs_no_more_than_a_route_change() -> None:
 
 
 @pytest.mark.slow
-def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
+def test_an_inbound_access_log_policy_recomputes_no_outbounds() -> None:
     mesh = Mesh()
     runs = mesh.put(documents.access_log(0, PROXIES).document)
     assert runs["inbound.shared_listener"] == SERVICES
@@ -121,7 +121,7 @@ def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
 
 
 @pytest.mark.slow
-def test_a_field_of_clusters_encodes_no_listener_and_resolves_each_destination_once() -> None:
+def test_a_cluster_timeout_change_rebuilds_each_cluster_once_and_no_listener() -> None:
     mesh = Mesh()
     runs = mesh.put(documents.timeout(0, PROXIES).document)
     assert runs["outbound.backend_cluster"] == runs["destinations.unplaced_outbound"] == SERVICES
@@ -132,7 +132,7 @@ def test_a_field_of_clusters_encodes_no_listener_and_resolves_each_destination_o
 @pytest.mark.parametrize(
     ("text", "variants"), [("%KUMA_SOURCE_SERVICE%", SERVICES), ("%KUMA_SOURCE_ADDRESS%", PROXIES)]
 )
-def test_a_log_of_outbounds_is_encoded_once_for_each_text(text: str, variants: int) -> None:
+def test_outbound_listeners_are_encoded_once_per_distinct_access_log_format(text: str, variants: int) -> None:
     backend = {"type": "File", "file": {"path": "/tmp/log", "format": {"type": "Plain", "plain": text}}}
     runs = Mesh().put(to_all("MeshAccessLog", {"backends": [backend]}))
     assert runs["outbound._parts"] == variants * SERVICES and not runs["outbound.backend_cluster"]

@@ -25,7 +25,7 @@ def ports(selector: Selector, *documents: dict[str, Any]) -> list[int]:
     return [endpoint.port for endpoint in engine.get(selected_endpoints, "default", selector)]
 
 
-def test_selectors() -> None:
+def test_selectors_match_inbounds_by_tags_labels_name_and_target_port() -> None:
     documents = [proxy("a", 1), proxy("b", 2, name="main"), dataplane("c", 3)]
     assert ports(Selector(tags=TAGS), *documents) == [1, 2]
     assert ports(Selector(tags=(*TAGS, ("version", "b"))), *documents) == [2]
@@ -67,7 +67,7 @@ def test_others_reach_a_proxy_at_the_address_that_it_advertises() -> None:
         {"dataplaneRef": {"name": "a"}},
     ],
 )
-def test_a_service_selects_in_three_ways(selector: dict[str, Any]) -> None:
+def test_each_meshservice_selector_type_finds_the_endpoints_of_its_port(selector: dict[str, Any]) -> None:
     service = mesh_service("api", 80, selector=selector, ports=[{"port": 80, "targetPort": 1}])
     engine = Engine(view_of([mesh(), proxy("a", 1), service]))
     found = engine.get(service_endpoints, "default", "api", 80)

@@ -86,7 +86,9 @@ def test_remote_services_get_outlier_detection_and_external_ones_do_not() -> Non
 
 
 @pytest.mark.parametrize("labels", [{}, {SLOTS_LABEL: "aaabbb"}])
-def test_a_spread_service_ejects_only_if_the_other_zone_has_slots(labels: dict[str, str]) -> None:
+def test_cross_zone_balancing_gets_outlier_detection_only_with_per_instance_endpoints(
+    labels: dict[str, str],
+) -> None:
     member = far_service()
     member["labels"] = {**member["labels"], "app": "api", **labels}
     spread = to("MeshLoadBalancingStrategy", {"localityAwareness": {"disabled": True}})
@@ -100,7 +102,7 @@ def test_an_ejection_moves_no_traffic_to_an_unreachable_instance() -> None:
     assert degraded[CLUSTER]["api"] == config(*INSTANCES, *FALLBACKS)[CLUSTER]["api"]
 
 
-def test_both_policies_yield_to_the_checks_of_an_unreachable_majority() -> None:
+def test_fallback_policies_do_not_apply_while_most_endpoints_are_unreachable() -> None:
     documents = [*INSTANCES, unreachable("api-2"), unreachable("api-3")]
     assert config(*documents, *FALLBACKS)[CLUSTER]["api"] == config(*documents)[CLUSTER]["api"]
 
@@ -110,7 +112,7 @@ def _counts_marks(cluster: Json) -> bool:
     return "outlierDetection" in options
 
 
-def test_only_the_fallback_for_http_counts_marks_and_percentages() -> None:
+def test_only_the_http_fallback_ejects_by_marked_responses_and_failure_percentage() -> None:
     http = Sidecar(*FALLBACKS).cluster(HTTP_CLUSTER)
     assert _counts_marks(http)
     assert http["outlierDetection"]["enforcingFailurePercentage"] == 100

@@ -130,7 +130,7 @@ def test_the_same_node_gets_most_the_same_rack_most_of_the_rest() -> None:
     ]
 
 
-def test_weights_may_be_given() -> None:
+def test_an_explicit_affinity_tag_weight_becomes_the_locality_weight() -> None:
     tags = {"localZone": {"affinityTags": [{"key": "rack", "weight": 7}]}}
     found = shape(assigned(tags, tags=(("rack", "r2"),)))
     assert [(part, weight) for _, zone, part, weight, _ in found if zone == "home"] == [

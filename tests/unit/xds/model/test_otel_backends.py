@@ -40,7 +40,9 @@ def collector(name: str, **endpoint: Any) -> Json:
         ((), ""),
     ],
 )
-def test_the_first_backend_with_the_labels_counts(labels: tuple[tuple[str, str], ...], expected: str) -> None:
+def test_a_label_reference_resolves_to_the_first_matching_otel_backend(
+    labels: tuple[tuple[str, str], ...], expected: str
+) -> None:
     view = view_of(
         [
             collector("one", address="one.test", port=99),
@@ -114,7 +116,7 @@ def test_metrics_may_go_over_http() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_logs_traces_and_metrics_over_otlp_http(tmp_path: Path) -> None:
     trace, metrics = (policy(kind, "p", default=BACKENDS) for kind in ("MeshTrace", "MeshMetric"))
     over_http(rules("MeshAccessLog", BACKENDS), trace, metrics).validate(tmp_path)
 

@@ -61,7 +61,7 @@ def test_old_services_are_weighted_by_the_instances_behind_an_ingress() -> None:
     assert found == [("far", "203.0.113.2", 30001, 3), ("near", "10.0.0.1", 80, 1)]
 
 
-def test_instances_behind_several_addresses_have_the_weight_of_others() -> None:
+def test_zone_weights_follow_instance_counts_regardless_of_the_number_of_ingresses() -> None:
     near = dataplane("api-1", 80, service="api", address="10.0.0.1")
     second = ingress("i-2")
     second["networking"]["advertisedAddress"] = "203.0.113.3"

@@ -58,7 +58,7 @@ def test_all_readers_agree_on_an_unready_instance(
     assert status is Status.OFFLINE and note.endswith(port.message)
 
 
-def test_a_report_ends_when_the_dataplane_moves_its_application() -> None:
+def test_a_stopped_application_report_is_ignored_once_the_service_port_changes() -> None:
     proxy, insight = instance_documents(1, instance=STOPPED)
     proxy["networking"]["inbound"][0]["servicePort"] = 8081
     assert addresses(proxy, insight, *instance_documents(2)) == ["10.0.0.1", "10.0.0.2"]

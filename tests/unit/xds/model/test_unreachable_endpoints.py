@@ -67,7 +67,7 @@ def test_unreachable_endpoints_get_a_lower_priority_while_half_are_connected() -
 
 
 @pytest.mark.parametrize(("heard", "unheard", "factor"), [(1, 9, 1400), (0, 1, 140), (0, 3, 420)])
-def test_an_unreachable_majority_keeps_its_place_and_is_checked(
+def test_an_unreachable_majority_keeps_its_priority_and_gets_tcp_health_checks(
     heard: int, unheard: int, factor: int
 ) -> None:
     cluster, assignment = backend(*instances(heard, unheard))
@@ -110,7 +110,7 @@ def test_an_instance_that_awaits_its_check_causes_no_panic_unless_a_policy_says_
     assert cluster["commonLbConfig"]["healthyPanicThreshold"]["value"] == 40
 
 
-def test_the_check_of_a_patch_is_the_only_one() -> None:
+def test_a_patched_in_health_check_replaces_the_automatic_tcp_check() -> None:
     check = {
         "timeout": "1s",
         "unhealthyThreshold": 1,
@@ -152,7 +152,7 @@ def test_a_successor_that_deregisters_gets_no_traffic_in_place_of_the_unreachabl
 
 
 @pytest.mark.parametrize(("mtls", "left"), [(None, []), (MTLS, [[1]])])
-def test_another_service_at_the_address_displaces_it_only_where_clients_cannot_verify(
+def test_an_endpoint_whose_address_another_service_reuses_is_dropped_only_without_mtls(
     mtls: Json | None, left: list[list[int]]
 ) -> None:
     other = dataclasses.replace(resource(dataplane("other", address="10.0.0.1"), "near"), version=9)

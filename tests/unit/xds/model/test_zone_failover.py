@@ -43,7 +43,7 @@ def addresses(*policies: Json) -> list[list[str]]:
     return [[entry["address"]["socketAddress"]["address"] for entry in entries] for entries in lists]
 
 
-def test_only_calls_to_a_multi_zone_service_run_the_filter() -> None:
+def test_only_multi_zone_service_outbounds_get_the_failover_filter() -> None:
     listeners = config()[LISTENER]
     assert [name for name in listeners if FILTER in str(listeners[name])] == ["outbound:243.0.0.1:80"]
 
@@ -56,7 +56,7 @@ def test_only_calls_to_a_multi_zone_service_run_the_filter() -> None:
         to("MeshCircuitBreaker", {"outlierDetection": {"disabled": True}}),
     ],
 )
-def test_a_policy_replaces_the_filter(policy: Json) -> None:
+def test_a_user_policy_disables_the_automatic_zone_failover_filter(policy: Json) -> None:
     resources = config(policy)
     assert FILTER not in str(resources)
     assert "lbSubsetConfig" not in resources[CLUSTER][SERVICE]

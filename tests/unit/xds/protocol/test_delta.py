@@ -135,7 +135,7 @@ def test_an_unknown_configuration_removes_nothing() -> None:
     )
 
 
-def test_a_new_client_is_answered_although_there_is_nothing() -> None:
+def test_a_first_cds_request_gets_an_empty_response_if_there_are_no_clusters() -> None:
     """Envoy starts no listener before its first cluster response, however empty."""
     assert Playbook(delta()) >> Nothing() >> Subscribe(CDS) << Response(CDS) >> Ack(CDS) >> Nothing()
 
@@ -192,7 +192,7 @@ def test_a_cluster_on_demand_without_any_wildcard() -> None:
     )
 
 
-def test_coming_back_with_clusters_on_demand_brings_nothing() -> None:
+def test_reconnecting_with_current_on_demand_clusters_resends_nothing() -> None:
     assert (
         Playbook(delta())
         >> Put(CDS, "A@1 lazy@1")
@@ -202,7 +202,7 @@ def test_coming_back_with_clusters_on_demand_brings_nothing() -> None:
     )
 
 
-def test_coming_back_with_a_cluster_on_demand_that_is_gone() -> None:
+def test_a_deleted_on_demand_cluster_is_removed_after_a_reconnect() -> None:
     assert (
         Playbook(delta())
         >> Put(CDS, "A@1")
@@ -215,7 +215,7 @@ def test_coming_back_with_a_cluster_on_demand_that_is_gone() -> None:
     )
 
 
-def test_a_subscription_rides_on_an_ack() -> None:
+def test_an_ack_can_also_subscribe_to_new_resources() -> None:
     assert (
         Playbook(delta())
         >> Put(RDS, "A@1 B@1")
@@ -304,7 +304,7 @@ def test_a_cluster_is_removed_after_the_routes_left_it() -> None:
     )
 
 
-def test_a_replaced_cluster_is_made_before_the_old_one_is_broken() -> None:
+def test_a_new_cluster_is_added_and_routed_to_before_the_old_one_is_removed() -> None:
     assert (
         warm(clusters="A@1 B@1")
         >> Change(Drop(CDS, "B"), Put(CDS, "C@1"), Put(LDS, "in@2/C"), Put(RDS, "r@2/C"))

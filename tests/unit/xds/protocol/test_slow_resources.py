@@ -144,7 +144,7 @@ def test_only_clusters_are_sent_without_an_ack() -> None:
     )
 
 
-def test_a_refusal_of_one_of_several_responses_concerns_that_one() -> None:
+def test_a_nack_of_one_in_flight_response_does_not_reject_the_later_one() -> None:
     playbook = (
         warm()
         >> Put(CDS, "B@bad C@1")
@@ -162,7 +162,7 @@ def test_a_refusal_of_one_of_several_responses_concerns_that_one() -> None:
     assert playbook.session.versions(CLUSTER).keys() == {"A", "C", "D"}
 
 
-def test_a_client_of_whole_states_acknowledges_the_last_one() -> None:
+def test_a_sotw_ack_of_the_last_response_acknowledges_the_earlier_ones() -> None:
     """While Envoy withholds the ACKs of clusters, it keeps only the last, which stands for all."""
     playbook = (
         served(sotw(), CDS, "A@1")
@@ -219,7 +219,7 @@ def test_updates_that_need_a_certificate_wait_until_it_is_issued(seconds: float)
     )
 
 
-def test_a_secret_that_does_not_exist_yet_is_not_denied() -> None:
+def test_a_missing_secret_is_not_reported_as_removed() -> None:
     assert (
         warm()
         >> Subscribe(SDS, "cert other")

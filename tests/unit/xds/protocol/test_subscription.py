@@ -41,7 +41,7 @@ def test_a_nack_of_a_single_resource_is_attributed_to_it() -> None:
     assert rejected_names(["a"], "out of memory") == ("a",)
 
 
-def test_a_plan_is_in_the_order_of_names() -> None:
+def test_resources_in_a_response_are_sorted_by_name() -> None:
     subscription = started()
     resources = {name: resource(name) for name in ("b", "a", "c")}
     subscription.subscribe_wildcard(resources)

@@ -213,7 +213,7 @@ async def test_cpu_budget_debt_is_capped() -> None:
     ("age_s", "debt_s", "answers"), [(0.0, 0.01, 2), (limits.FRESH_CONNECTION_S + 1, 0.01, 0), (0.0, 1.0, 0)]
 )
 @virtual
-async def test_the_turn_of_a_handshake_covers_a_little_work_for_a_while(
+async def test_a_new_tls_connection_gets_a_small_temporary_cpu_allowance(
     age_s: float, debt_s: float, answers: int
 ) -> None:
     server = server_of(limits.FRESH_CONNECTION_CPU_S / 2)
@@ -244,7 +244,7 @@ async def test_a_client_gets_turns_although_a_flood_always_comes_after_it() -> N
 
 
 @virtual
-async def test_a_refused_call_ends_the_turn_of_its_connection() -> None:
+async def test_a_rejected_call_ends_the_initial_cpu_allowance_of_its_connection() -> None:
     server = server_of()
     client = Client(cast("GrpcConnection", server.protocol("10.0.0.1")), has_tls=True)
     server.budgets.addresses.spend("10.0.0.1", limits.UNAUTHENTICATED_CPU_BURST_S + 0.05)

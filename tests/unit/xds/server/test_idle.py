@@ -29,7 +29,7 @@ async def test_a_callback_waits_for_the_first_idle_sample() -> None:
     assert await samples_until_called([0.002, 0.001, 0.0001]) == 3
 
 
-async def test_a_process_that_is_never_idle_does_not_starve_it() -> None:
+async def test_an_idle_callback_eventually_runs_even_if_the_process_stays_busy() -> None:
     assert await samples_until_called(itertools.repeat(0.3 * BUSY_CPU_S_MAX)) == 4
 
 

@@ -32,7 +32,7 @@ def test_per_address_limit_counts_only_streams_awaiting_admission() -> None:
     assert len(quota) == 0
 
 
-def test_a_client_has_all_addresses_of_its_ipv6_network() -> None:
+def test_addresses_in_one_ipv6_64_prefix_share_the_per_address_limit() -> None:
     quota = Quota(per_address=1, per_proxy=9)
     quota.begin(Held(), "2001:db8::1")
     assert quota.full("2001:db8::ffff") and not quota.full("2001:db8:0:1::1")

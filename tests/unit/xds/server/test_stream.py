@@ -151,12 +151,12 @@ async def test_a_timer_sends_a_delayed_removal() -> None:
     stream.on_close()
 
 
-def test_no_part_of_an_admission_has_a_default() -> None:
+def test_every_admission_check_must_be_passed_explicitly_to_the_constructor() -> None:
     """A server that was built without one would admit everybody."""
     assert all(each.default is each.default_factory is MISSING for each in fields(Admission))
 
 
-async def test_a_stage_is_undone_when_a_later_one_refuses() -> None:
+async def test_registration_is_rolled_back_when_a_later_admission_check_fails() -> None:
     events: list[str] = []
 
     class OnlyAtFirst:

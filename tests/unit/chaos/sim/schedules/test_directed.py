@@ -92,7 +92,7 @@ def quiet_core() -> Iterator[None]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_the_production_build_passes(name: str) -> None:
+def test_the_production_build_passes_every_scripted_fault_schedule(name: str) -> None:
     cluster = Directed(name).run()
     assert cluster.history.acknowledged
 
@@ -100,7 +100,7 @@ def test_the_production_build_passes(name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("timer_order", [TimerOrder.BEFORE, TimerOrder.AFTER])
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_timers_that_fire_in_the_iteration_of_an_event_lose_nothing(
+def test_fault_schedules_pass_when_timers_fire_in_the_same_iteration_as_events(
     name: str, timer_order: TimerOrder
 ) -> None:
     """All timers of a replica wait for the next message, request or completed disk operation."""
@@ -109,7 +109,7 @@ def test_timers_that_fire_in_the_iteration_of_an_event_lose_nothing(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", STOCK_FAILS)
-def test_the_unfiltered_core_fails(name: str) -> None:
+def test_stock_pysyncobj_fails_the_fault_schedules_with_the_expected_violation(name: str) -> None:
     with pytest.raises(STOCK_FAILS[name]):
         Directed(name).run(STOCK)
 

@@ -21,7 +21,7 @@ settle
 
 
 @pytest.mark.slow
-def test_a_long_run_fails_if_it_never_reaches_a_situation(
+def test_a_long_simulation_fails_if_a_coverage_point_is_never_reached(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("chaos.simulate.ENOUGH_SCHEDULES", 1)
@@ -39,7 +39,9 @@ def test_the_situations_that_a_script_reaches_are_counted() -> None:
 
 
 @pytest.mark.slow
-def test_the_command_prints_the_counts(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_the_simulate_command_prints_a_count_for_each_coverage_point(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     assert (
         main(["replicas", "--seeds", "1", "--first-seed", "4", "--jobs", "1", "--found", str(tmp_path)]) == 0
     )

@@ -38,14 +38,14 @@ def effect(index: int, request_id: str) -> Applied:
     return Applied(index, events=(event,))
 
 
-def test_two_votes_in_a_term(cluster: Cluster) -> None:
+def test_voting_for_two_candidates_in_one_term_is_a_violation(cluster: Cluster) -> None:
     cluster.observed.voted("A", 9, "B")
     cluster.observed.voted("A", 9, "B")
     with pytest.raises(TwoVotes, match="A voted for B and for C in term 9"):
         cluster.observed.voted("A", 9, "C")
 
 
-def test_a_readmitted_replica_votes_for_the_present_leader(cluster: Cluster) -> None:
+def test_a_readmitted_replica_may_vote_again_only_for_the_current_leader(cluster: Cluster) -> None:
     leader, *others = sorted(cluster.ids, key=lambda each: each not in cluster.leaders())
     cluster.step()
     term = cluster.hosts[leader].node.term
@@ -59,14 +59,14 @@ def test_a_readmitted_replica_votes_for_the_present_leader(cluster: Cluster) -> 
         cluster.observed.voted_for_leader("F", term, others[0])
 
 
-def test_an_entry_with_two_contents(cluster: Cluster) -> None:
+def test_different_entries_with_the_same_index_and_term_are_a_violation(cluster: Cluster) -> None:
     cluster.observed.entry_written(50, 9, 8, b"x")
     cluster.observed.entry_written(50, 9, -1, b"snapshot placeholder")
     with pytest.raises(LogMismatch, match="entry 50 of term 9"):
         cluster.observed.entry_written(50, 9, 8, b"y")
 
 
-def test_an_index_that_is_applied_twice_or_changes(cluster: Cluster) -> None:
+def test_reapplying_an_index_or_changing_a_committed_entry_is_a_violation(cluster: Cluster) -> None:
     cluster.observed.applied("A", 50, 9, Applied(50), 9)
     with pytest.raises(AppliedTwice, match="A applied 50 after 50"):
         cluster.observed.applied("A", 50, 9, Applied(50), 9)
@@ -74,20 +74,20 @@ def test_an_index_that_is_applied_twice_or_changes(cluster: Cluster) -> None:
         cluster.observed.applied("B", 50, 8, Applied(50), 9)
 
 
-def test_a_request_that_is_applied_twice(cluster: Cluster) -> None:
+def test_applying_a_request_at_two_indexes_is_a_violation(cluster: Cluster) -> None:
     cluster.observed.applied("A", 50, 9, effect(50, "pay"), 9)
     cluster.observed.applied("B", 50, 9, effect(50, "pay"), 9)
     with pytest.raises(NotExactlyOnce, match=r"pay was applied at 50.* A at 51"):
         cluster.observed.applied("A", 51, 9, effect(51, "pay"), 9)
 
 
-def test_an_acknowledged_write_that_is_lost(cluster: Cluster) -> None:
+def test_losing_an_acknowledged_write_is_a_violation(cluster: Cluster) -> None:
     cluster.history.acknowledged["lost"] = 7
     with pytest.raises(AcknowledgedWriteLost, match=r"lost was acknowledged at 7, .* version 0"):
         cluster.checker.final()
 
 
-def test_two_leaders_in_a_term(cluster: Cluster) -> None:
+def test_two_leaders_in_one_term_are_a_violation(cluster: Cluster) -> None:
     first = cluster.leaders()[0]
     term = cluster.hosts[first].node.term
     cluster.observed.leaders[term] = "another replica"
@@ -95,7 +95,7 @@ def test_two_leaders_in_a_term(cluster: Cluster) -> None:
         cluster.checker.check_step()
 
 
-def test_an_observer_without_the_last_write() -> None:
+def test_an_observer_missing_the_last_write_fails_the_convergence_check() -> None:
     cluster = Cluster("ABC", 1, observers="D")
     leader = cluster.elect()
     cluster.network.isolate("D", cluster.ids)
@@ -105,7 +105,7 @@ def test_an_observer_without_the_last_write() -> None:
         cluster.checker.final()
 
 
-def test_a_watch_that_misses_the_last_commits(cluster: Cluster) -> None:
+def test_a_watch_missing_the_last_commits_fails_the_final_check(cluster: Cluster) -> None:
     leader = cluster.leaders()[0]
     cluster.watch("slow", leader, slow=True)
     for number in range(9):

@@ -46,7 +46,7 @@ def test_a_cut_is_one_way_and_drops_messages_in_flight() -> None:
     assert arrivals(net) == [("B", "A", 3)]
 
 
-def test_isolate_split_and_heal() -> None:
+def test_isolate_and_split_cut_links_both_ways_and_heal_restores_them() -> None:
     net = network()
     net.isolate("A", ABC)
     assert net.cut == {("A", "B"), ("B", "A"), ("A", "C"), ("C", "A")}

@@ -39,7 +39,7 @@ def test_a_wiped_replica_is_removed_added_again_and_gets_all_data() -> None:
 
 
 @pytest.mark.slow
-def test_an_observer_stays_an_observer() -> None:
+def test_a_wiped_observer_is_readmitted_without_becoming_a_voter() -> None:
     commands = Commands()
     for line in ("cluster A B C spare D seed 1", "run 1", "admin-add A D observer", "run 1"):
         commands.do(line)

@@ -55,7 +55,7 @@ def test_wait_for_missing_kinds_times_out_without_losing_late_responses() -> Non
     assert found == [(100.0 + WAIT_S, SECRET), (100.0 + 2 * WAIT_S, MESH), (100.0 + 2 * WAIT_S, CONFIG)]
 
 
-def test_a_connection_that_ends_early() -> None:
+def test_buffered_responses_are_still_yielded_if_the_stream_closes_early() -> None:
     assert read_all() == ([""], [])
     identities, found = read_all((0.0, SECRET))
     assert identities == [""] and [message for _, message in found] == [SECRET]

@@ -137,7 +137,7 @@ def test_an_append_of_an_old_term_is_answered_with_the_new_one() -> None:
     assert lone.log() == [(1, 0)]
 
 
-def test_a_heartbeat_commits_nothing_of_a_log_it_says_nothing_about() -> None:
+def test_a_heartbeat_from_a_new_leader_does_not_commit_unmatched_entries() -> None:
     lone = LoneNode()
     lone.append(entries=run(2, 6))
     lone.sync()
@@ -178,7 +178,7 @@ def test_a_reply_of_a_higher_term_deposes() -> None:
     assert not lone.node.is_leader and lone.node.term == 5
 
 
-def test_impossible_claims_are_refused() -> None:
+def test_an_append_reply_with_an_impossible_index_sequence_or_flags_is_rejected() -> None:
     lone = LoneNode()
     lone.become_leader()
     for next_index, fields, reason in (
@@ -191,7 +191,7 @@ def test_impossible_claims_are_refused() -> None:
         assert bad is not None and reason in bad.reason
 
 
-def test_of_two_rewinds_for_one_pipeline_the_second_is_stale() -> None:
+def test_a_second_rejection_of_pipelined_appends_causes_no_second_resend() -> None:
     lone = LoneNode()
     lone.become_leader()
     for _ in range(3):
@@ -220,7 +220,7 @@ def test_an_acknowledgement_of_old_entries_does_not_rewind_the_pipeline() -> Non
     assert [[e[1] for e in m["entries"]] for peer, m in lone.out() if peer == "B"] == [[6]]
 
 
-def test_a_follower_that_lost_its_log_matches_nothing() -> None:
+def test_the_match_index_is_lowered_when_a_follower_has_lost_its_log() -> None:
     lone = LoneNode()
     lone.become_leader()
     lone.reply("B", 3)

@@ -209,7 +209,7 @@ def test_a_leader_whose_connection_closes_is_not_waited_for() -> None:
     assert [peer for peer, _ in lone.out("pre_vote")] == ["B", "C"]
 
 
-def test_voters_ask_one_after_the_other_when_the_leader_is_gone() -> None:
+def test_election_deadlines_are_staggered_by_node_id_when_the_leader_disconnects() -> None:
     lone = LoneNode("ABCDE")
     lone.append("E")
     lone.sync()

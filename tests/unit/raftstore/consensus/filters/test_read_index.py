@@ -125,7 +125,7 @@ def test_a_read_without_an_answer_is_given_up() -> None:
     assert reads == [None]
 
 
-def test_a_follower_asks_its_leader() -> None:
+def test_a_follower_requests_the_read_index_from_its_leader() -> None:
     lone, reads = LoneNode(), list[int | None]()
     lone.append("B", term=1)
     lone.out()

@@ -87,7 +87,7 @@ def write(disk: MemoryDisk, chunks: Iterable[bytes]) -> int:
     return clock.result(write_file(clock.procedures, disk, "a.snap", clock.procedures.pace(0.3), chunks))
 
 
-def test_a_file_has_its_name_only_when_it_is_whole() -> None:
+def test_a_snapshot_file_gets_its_final_name_only_when_fully_written() -> None:
     disk = MemoryDisk()
     seen: list[list[str]] = []
 

@@ -18,7 +18,7 @@ def holding(root: Path) -> set[str]:
 
 
 @pytest.mark.slow
-async def test_also_a_replica_that_was_down_purges_while_writes_go_on(tmp_path: Path) -> None:
+async def test_a_purge_erases_old_values_even_on_a_replica_that_was_down(tmp_path: Path) -> None:
     replicas = Replicas(tmp_path, 3)
     await replicas.start()
     one, written = replicas.running["n1"], []

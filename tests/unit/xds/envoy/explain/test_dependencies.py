@@ -49,7 +49,7 @@ def test_a_cluster_comes_from_its_service_and_policies() -> None:
     assert explanation.derivations[-1] == "outbound.backend_cluster"
 
 
-def test_an_inbound_comes_from_the_own_dataplane() -> None:
+def test_an_inbound_listener_lists_its_dataplane_as_a_dependency() -> None:
     assert ("Dataplane", "web") in names(LISTENER, "inbound:192.168.0.1:8080")
 
 

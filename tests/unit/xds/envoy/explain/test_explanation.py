@@ -11,7 +11,7 @@ from xds.envoy.explain.json_paths import ABSENT
 from xds.types import CLUSTER, ENDPOINT, LISTENER
 
 
-def test_the_rule_that_wins_and_the_one_it_overrides() -> None:
+def test_explanation_names_the_winning_rule_and_the_overridden_one() -> None:
     view = world(timeout("all", (TO_MESH, "3s")), timeout("slow", (TO_API, "7s")))
     found = explained(view, CLUSTER, API, "connectTimeout")
     assert found.value == "7s"
@@ -37,7 +37,7 @@ def test_an_endpoint_is_from_its_dataplane_alone() -> None:
         assert [each.spec.networking.address for each in dataplanes] == [found.value]
 
 
-def test_a_cluster_that_a_route_names_too_is_there_without_the_route() -> None:
+def test_a_route_is_not_listed_as_the_cause_of_a_cluster_that_exists_without_it() -> None:
     """It is first found behind the outbound of `api`; without the route it is still that of `db` itself."""
     match = {"path": {"type": "PathPrefix", "value": "/"}}
     backend = {"backendRefs": [{"kind": "MeshService", "name": "db", "port": 5432}]}

@@ -35,7 +35,7 @@ def test_elements_that_stay_are_not_touched() -> None:
     assert diff({"l": ["x", "z"]}, {"l": ["x", "y", "z"]}) == [{"op": "add", "path": "/l/1", "value": "y"}]
 
 
-def test_several_new_elements_are_added_at_one_place_from_the_last() -> None:
+def test_consecutive_list_insertions_are_emitted_at_one_index_in_reverse_order() -> None:
     found = diff({"l": ["z"]}, {"l": ["x", "y", "z"]})
     assert [(o["path"], o["value"]) for o in found] == [("/l/0", "y"), ("/l/0", "x")]
 

@@ -47,7 +47,7 @@ def test_invalid_paths_are_rejected(text: str) -> None:
         parse(text)
 
 
-def test_an_element_keeps_its_identity_when_others_go() -> None:
+def test_an_unnamed_list_element_is_tracked_across_insertions_and_removals() -> None:
     before = [{"n": 1}, {"n": 2}, {"n": 3}, {"n": 4}]
     assert counterpart(before, before[1:], (1, "n")) == 2
     assert counterpart(before, before[1:], (0, "n")) is ABSENT

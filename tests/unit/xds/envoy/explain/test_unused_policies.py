@@ -71,7 +71,7 @@ def test_an_unselected_policy_is_listed_with_the_reason(made: Any, reason: str) 
     assert reason in told
 
 
-def test_a_policy_of_another_zone() -> None:
+def test_a_policy_from_another_zone_is_reported_as_unselected_with_both_zone_names() -> None:
     made = timeout("p", (TO_MESH, "1s")) | {"labels": {"kuma.io/origin": "zone", "kuma.io/zone": "west"}}
     view = world(made)
     web = view.get("Dataplane", "default", "web")

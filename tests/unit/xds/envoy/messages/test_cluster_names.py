@@ -11,7 +11,7 @@ def test_cluster_name_without_extra_tags_is_the_service_name() -> None:
     assert tagged_cluster_name(WEB) == "web"
 
 
-def test_tags_make_another_cluster() -> None:
+def test_different_tag_values_give_different_hashed_cluster_names() -> None:
     one, two = (tagged_cluster_name(WEB | {"version": version}) for version in ("v1", "v2"))
     assert one != two
     assert one.startswith("web-")

@@ -26,7 +26,7 @@ def matched(**match: Any) -> Rule:
     return Rule([match], [], (Split("c"),), (), "kri")
 
 
-def test_precedence() -> None:
+def test_routes_are_sorted_from_the_most_to_the_least_specific_match() -> None:
     rules = [
         matched(path={"type": "RegularExpression", "value": "/a.*"}),
         matched(path={"type": "PathPrefix", "value": "/a"}),
@@ -73,7 +73,7 @@ def conditions(**match: Any) -> dict[str, Any]:
     return result
 
 
-def test_conditions() -> None:
+def test_path_method_header_and_query_matches_become_envoy_route_matchers() -> None:
     found = conditions(
         path={"type": "RegularExpression", "value": "/v[0-9]+"},
         method="POST",
@@ -95,7 +95,7 @@ def filtered(*filters: dict[str, Any], path: str = "/old") -> list[dict[str, Any
     return Sidecar(route("r", prefix(path, filters=list(filters)))).routes(HTTP_OUT)
 
 
-def test_headers() -> None:
+def test_header_modifier_filters_set_add_and_remove_headers() -> None:
     modifier = {
         "set": [{"name": "x-s", "value": "1"}],
         "add": [{"name": "x-a", "value": "2,3"}],
@@ -120,7 +120,7 @@ def test_setting_the_host_header_becomes_a_host_rewrite() -> None:
     assert not [field for field in found if "Headers" in field]
 
 
-def test_redirect() -> None:
+def test_a_request_redirect_filter_becomes_an_envoy_redirect_action() -> None:
     redirect = {
         "scheme": "https",
         "hostname": "new.test",
@@ -154,7 +154,9 @@ def test_redirect() -> None:
         ),
     ],
 )
-def test_rewrite(rewrite: dict[str, Any], expected: dict[str, Any]) -> None:
+def test_a_url_rewrite_filter_sets_the_rewrite_fields_of_the_route_action(
+    rewrite: dict[str, Any], expected: dict[str, Any]
+) -> None:
     found = filtered({"type": "URLRewrite", "urlRewrite": rewrite})[0]["route"]
     assert {key: found[key] for key in expected} == expected
 
@@ -175,7 +177,7 @@ def test_all_requests_are_mirrored_unless_a_share_is_named() -> None:
     assert found == {"cluster": "default_rpc___msvc_9000"}
 
 
-def test_mirror() -> None:
+def test_a_request_mirror_filter_sets_the_mirror_cluster_and_percentage() -> None:
     mirror = {"backendRef": REFS[1], "percentage": "2.5"}
     sidecar = Sidecar(route("r", prefix("/", filters=[{"type": "RequestMirror", "requestMirror": mirror}])))
     (found,) = sidecar.routes(HTTP_OUT)[0]["route"]["requestMirrorPolicies"]
@@ -198,7 +200,7 @@ def test_backends_that_do_not_exist_are_left_out() -> None:
     assert sidecar.routes(HTTP_OUT)[0]["route"]["cluster"] == "default_rpc___msvc_9000"
 
 
-def test_shares_of_one_cluster_are_added() -> None:
+def test_weights_for_the_same_cluster_are_summed_and_zero_weights_dropped() -> None:
     assert merged_splits([Split("a", 1), Split("b", 0), Split("a", 2)]) == (Split("a", 3),)
     assert merged_splits([Split("b", 0)]) == ()
 
@@ -215,7 +217,7 @@ DEAD_ENDS: tuple[list[dict[str, Any]], ...] = (
 
 
 @pytest.mark.parametrize("refs", DEAD_ENDS)
-def test_a_route_that_leads_nowhere_does_not_exist(refs: list[dict[str, Any]]) -> None:
+def test_a_rule_without_usable_backends_is_omitted_from_the_routes(refs: list[dict[str, Any]]) -> None:
     found = Sidecar(route("r", prefix("/a", backendRefs=refs))).routes(HTTP_OUT)
     assert [each["match"] for each in found] == [{"prefix": "/"}]
 
@@ -262,7 +264,7 @@ def test_a_tcp_route_that_leads_nowhere_closes_connections() -> None:
     assert "default_db___msvc_5432" not in found.config[CLUSTER]
 
 
-def test_a_reference_without_a_port_is_to_the_service_known_by_tags() -> None:
+def test_a_backend_ref_without_a_port_prefers_the_tagged_service_to_the_meshservice() -> None:
     outbound = {"port": 9999, "backendRef": {"kind": "MeshService", "name": "api", "port": 80}}
     client = dataplane("web", 8080, networking={"outbound": [outbound]})
     tagged = dataplane("rpc-1", 9000, service="rpc", address="192.168.0.2", tags={"kuma.io/protocol": "grpc"})
@@ -285,7 +287,7 @@ def tcp_route(service: str) -> dict[str, Any]:
     )
 
 
-def test_connections_are_shared_by_a_tcp_route() -> None:
+def test_a_tcp_route_splits_connections_between_weighted_clusters() -> None:
     sidecar = Sidecar(tcp_route("db"))
     clusters = sidecar.manager(TCP_OUT)["weightedClusters"]["clusters"]
     assert [c["weight"] for c in clusters] == [9, 1]
@@ -298,7 +300,7 @@ def test_an_http_route_goes_before_a_tcp_route() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_weighted_http_and_tcp_routes_with_rewrites(tmp_path: Path) -> None:
     rewrite = {"path": {"type": "ReplaceFullPath", "replaceFullPath": "/all"}, "hostname": "h.test"}
     filters = [{"type": "URLRewrite", "urlRewrite": rewrite}]
     entries = [prefix("/a", filters=filters, backendRefs=REFS), prefix("/b", backendRefs=REFS[:1])]

@@ -10,7 +10,9 @@ from xds.model.inputs.client import FULL_HANDSHAKE_FEATURE
 
 @pytest.mark.parametrize("has_identity", [True, False])
 @pytest.mark.parametrize("is_new", [True, False])
-def test_only_new_proxies_turn_resumption_off(has_identity: bool, is_new: bool) -> None:
+def test_tls_session_resumption_is_disabled_only_with_the_full_handshake_feature(
+    has_identity: bool, is_new: bool
+) -> None:
     features = [FULL_HANDSHAKE_FEATURE] if is_new else []
     sidecar = identified(features=features) if has_identity else Sidecar(features=features)
     server = sidecar.listener(HTTP_IN)["filterChains"][0]["transportSocket"]["typedConfig"]

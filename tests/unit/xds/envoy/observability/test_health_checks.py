@@ -36,7 +36,7 @@ def checks(probe: dict[str, Any] | None, transparent: bool = False, **metadata: 
         ({"tcp": {}}, {"tcpHealthCheck": {}}),
     ],
 )
-def test_a_probe_sets_how_it_is_checked(probe: dict[str, Any], changed: dict[str, Any]) -> None:
+def test_probe_fields_override_check_defaults(probe: dict[str, Any], changed: dict[str, Any]) -> None:
     _, check = checks(probe)
     defaults = {
         "interval": "1s",
@@ -63,6 +63,6 @@ def test_checks_of_a_transparent_proxy_bind_to_127_0_0_6() -> None:
     assert checks({}, transparent=True)[1]["upstreamBindConfig"]["sourceAddress"]["address"] == "127.0.0.6"
 
 
-def test_probes_have_the_ttl_that_the_rules_expect() -> None:
+def test_health_check_sockets_set_the_ip_ttl_that_the_redirect_rules_match() -> None:
     _, check = checks({}, transparent=True, features=["feature-separate-probes"])
     assert check["upstreamBindConfig"]["socketOptions"] == [{"name": "2", "intValue": "77"}]

@@ -81,7 +81,7 @@ def test_with_mtls_only_members_and_the_own_host_may_scrape() -> None:
     assert chains({"skipMTLS": True}) == chains({"tls": {"mode": "disabled"}}) == [False]
 
 
-def test_a_port_of_an_inbound_is_left_alone() -> None:
+def test_the_metrics_listener_is_omitted_if_an_inbound_uses_its_port() -> None:
     assert NAME not in config({"port": 8080})[LISTENER]
 
 
@@ -92,5 +92,5 @@ def test_meshmetric_replaces_the_mesh_metrics_listener() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_the_metrics_listener_with_mtls(tmp_path: Path) -> None:
     validate(config({}, mtls=True), tmp_path)

@@ -38,7 +38,7 @@ def address(found: Sidecar, cluster: str) -> dict[str, Any]:
     return place
 
 
-def test_the_runner_applies_the_settings_of_its_host() -> None:
+def test_telemetry_goes_through_the_runner_socket_if_the_host_sets_otel_variables() -> None:
     found = sidecar({"shared": HEADERS}, "feature-otel-via-kuma-dp")
     assert address(found, "meshtrace:opentelemetry") == {"pipe": {"path": SOCKET}}
     (told,) = document(found, "/otel")[0]["backends"]

@@ -28,7 +28,7 @@ def listeners(networking: Json | None = None, metadata: Json | None = None, **mo
     return result
 
 
-def test_a_path_leads_to_the_application_behind_an_inbound() -> None:
+def test_a_virtual_probe_path_is_routed_to_the_application_without_tls() -> None:
     listener = listeners(probes=PROBES)["probe:listener"]
     assert listener["address"]["socketAddress"] == {"address": "192.168.0.1", "portValue": 9000}
     (chain,) = listener["filterChains"]
@@ -43,13 +43,13 @@ def test_a_path_leads_to_the_application_behind_an_inbound() -> None:
     assert unknown["redirect"] == {"portRedirect": 3001, "pathRedirect": "/live"}
 
 
-def test_redirected_probes_arrive_by_the_listener_of_redirected_traffic() -> None:
+def test_the_probe_listener_does_not_bind_its_port_with_transparent_proxying() -> None:
     assert listeners(TRANSPARENT, probes=PROBES)["probe:listener"]["bindToPort"] is False
 
 
-def test_without_probes_there_is_no_such_port() -> None:
+def test_the_probe_listener_is_omitted_without_probes() -> None:
     assert "probe:listener" not in listeners()
 
 
-def test_a_runner_that_answers_probes_needs_no_such_port() -> None:
+def test_the_probe_listener_is_omitted_if_the_application_probe_proxy_is_enabled() -> None:
     assert "probe:listener" not in listeners(None, {"dataplane.appProbeProxy.enabled": "true"}, probes=PROBES)

@@ -40,7 +40,7 @@ def scraped(sidecar: Sidecar) -> dict[str, Any]:
     return address
 
 
-def test_the_runner_finds_its_configuration() -> None:
+def test_the_dynamic_config_listener_uses_the_socket_path_that_kuma_dp_reads() -> None:
     """kuma-dp 2.14 and 3.0 read it from this socket, also if --work-dir is relative."""
     address = measured(PROMETHEUS).listener(DYNAMIC)["address"]
     assert address == {"pipe": {"path": "/run/web/kuma-mesh-metric-config.sock"}}
@@ -114,7 +114,7 @@ def test_runner_metrics_configuration_is_served_with_an_etag() -> None:
         (["ZoneIngress", "ZoneEgress"], "zone-proxy"),
     ],
 )
-def test_zone_proxies_have_no_applications(types: list[str], role: str) -> None:
+def test_zone_proxy_metrics_have_a_role_label_and_scrape_no_applications(types: list[str], role: str) -> None:
     document = dataplane("web", networking={"inbound": []})
     document["networking"]["listeners"] = [
         {"type": each, "address": "10.0.0.1", "port": 10001 + n, "name": f"l{n}"}
@@ -137,10 +137,10 @@ def test_a_runner_with_embedded_dns_gets_the_dns_records() -> None:
     assert found["records"] == [{"name": "named.svc.mesh.local", "ips": ["241.0.0.9", "::ffff:f100:9"]}]
 
 
-def test_without_need_there_is_no_listener_for_the_runner() -> None:
+def test_the_dynamic_config_listener_is_omitted_by_default() -> None:
     assert DYNAMIC not in Sidecar().config[LISTENER]
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_prometheus_otel_and_embedded_dns_configuration(tmp_path: Path) -> None:
     measured(PROMETHEUS, OTEL, **EMBEDDED_DNS).validate(tmp_path)

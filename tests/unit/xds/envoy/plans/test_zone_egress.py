@@ -104,7 +104,7 @@ def test_egress_forwards_remote_services_to_their_zone_ingress() -> None:
     assert "transportSocket" not in found[CLUSTER]["default:api"]
 
 
-def test_an_external_service_is_reached_as_a_member_of_the_mesh() -> None:
+def test_egress_terminates_mesh_mtls_for_external_service_traffic() -> None:
     found, asked = config(EXTERNAL)
     [chain] = found[LISTENER][NAME]["filterChains"]
     assert "transportSocket" in chain
@@ -150,7 +150,7 @@ def test_egress_configuration_does_not_depend_on_the_zone_egress_switch() -> Non
     assert config(*documents, settings={"mtls": MTLS}) == config(*documents)
 
 
-def test_a_mesh_without_mtls_cannot_use_it() -> None:
+def test_a_mesh_without_mtls_gets_no_egress_filter_chain_or_certificate() -> None:
     found, asked = config(EXTERNAL, *FAR, settings={})
     assert not asked and not names(found)
 
@@ -231,7 +231,7 @@ def test_mesh_wide_policies_apply_to_external_service_clusters(
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_an_egress_with_remote_and_external_services(tmp_path: Path) -> None:
     validate(config(*FAR, EXTERNAL)[0], tmp_path)
 
 

@@ -94,5 +94,5 @@ def test_an_unknown_ingress_has_no_snapshot() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_an_ingress_with_subsets_and_mesh_services(tmp_path: Path) -> None:
     validate(config(subset_route(), mesh_service("web", 80)), tmp_path)

@@ -69,13 +69,13 @@ def test_placeholders_expand_to_mesh_source_destination_and_direction() -> None:
     assert text(logs(inbound, HTTP_IN)[0]) == "default unknown web INBOUND %DURATION%\n"
 
 
-def test_addresses_of_the_client() -> None:
+def test_source_address_placeholders_expand_to_the_client_address() -> None:
     conf = backends(file(**plain("%KUMA_SOURCE_ADDRESS% %KUMA_SOURCE_ADDRESS_WITHOUT_PORT%")))
     assert text(logs(Sidecar(to(KIND, conf)), TCP_OUT)[0]) == "192.168.0.1:0 192.168.0.1\n"
     assert "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" in text(logs(Sidecar(rules(KIND, conf)), TCP_IN)[0])
 
 
-def test_defaults_know_the_protocol() -> None:
+def test_the_default_log_format_differs_for_http_and_tcp() -> None:
     sidecar = Sidecar(to(KIND, backends(file())))
     assert "%REQ(:METHOD)%" in text(logs(sidecar, HTTP_OUT)[0])
     assert "took %DURATION%ms" in text(logs(sidecar, TCP_OUT)[0])
@@ -88,7 +88,7 @@ def test_every_placeholder_of_the_defaults_is_known(format_: str) -> None:
     assert "KUMA" not in fill_placeholders(format_, {f"%KUMA_{name}%": "" for name in names})
 
 
-def test_json() -> None:
+def test_a_json_format_becomes_envoy_json_format_with_placeholders_expanded() -> None:
     found = {"type": "Json", "json": [{"key": "m", "value": "%KUMA_MESH%"}], "omitEmptyValues": True}
     (log,) = logs(Sidecar(rules(KIND, backends(file(format=found)))), HTTP_IN)
     assert log["typedConfig"]["logFormat"] == {"jsonFormat": {"m": "default"}, "omitEmptyValues": True}
@@ -102,7 +102,7 @@ def test_tcp_collectors_are_reached_through_the_runner() -> None:
     assert found == {"jsonFormat": {"address": "1.2.3.4:99", "message": "hi\n"}}
 
 
-def test_a_runner_without_a_pipe_gets_no_file_in_its_place() -> None:
+def test_a_tcp_log_backend_is_omitted_if_the_runner_has_no_log_pipe() -> None:
     """Nobody would read it, so that it grew until the disk was full."""
     conf = backends({"type": "Tcp", "tcp": {"address": "1.2.3.4:99", **plain("hi")}}, file())
     (log,) = logs(Sidecar(rules(KIND, conf)), HTTP_IN)
@@ -127,7 +127,7 @@ def test_opentelemetry_needs_a_cluster() -> None:
     assert config["body"]["kvlistValue"]["values"][0]["value"] == {"stringValue": "db"}
 
 
-def test_collectors_are_numbered() -> None:
+def test_each_otel_collector_gets_its_own_numbered_cluster() -> None:
     other = {"type": "OpenTelemetry", "openTelemetry": {"endpoint": "second.test"}}
     sidecar = Sidecar(rules(KIND, backends(OTEL), name="in"), to(KIND, backends(other)))
     clusters = sidecar.config[CLUSTER]
@@ -139,7 +139,7 @@ def test_collectors_are_numbered() -> None:
         assert name == f"meshaccesslog:opentelemetry:{number}"
 
 
-def test_a_collector_may_be_a_resource() -> None:
+def test_an_otel_backend_ref_resolves_to_its_meshopentelemetrybackend() -> None:
     ref = {"kind": "MeshOpenTelemetryBackend", "labels": {"team": "a"}}
     logged = to(KIND, backends({"type": "OpenTelemetry", "openTelemetry": {"backendRef": ref}}))
     backend = {
@@ -157,7 +157,7 @@ def test_a_collector_may_be_a_resource() -> None:
     assert address == {"address": "otel.test", "portValue": 99}
 
 
-def test_a_route_with_its_own_log_leaves_the_common_one() -> None:
+def test_a_route_with_its_own_access_log_is_excluded_from_the_listener_wide_log() -> None:
     own = to(KIND, backends(file("/own")), {"kind": "MeshHTTPRoute", "name": "r"}, name="own")
     sidecar = Sidecar(route("r", prefix("/x")), own, to(KIND, backends(file("/common"))))
     common, special = logs(sidecar, HTTP_OUT)
@@ -185,7 +185,7 @@ def test_a_mesh_wide_log_covers_outbound_passthrough_traffic() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_file_otel_and_per_route_access_logs(tmp_path: Path) -> None:
     own = to(KIND, backends(file("/dev/stderr")), {"kind": "MeshHTTPRoute", "name": "r"}, name="own")
     outbound = to(KIND, backends(file(), OTEL))
     Sidecar(route("r", prefix("/x")), own, outbound, rules(KIND, backends(file(), OTEL), name="q")).validate(
@@ -193,7 +193,7 @@ def test_envoy_accepts(tmp_path: Path) -> None:
     )
 
 
-def test_values_do_not_complete_an_operator_that_reads_the_host() -> None:
+def test_a_placeholder_value_cannot_inject_the_environment_command_operator() -> None:
     text = "%%KUMA_DESTINATION_SERVICE%(A)%"
     assert fill_placeholders(text, {"%KUMA_DESTINATION_SERVICE%": "REQ"}) == "%REQ(A)%"
     assert fill_placeholders(text, {"%KUMA_DESTINATION_SERVICE%": "ENVIRONMENT"}) == text

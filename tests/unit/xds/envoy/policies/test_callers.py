@@ -181,7 +181,7 @@ def one(match: Any) -> str:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_per_caller_timeouts_logs_and_rate_limits(tmp_path: Path) -> None:
     Sidecar(TIMEOUTS, LOGS, ruled("MeshRateLimit", (None, limit(9)), (WEB, limit(1)))).validate(tmp_path)
 
 
@@ -201,7 +201,7 @@ def leaving(*policies: dict[str, Any], protocol: str = "http") -> dict[str, Any]
     return filters
 
 
-def test_requests_that_leave_are_limited_by_server_name() -> None:
+def test_zone_egress_rate_limits_requests_by_sni() -> None:
     elsewhere = {"sni": {"type": "Exact", "value": "other.test"}}
     manager = leaving(ruled("MeshRateLimit", (TO_PAYPAL, limit(3)), (elsewhere, limit(1))))[
         "http_connection_manager"
@@ -227,7 +227,7 @@ def test_zone_egress_rate_limits_depend_on_the_caller() -> None:
     assert tokens == [1, 3], "what is for everybody is for nobody who asks for this name"
 
 
-def test_connections_that_leave_are_limited() -> None:
+def test_zone_egress_rate_limits_tcp_connections() -> None:
     rate = {"local": {"tcp": {"connectionRate": {"num": 5, "interval": "1s"}}}}
     filters = leaving(ruled("MeshRateLimit", (TO_PAYPAL, rate)), protocol="tcp")
     assert filters["LocalRateLimit"]["tokenBucket"]["maxTokens"] == 5

@@ -27,7 +27,7 @@ def test_limits_are_added_to_the_thresholds() -> None:
     assert sidecar.cluster(HTTP_APP)["circuitBreakers"]["thresholds"][0]["maxConnections"] == UNLIMITED
 
 
-def test_limits_of_the_application() -> None:
+def test_inbound_connection_limits_apply_to_the_local_application_cluster() -> None:
     sidecar = Sidecar(rules("MeshCircuitBreaker", {"connectionLimits": {"maxConnections": 9}}))
     assert sidecar.cluster(HTTP_APP)["circuitBreakers"]["thresholds"][0]["maxConnections"] == 9
 
@@ -53,12 +53,12 @@ def test_a_detector_without_a_number_is_not_enforced() -> None:
     assert found["enforcingConsecutiveGatewayFailure"] == 0
 
 
-def test_disabled_is_as_if_absent() -> None:
+def test_disabled_outlier_detection_is_omitted_from_the_cluster() -> None:
     conf = {"outlierDetection": DETECTION | {"disabled": True}}
     assert "outlierDetection" not in Sidecar(to("MeshCircuitBreaker", conf)).cluster(HTTP_CLUSTER)
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_connection_limits_and_outlier_detection(tmp_path: Path) -> None:
     conf = {"connectionLimits": LIMITS, "outlierDetection": DETECTION}
     Sidecar(to("MeshCircuitBreaker", conf), rules("MeshCircuitBreaker", conf, name="q")).validate(tmp_path)

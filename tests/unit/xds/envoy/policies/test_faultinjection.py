@@ -66,7 +66,7 @@ def test_faults_by_tags_match_the_tags_header_sent_by_clients() -> None:
     assert sidecar.manager(HTTP_IN)["routeConfig"]["requestHeadersToRemove"] == ["x-kuma-tags"]
 
 
-def test_several_tags_are_one_condition() -> None:
+def test_several_caller_tags_are_combined_into_one_header_regex() -> None:
     target = {"kind": "MeshSubset", "tags": {"team": "b", "kuma.io/zone": "east.1"}}
     sidecar = Sidecar(from_clients(target))
     (header,) = sidecar.http_filter(HTTP_IN, "fault")["typedConfig"]["headers"]
@@ -82,14 +82,14 @@ def test_values_of_one_tag_are_joined() -> None:
     assert tags_header((("a", "1"), ("a", "2"), ("b", "3"))) == "&a=1,2&&b=3&"
 
 
-def test_bandwidths() -> None:
+def test_bandwidths_are_parsed_to_kilobits_and_unknown_units_rejected() -> None:
     assert [kilobits(text) for text in ("5kbps", "5 Mbps", "1Gbps")] == [5, 5_000, 1_000_000]
     with pytest.raises(ValueError, match="'5 apples' is not a valid bandwidth"):
         kilobits("5 apples")
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_faults_matched_by_spiffe_id_and_by_tags(tmp_path: Path) -> None:
     Sidecar(rules("MeshFaultInjection", FAULTS, SPIFFE), by_tags() | {"name": "q"}).validate(tmp_path)
 
 

@@ -72,7 +72,7 @@ def test_events_go_to_a_file() -> None:
     assert logger["typedConfig"]["eventLogPath"] == "/tmp/log"
 
 
-def test_defaults() -> None:
+def test_unset_interval_timeout_and_thresholds_get_their_defaults() -> None:
     assert checked({"grpc": {}}, GRPC_CLUSTER) == {
         "interval": "60s",
         "timeout": "15s",
@@ -91,7 +91,7 @@ def test_an_http_cluster_gets_no_check_from_a_tcp_only_policy() -> None:
     assert checked({"tcp": {}}, HTTP_CLUSTER) == {}
 
 
-def test_panic() -> None:
+def test_panic_threshold_and_fail_on_panic_are_set_in_common_lb_config() -> None:
     found = Sidecar(to("MeshHealthCheck", CONF)).cluster(HTTP_CLUSTER)["commonLbConfig"]
     assert found == {
         "updateMergeWindow": "0s",
@@ -101,7 +101,7 @@ def test_panic() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_the_generated_health_checks(tmp_path: Path) -> None:
     Sidecar(to("MeshHealthCheck", CONF)).validate(tmp_path)
 
 

@@ -55,12 +55,14 @@ HASHES = [
         ),
     ],
 )
-def test_algorithms(balancer: dict[str, Any], expected: dict[str, Any]) -> None:
+def test_each_load_balancer_type_sets_the_cluster_lb_policy_and_config(
+    balancer: dict[str, Any], expected: dict[str, Any]
+) -> None:
     cluster = Sidecar(to(KIND, {"loadBalancer": balancer})).cluster(HTTP_CLUSTER)
     assert {key: value for key, value in cluster.items() if "lb" in key.lower()} == expected
 
 
-def test_hash_policies() -> None:
+def test_hash_policies_are_set_on_http_routes_and_the_tcp_proxy() -> None:
     sidecar = Sidecar(to(KIND, {"loadBalancer": {"type": "RingHash"}, "hashPolicies": HASHES}))
     assert sidecar.routes(HTTP_OUT)[0]["route"]["hashPolicy"] == [
         {"header": {"headerName": "x-user"}, "terminal": True},
@@ -95,7 +97,7 @@ def test_weights_of_localities_are_switched_on_with_affinity() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_ring_hash_with_hash_policies(tmp_path: Path) -> None:
     balancer = {"type": "RingHash", "ringHash": {"hashFunction": "XXHash"}}
     Sidecar(to(KIND, {"loadBalancer": balancer, "hashPolicies": HASHES})).validate(tmp_path)
 

@@ -44,7 +44,7 @@ def test_a_policy_is_stricter_than_its_mesh() -> None:
     assert chains(sidecar, HTTP_IN) == [None]
 
 
-def test_one_inbound_only() -> None:
+def test_permissive_mode_with_a_section_name_applies_to_that_inbound_only() -> None:
     target = {"kind": "Dataplane", "name": "web", "sectionName": "8080"}
     document = policy("MeshTLS", "p", targetRef=target, rules=[{"default": {"mode": "Permissive"}}])
     sidecar = Sidecar(document)
@@ -103,7 +103,7 @@ def test_passthrough_reaches_no_strict_port(
     assert reached_in_plain_text(sidecar, family) == reached
 
 
-def test_a_runner_that_leaves_undeclared_ports_open_opens_no_others() -> None:
+def test_only_the_undeclared_ports_left_open_by_the_runner_accept_plain_text() -> None:
     assert reached_in_plain_text(Sidecar(), "ipv4") == {22}
 
 
@@ -123,6 +123,6 @@ def test_versions_and_ciphers_hold_for_both_directions() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_permissive_mode_with_tls_version_bounds(tmp_path: Path) -> None:
     conf = {"mode": "Permissive", "tlsVersion": {"min": "TLS12", "max": "TLSAuto"}}
     Sidecar(rules("MeshTLS", conf)).validate(tmp_path)

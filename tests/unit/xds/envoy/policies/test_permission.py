@@ -52,7 +52,7 @@ def test_allowing_the_mesh_gives_an_any_principal() -> None:
     assert principals(Sidecar(permissions(({"kind": "Mesh"}, "Allow")))) == [{"any": True}]
 
 
-def test_services_and_tags_are_names_in_certificates() -> None:
+def test_service_and_tag_targets_become_uri_san_principals() -> None:
     sidecar = Sidecar(
         permissions(
             ({"kind": "MeshService", "name": "api"}, "Allow"),
@@ -119,7 +119,7 @@ def test_identity_and_server_name_both_have_to_match() -> None:
         ),
     ],
 )
-def test_envoy_accepts(document: dict[str, Any], tmp_path: Path) -> None:
+def test_envoy_accepts_the_generated_rbac_filters(document: dict[str, Any], tmp_path: Path) -> None:
     Sidecar(document).validate(tmp_path)
 
 
@@ -134,7 +134,9 @@ def test_envoy_accepts(document: dict[str, Any], tmp_path: Path) -> None:
         ("Prefix", "spiffe://default/api", False),
     ],
 )
-def test_an_identity_is_found_among_tags(kind: Literal["Exact", "Prefix"], uris: str, matched: bool) -> None:
+def test_the_spiffe_id_regex_matches_within_a_list_of_uri_sans(
+    kind: Literal["Exact", "Prefix"], uris: str, matched: bool
+) -> None:
     """Envoy matches all names of a certificate as one text."""
     match = Match(SpiffeIDMatch(kind, "spiffe://default/web"))
     value = predicate(match, "default")["single_predicate"]["value_match"]["safe_regex"]["regex"]

@@ -29,7 +29,7 @@ def patch(name: str, operation: str, value: str) -> Any:
         ("httpFilter", "AddFirst", "name: envoy.filters.http.cors"),
     ],
 )
-def test_valid(name: str, operation: str, value: str) -> None:
+def test_a_valid_patch_value_has_no_errors_or_warnings(name: str, operation: str, value: str) -> None:
     assert list(proxypatch_values.validation_errors(patch(name, operation, value))) == []
     assert list(proxypatch_values.warnings(patch(name, operation, value))) == []
 
@@ -56,7 +56,9 @@ def test_valid(name: str, operation: str, value: str) -> None:
         ("virtualHost", "Add", "name: a", "domains"),
     ],
 )
-def test_invalid(name: str, operation: str, value: str, words: str) -> None:
+def test_an_invalid_patch_value_is_rejected_with_field_and_reason(
+    name: str, operation: str, value: str, words: str
+) -> None:
     (fault,) = proxypatch_values.validation_errors(patch(name, operation, value))
     assert fault.field == f"spec.default.appendModifications[0].{name}.value"
     assert words in fault.reason

@@ -45,14 +45,14 @@ def test_envoy_chooses_the_status_unless_the_policy_does() -> None:
 
 
 @pytest.mark.parametrize("conf", [{"http": HTTP | {"disabled": True}}, {"tcp": {"disabled": True}}])
-def test_disabled(conf: dict[str, object]) -> None:
+def test_a_disabled_rate_limit_adds_no_filter(conf: dict[str, object]) -> None:
     sidecar = Sidecar(rules("MeshRateLimit", {"local": conf}))
     found = sidecar.filters(HTTP_IN) + sidecar.filters(TCP_IN)
     assert not {"local_ratelimit", "LocalRateLimit"} & set(found)
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_the_generated_local_rate_limits(tmp_path: Path) -> None:
     Sidecar(rules("MeshRateLimit", CONF)).validate(tmp_path)
 
 

@@ -26,7 +26,7 @@ HTTP = {
 CONF = {"http": HTTP, "grpc": {"numRetries": 2, "retryOn": ["Unavailable"]}, "tcp": {"maxConnectAttempt": 6}}
 
 
-def test_http() -> None:
+def test_http_retry_fields_map_to_the_envoy_retry_policy() -> None:
     found = Sidecar(to("MeshRetry", CONF)).routes(HTTP_OUT)[0]["route"]["retryPolicy"]
     assert found["numRetries"] == 3
     assert found["retryOn"] == "gateway-error,retriable-status-codes,retriable-headers"
@@ -42,7 +42,7 @@ def test_http() -> None:
     assert found["hostSelectionRetryMaxAttempts"] == "4"
 
 
-def test_grpc_and_tcp() -> None:
+def test_grpc_retries_set_the_retry_policy_and_tcp_retries_max_connect_attempts() -> None:
     sidecar = Sidecar(to("MeshRetry", CONF))
     found = sidecar.routes(GRPC_OUT)[0]["route"]["retryPolicy"]
     assert found == {"numRetries": 2, "retryOn": "unavailable"}
@@ -74,7 +74,7 @@ def test_route_retries_override_those_of_the_destination() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_the_generated_retry_policies(tmp_path: Path) -> None:
     Sidecar(to("MeshRetry", CONF)).validate(tmp_path)
 
 

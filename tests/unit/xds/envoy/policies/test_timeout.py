@@ -43,7 +43,7 @@ def common(sidecar: Sidecar, cluster: str) -> dict[str, str]:
     return {name: value for name, value in found.items() if "Headers" not in name}
 
 
-def test_defaults() -> None:
+def test_default_timeouts_apply_without_a_policy() -> None:
     sidecar = Sidecar()
     assert sidecar.cluster(HTTP_CLUSTER)["connectTimeout"] == "5s"
     assert common(sidecar, HTTP_CLUSTER)["idleTimeout"] == "3600s"
@@ -51,7 +51,7 @@ def test_defaults() -> None:
     assert sidecar.routes(HTTP_IN)[0]["route"]["idleTimeout"] == "1800s"
 
 
-def test_outbound() -> None:
+def test_outbound_timeouts_are_set_on_outbound_clusters_routes_and_listeners() -> None:
     sidecar = Sidecar(to("MeshTimeout", CONF))
     assert sidecar.cluster(HTTP_CLUSTER)["connectTimeout"] == "7s"
     assert sidecar.cluster(TCP_CLUSTER)["connectTimeout"] == "7s"
@@ -67,7 +67,7 @@ def test_outbound() -> None:
     assert sidecar.cluster(HTTP_APP)["connectTimeout"] == "5s"
 
 
-def test_inbound() -> None:
+def test_inbound_timeouts_are_set_on_application_clusters_routes_and_listeners() -> None:
     sidecar = Sidecar(rules("MeshTimeout", CONF))
     assert sidecar.cluster(HTTP_APP)["connectTimeout"] == sidecar.cluster(TCP_APP)["connectTimeout"] == "7s"
     assert common(sidecar, HTTP_APP)["maxConnectionDuration"] == "5s"
@@ -99,5 +99,5 @@ def test_one_destination_leaves_the_others_alone() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_inbound_and_outbound_timeouts(tmp_path: Path) -> None:
     Sidecar(to("MeshTimeout", CONF), rules("MeshTimeout", CONF, name="q")).validate(tmp_path)

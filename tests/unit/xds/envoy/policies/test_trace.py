@@ -34,7 +34,7 @@ def provider(sidecar: Sidecar, listener: str) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-def test_zipkin() -> None:
+def test_a_zipkin_backend_configures_collector_sampling_and_tags_on_http_listeners() -> None:
     sidecar = traced(ZIPKIN, sampling={"overall": 50, "random": "12.5"}, tags=TAGS)
     found = provider(sidecar, HTTP_OUT)
     assert found["collectorCluster"] == "meshtrace:zipkin"
@@ -66,7 +66,7 @@ def test_a_collector_behind_https(host: str, names: dict[str, str]) -> None:
     assert "transportSocketMatches" not in traced(ZIPKIN).cluster("meshtrace:zipkin")
 
 
-def test_opentelemetry() -> None:
+def test_an_opentelemetry_backend_exports_spans_to_a_grpc_cluster() -> None:
     sidecar = traced(OTEL)
     name = "meshtrace:opentelemetry"
     assert provider(sidecar, HTTP_OUT)["grpcService"]["envoyGrpc"]["clusterName"] == name
@@ -81,7 +81,7 @@ def test_no_backend_no_spans() -> None:
 @pytest.mark.parametrize(
     "backend", [ZIPKIN, SECURED, DATADOG, OTEL], ids=["zipkin", "https", "datadog", "otel"]
 )
-def test_envoy_accepts(backend: dict[str, Any], tmp_path: Path) -> None:
+def test_envoy_accepts_each_tracing_backend(backend: dict[str, Any], tmp_path: Path) -> None:
     traced(backend, tags=TAGS, sampling={"overall": 50}).validate(tmp_path)
 
 

@@ -96,7 +96,7 @@ def test_keys_for_encryption_are_left_out() -> None:
     assert json.loads(signing_keys(json.dumps(published))) == {"keys": [KEY]}
 
 
-def test_the_order_of_the_filters() -> None:
+def test_jwt_filters_run_after_rbac_and_local_limits_and_before_the_global_limit() -> None:
     local = rules("MeshRateLimit", {"local": RATE})
     sidecar = Sidecar(tokens(providers=[provider()]), rules(LIMIT, RATE), local)
     assert sidecar.filters(HTTP_IN) == ["rbac", "local_ratelimit", "jwt_authn", "allow", "share", "router"]
@@ -120,7 +120,7 @@ def test_redirected_traffic_cannot_go_around_a_checked_inbound(
     assert [each["filterChainMatch"]["destinationPort"] for each in refusing] == closed
 
 
-def test_closing_a_port_is_reported() -> None:
+def test_a_meshjwt_that_selects_a_tcp_inbound_is_reported_as_needing_http() -> None:
     whole, one_port = (
         rules("MeshJWT", {"providers": [provider()]}, targetRef=WEB | section)
         for section in ({}, {"sectionName": "8080"})

@@ -46,7 +46,7 @@ def stage_at(state: SubscriptionState, now: float, desired: DesiredMode | None =
         (Stage.ALL, None, Stage.ALL, Stage.ALL),
     ],
 )
-def test_a_running_proxy_skips_no_stage(
+def test_a_running_proxy_switches_loading_mode_one_stage_at_a_time(
     stage: Stage, desired: DesiredMode | None, before_deadline: Stage, at_deadline: Stage
 ) -> None:
     assert stage_at(state_in(stage), SWITCH_S - 1, desired) == before_deadline
@@ -58,7 +58,7 @@ def test_a_new_proxy_starts_in_its_final_stage() -> None:
     assert stage_at(state_in(is_new=True), 0, None) == Stage.ALL
 
 
-def test_the_holding_time_starts_when_traffic_has_been_observed() -> None:
+def test_the_holding_stage_timer_starts_only_once_traffic_has_been_observed() -> None:
     state = state_in(Stage.ALL)
     assert state.advance(UNOBSERVED, 0) == SWITCH_S
     assert stage_at(state, 500) == Stage.HOLDING
@@ -95,7 +95,7 @@ def test_after_a_scan_only_existing_addresses_are_loaded(monkeypatch: pytest.Mon
     assert list(state.active) == [request(host, RANGE) for host in (1, 2, 3, 5)]
 
 
-def test_a_proxy_with_all_destinations_has_no_demand() -> None:
+def test_on_demand_requests_are_ignored_while_all_destinations_are_loaded() -> None:
     state = state_in(Stage.ALL)
     state.record([request(1)], 0)
     assert state.demand() == Demand()
@@ -139,7 +139,9 @@ def test_a_proxy_leaves_on_demand_loading_before_its_stream_would_be_refused(
     assert stage_at(state, 0) == Stage.HOLDING
 
 
-def test_recomputation_is_charged_by_the_number_of_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recomputation_is_throttled_by_the_number_of_on_demand_requests(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "REPLANNING_S", 1)
     monkeypatch.setattr(limits, "REPLANNING_S_PER_REQUEST", 2)
     monkeypatch.setattr(limits, "REPLANNING_BURST_S", 10)

@@ -172,7 +172,7 @@ def test_a_cross_mesh_listener_is_omitted_without_mtls() -> None:
     assert "edge:HTTP:8080" not in config(found, "edge-1", "default").get(LISTENER, {})
 
 
-def test_a_provided_authority_is_known_too() -> None:
+def test_client_gets_the_ca_of_a_gateway_mesh_with_a_provided_ca_backend() -> None:
     found = world()
     conf = {"cert": {"inlineString": "-----given-----"}, "key": {"inlineString": "-"}}
     backend = {"name": "ca-1", "type": "provided", "conf": conf}
@@ -182,7 +182,7 @@ def test_a_provided_authority_is_known_too() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_cross_mesh_client_and_gateway_configuration(tmp_path: Path) -> None:
     for name, of_mesh in (("client", "other"), ("edge-1", "default")):
         (tmp_path / name).mkdir()
         validate(config(world(), name, of_mesh), tmp_path / name)

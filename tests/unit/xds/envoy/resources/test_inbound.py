@@ -154,7 +154,7 @@ def test_redirected_traffic_reaches_the_application_from_an_address_of_its_own()
 
 
 @pytest.mark.parametrize(("inbound", "section"), [({}, "8080"), ({"name": "main"}, "main")])
-def test_unified_names(inbound: Json, section: str) -> None:
+def test_unified_naming_gives_listener_routes_and_cluster_the_same_name(inbound: Json, section: str) -> None:
     found = config({"protocol": "http"} | inbound, **UNIFIED)
     name = f"self_inbound_dp_{section}"
     assert set(found[LISTENER]) == set(found[CLUSTER]) == {name}
@@ -179,7 +179,7 @@ def test_an_http_inbound_has_legacy_names_and_connection_manager_defaults() -> N
     assert ranges == ["10.0.0.0", "192.168.0.0", "172.16.0.0", "127.0.0.1"]
 
 
-def test_tags_are_metadata() -> None:
+def test_inbound_tags_are_copied_to_the_listener_metadata() -> None:
     found = listener({"tags": {"kuma.io/service": "web", "version": "v1"}})
     assert found["metadata"]["filterMetadata"]["io.kuma.tags"] == {"kuma.io/service": "web", "version": "v1"}
 
@@ -199,7 +199,9 @@ def test_ports_are_reused_where_the_runner_says_so(features: list[str], expected
         (UNIFIED, "system_mtls_identity_default", "system_mtls_ca_default"),
     ],
 )
-def test_members_of_the_mesh_get_in(metadata: Json, identity: str, ca: str) -> None:
+def test_an_mtls_inbound_requires_a_client_certificate_from_its_mesh(
+    metadata: Json, identity: str, ca: str
+) -> None:
     (chain,) = listener({}, settings={"mtls": MTLS}, **metadata)["filterChains"]
     tls = chain["transportSocket"]["typedConfig"]
     context = tls["commonTlsContext"]

@@ -286,7 +286,7 @@ def test_redirected_outbounds_are_not_bound() -> None:
     {"port": 10001, "backendRef": {"kind": "MeshService", "name": "nobody", "port": 80}},
     {"port": 10001, "backendRef": {"kind": "MeshService", "name": "api", "port": 81}},
 ])  # fmt: skip
-def test_a_reference_to_nothing_is_left_out(outbound: Json) -> None:
+def test_an_outbound_with_an_unresolved_backend_ref_gets_no_listener(outbound: Json) -> None:
     assert set(world("http", networking={"outbound": [outbound]})[LISTENER]) == {"inbound:192.168.0.1:8080"}
 
 
@@ -308,7 +308,7 @@ def test_two_outbounds_to_one_destination_keep_two_listeners_with_unified_naming
     assert at == declared | ({("241.0.0.1", 80)} if redirected else set())
 
 
-def test_a_reference_by_labels() -> None:
+def test_a_backend_ref_by_labels_resolves_to_the_service_cluster() -> None:
     labels = {"app": "api"}
     outbound = {"port": 10001, "backendRef": {"kind": "MeshService", "labels": labels, "port": 80}}
     found = world("http", networking={"outbound": [outbound]})

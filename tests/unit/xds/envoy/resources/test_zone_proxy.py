@@ -47,7 +47,7 @@ def test_clients_ask_for_the_ids_that_a_service_declares() -> None:
     assert [m["matcher"]["exact"] for m in names["matchTypedSubjectAltNames"]] == [ids[0]["value"]]
 
 
-def test_every_trusted_domain_gets_in() -> None:
+def test_an_inbound_accepts_client_certificates_from_every_trusted_domain() -> None:
     found = config("web", *IDENTITY, trust("default.z2.mesh.local"))
     chain = found[LISTENER]["inbound:192.168.0.1:8080"]["filterChains"][0]
     names = chain["transportSocket"]["typedConfig"]["commonTlsContext"]["combinedValidationContext"]
@@ -203,7 +203,7 @@ def test_external_tls_applies_sans_versions_and_the_client_certificate() -> None
 
 @pytest.mark.envoy
 @pytest.mark.parametrize("name", ["ingress", "egress", "web"])
-def test_envoy_accepts(name: str, tmp_path: Path) -> None:
+def test_envoy_accepts_configuration_with_zone_proxies_and_mesh_identities(name: str, tmp_path: Path) -> None:
     documents = [EGRESS, INGRESS, external(), mesh_service("web", 8080, vip="241.0.0.1"), *IDENTITY]
     validate(config(name, *documents), tmp_path)
 

@@ -95,7 +95,7 @@ def cost(documents: list[Json]) -> tuple[int, int]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
-def test_work_and_size_are_proportional(shape: str) -> None:
+def test_rbac_cost_and_size_grow_about_linearly_with_the_number_of_permissions(shape: str) -> None:
     """Four times the input; a logarithm is allowed for, a square would be 16."""
     identified(*SHAPES[shape](3), mtls=True)  # fills the caches of descriptors
     base, small, large = (cost(SHAPES[shape](count)) for count in (3, 60, 240))
@@ -135,7 +135,7 @@ def test_a_chain_of_an_egress_has_the_rules_for_its_own_name_and_for_any() -> No
         assert msgspec.json.decode(found[sni])["rules"] == [each | {"kri": ANY} for each in expected]
 
 
-def test_a_policy_for_a_route_takes_nothing_from_its_service() -> None:
+def test_a_route_level_timeout_does_not_change_the_service_level_configuration() -> None:
     db = {"kind": "MeshService", "name": "db"}
     matches = [{"path": {"type": "Exact", "value": "/a"}}]
     documents = [

@@ -10,7 +10,7 @@ from xds.model.identity.name_constraints import constrained_anchors
 CA = new_ca("east", 1_800_000_000, 600, key_type="ecdsa").certificate
 
 
-def test_a_copy_has_the_key_of_its_ca_and_permits_one_domain() -> None:
+def test_a_constrained_ca_copy_keeps_the_public_key_and_permits_one_trust_domain() -> None:
     pem = constrained_anchors("east.test", CA)
     original, copy = map(x509.load_pem_x509_certificate, (CA, pem))
     assert (copy.subject, copy.public_key(), key_id(copy)) == (

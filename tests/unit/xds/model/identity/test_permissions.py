@@ -91,14 +91,16 @@ EVERYBODY = [("Prefix", "spiffe://default"), ("Prefix", "spiffe://new.test")]
         (("Exact", "spiffe://new.test/guest"), True),
     ],
 )
-def test_a_denial_of_one_id_covers_the_others_of_its_client(denied: tuple[str, str], mtls: bool) -> None:
+def test_denying_one_spiffe_id_also_denies_the_other_ids_of_that_client(
+    denied: tuple[str, str], mtls: bool
+) -> None:
     sidecar = identified(GUEST, by_id(allow=EVERYBODY, deny=[denied]), mtls=mtls)
     assert not admits(sidecar, NEW_GUEST) and not (mtls and admits(sidecar, old("guest")))
     assert admits(sidecar, NEW_OTHER) and admits(sidecar, old("other"))
 
 
 @pytest.mark.slow
-def test_rules_do_not_switch_a_denial_in_from_off() -> None:
+def test_an_allow_in_rules_does_not_override_an_explicit_deny_in_from() -> None:
     allowed = by_id(allow=EVERYBODY)
     sidecar = Sidecar(allowed, by_tags((subset(service="guest"), "Deny")))
     assert [admits(sidecar, old(name)) for name in ("guest", "other")] == [False, True]
@@ -122,7 +124,7 @@ def test_a_denied_service_is_matched_by_its_certificate_identity(target: Json) -
     assert [admits(sidecar, old(name, version="1")) for name in ("guest", "other")] == [False, True]
 
 
-def test_another_zone_names_the_new_ids_of_its_own_clients_only() -> None:
+def test_a_denial_extends_only_to_spiffe_ids_from_the_remote_services_own_zone() -> None:
     ids = [f"spiffe://default.{zone}.mesh.local/guest" for zone in ("west", "north")]
     identities = [
         {"type": "ServiceTag", "value": "guest"},

@@ -78,7 +78,7 @@ def names(cluster: dict[str, Any]) -> dict[str, str]:
         ([], False, {"": HASHED}),
     ],
 )
-def test_each_zone_is_sent_names_that_it_knows(
+def test_clients_send_each_zone_the_sni_format_that_its_ingress_supports(
     others: list[dict[str, Any]], spiffe: bool, expected: dict[str, str]
 ) -> None:
     assert names(config(*others, spiffe=spiffe)[CLUSTER][EVERYWHERE]) == expected
@@ -93,5 +93,5 @@ def test_the_health_of_another_zone_does_not_change_the_cluster() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts_two_forms_in_one_cluster(tmp_path: Path) -> None:
+def test_envoy_accepts_both_sni_formats_in_one_cluster(tmp_path: Path) -> None:
     validate(config(*OLD, *NEW), tmp_path)

@@ -30,7 +30,7 @@ def test_until_an_identity_is_ready_the_former_issuer_stays() -> None:
     assert of_web(spiffe_of, mesh(), coming).spiffe_id == "", "it waits, and does not use plain text"
 
 
-def test_an_identity_without_provider_only_announces() -> None:
+def test_a_meshidentity_without_a_provider_publishes_its_id_but_issues_no_certificate() -> None:
     announcer = identity(provider=None, spiffeID={"trustDomain": "next", "path": "/{{ .Service }}"})
     assert of_web(spiffe_of, mesh(), announcer) is None
     assert of_web(spiffe_ids_of, mesh(), announcer) == ("spiffe://next/web",)

@@ -182,7 +182,7 @@ def policed(policy: dict[str, Any]) -> dict[str, Any]:
     return config(documents({"port": 80, "protocol": "HTTP"}, routes=routes))
 
 
-def test_requests_and_connections_of_a_gateway_are_limited() -> None:
+def test_meshratelimit_limits_gateway_requests_and_connections() -> None:
     http = {"requestRate": {"num": 5, "interval": "1s"}}
     tcp = {"connectionRate": {"num": 9, "interval": "1s"}}
     found = policed(of_gateway("MeshRateLimit", {"local": {"http": http, "tcp": tcp}}))
@@ -241,7 +241,7 @@ def test_https_shows_the_certificate_of_its_host(tmp_path: Path) -> None:
 
 @pytest.mark.envoy
 @pytest.mark.parametrize("make", [https, tcp])
-def test_envoy_accepts(make: Any, tmp_path: Path) -> None:
+def test_envoy_accepts_the_generated_gateway_configuration(make: Any, tmp_path: Path) -> None:
     validate(config(make(tmp_path)), tmp_path)
 
 
@@ -447,7 +447,7 @@ def test_http2_is_only_for_services_that_support_it() -> None:
     assert options["explicitHttpConfig"]["http2ProtocolOptions"]["initialStreamWindowSize"] == 65536
 
 
-def test_a_service_without_a_port_may_be_a_resource_whose_proxies_have_no_such_tag() -> None:
+def test_a_backend_ref_without_a_port_falls_back_to_the_meshservice_of_that_name() -> None:
     refs = {"backendRefs": [{"kind": "MeshService", "name": "named"}]}
     named = mesh_service("named", 80, selector={"dataplaneTags": {"kuma.io/service": "web"}})
     routes = [named, route("MeshHTTPRoute", [{"matches": HTTP_RULES[0]["matches"], "default": refs}])]

@@ -65,7 +65,7 @@ def test_one_listener_with_mtls_and_permissions_takes_all_other_ports() -> None:
     assert chain["filters"][0]["name"] == "envoy.filters.network.rbac"
 
 
-def test_a_claim_does_not_reach_an_ordinary_proxy() -> None:
+def test_container_addresses_are_not_sent_to_proxies_outside_container_networks() -> None:
     ordinary = dataplane("shop", 8080, networking=TRANSPARENT)
     assert "10.0.0.3" in json.dumps(config("web", *WEB, *API)[LISTENER])
     assert "10.0.0.3" not in json.dumps(config("shop", ordinary, *API)[LISTENER])

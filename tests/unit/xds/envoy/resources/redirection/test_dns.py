@@ -122,5 +122,5 @@ def test_bound_outbounds_listen_on_virtual_ips_without_redirection(proxying: Jso
 
 
 @pytest.mark.envoy
-def test_envoy_accepts(tmp_path: Path) -> None:
+def test_envoy_accepts_the_dns_listener(tmp_path: Path) -> None:
     validate(config({}), tmp_path)

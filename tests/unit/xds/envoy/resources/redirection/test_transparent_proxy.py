@@ -58,7 +58,9 @@ ONLY_4 = {name: at for name, at in BOTH.items() if name.endswith("4")}
         ({"redirectPortOutbound": 0}, {}),
     ],
 )
-def test_listeners_by_direction_and_family(proxying: Json, expected: dict[str, tuple[str, int]]) -> None:
+def test_each_direction_and_ip_family_gets_a_passthrough_listener_and_cluster(
+    proxying: Json, expected: dict[str, tuple[str, int]]
+) -> None:
     found = config(TRANSPARENT["transparentProxying"] | proxying)
     assert passthrough(found) == expected
     assert {name for name in found[CLUSTER] if "passthrough" in name} == set(expected)
@@ -70,7 +72,7 @@ def test_listeners_by_direction_and_family(proxying: Json, expected: dict[str, t
         assert bound == (family if name.startswith("inbound") else None)
 
 
-def test_unified_names() -> None:
+def test_unified_naming_renames_the_passthrough_listeners_and_clusters() -> None:
     found = config(TRANSPARENT["transparentProxying"], features=["feature-unified-resource-naming"])
     names = {
         f"self_transparentproxy_passthrough_{way}_ipv{n}" for way in ("inbound", "outbound") for n in (4, 6)
