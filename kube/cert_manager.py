@@ -77,7 +77,7 @@ class Status(msgspec.Struct, frozen=True):
 
 
 class CertManagerCa:
-    """An ExternalCa: one Issuer or ClusterIssuer."""
+    """An external mesh CA that signs certificates through one cert-manager Issuer or ClusterIssuer."""
 
     def __init__(self, settings: CertManager, config: Config) -> None:
         self._issuer = settings.issuer_ref
@@ -140,7 +140,10 @@ class CertManagerCa:
         return {"metadata": metadata, "spec": spec}
 
     async def _answer(self, api: Api, name: str) -> Status:
-        """Wait until a request is signed. The caller limits the time. Raises ExternalError and ApiFailure."""
+        """Poll a CertificateRequest until it is signed, and return its status.
+
+        The caller sets the timeout. Raises ExternalError and ApiFailure.
+        """
         pause_s = POLL_S_MIN
         status = Status()
         try:
@@ -163,7 +166,7 @@ class CertManagerCa:
         task.add_done_callback(self._cleanups.discard)
 
     async def _clean_up(self, api: Api, name: str) -> None:
-        """Delete a request, and now and then the abandoned ones."""
+        """Delete a CertificateRequest. At most once an hour, also delete old ones that replicas have left behind."""
         try:
             await api.delete(CERTIFICATE_REQUEST, self._namespace, name)
             if time.monotonic() - self._swept_at < ABANDONED_S:

@@ -32,7 +32,10 @@ TRANSLATORS: tuple[Translator[Any], ...] = (
 
 
 def _connect(worker: Worker) -> None:
-    """Offer the Cluster to components and controllers. The API server need not be reachable."""
+    """Create a worker process's Kubernetes client, and register it for use by components and controllers.
+
+    The API server need not be reachable. Raises Unusable if the credentials cannot be loaded.
+    """
     config, settings = worker.config, worker.config.runtime.kubernetes
     try:
         api = Api.connect(settings.kubeconfig)

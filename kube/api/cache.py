@@ -63,7 +63,7 @@ class Objects(Generic[T]):
         return self._uids.get(ref, "")
 
     def refs(self) -> list[Ref]:
-        """Return the identities of all objects."""
+        """Return the namespace and name of every cached object."""
         return list(self._uids)
 
     def values(self, namespace: str | None = None) -> list[T]:
@@ -77,7 +77,10 @@ class Objects(Generic[T]):
         ]
 
     def lookup(self, namespace: str | None, index: str, value: Hashable) -> list[T]:
-        """Return the objects of a namespace, or of all, that an index has under a value, sorted like `values`."""
+        """Return the cached objects that have `value` in the named index, sorted by namespace and name.
+
+        With the namespace None, all namespaces are searched.
+        """
         if namespace is None:
             return [
                 found for selected in sorted(self._objects) for found in self.lookup(selected, index, value)
@@ -91,7 +94,10 @@ class Objects(Generic[T]):
         return {(index, value) for index, values in indexes if kept is not None for value in values(kept)}
 
     def scope_of(self, namespace: str) -> str | None:
-        """Return the scope that covers a namespace; None if it is not watched."""
+        """Return the namespace of the watch request that covers a namespace: itself, or "" if it is cluster-wide.
+
+        Returns None if the namespace is not watched.
+        """
         return (
             ALL_NAMESPACES
             if ALL_NAMESPACES in self.scopes
@@ -111,7 +117,7 @@ class Objects(Generic[T]):
         return (scope := self.scope_of(namespace)) is None or scope in self._listed
 
     async def listed(self) -> None:
-        """Wait until all scopes have been listed."""
+        """Wait until the initial LIST has completed in every watched namespace."""
         await self._is_complete.wait()
 
     def subscribe(self, listener: Callable[[Ref, T | None, T | None], object]) -> Callable[[], None]:
@@ -120,14 +126,17 @@ class Objects(Generic[T]):
         return lambda: self._listeners.remove(listener)
 
     def subscribe_to_state(self, listener: Callable[[], object]) -> Callable[[], None]:
-        """Call `listener` after each list, and when `problems` or `unreadable` change. Returns an unsubscriber."""
+        """Call `listener` after each LIST, when the watch fails or recovers, and when undecodable objects change.
+
+        Returns a function that unsubscribes.
+        """
         self._state_listeners.append(listener)
         return lambda: self._state_listeners.remove(listener)
 
     # --- what the API server reports ---------------------------------------------------------
 
     def put(self, ref: Ref, uid: str, new: T | None) -> None:
-        """Store an object, or remove it if the state is None, and notify the listeners of a change."""
+        """Cache a Kubernetes object, or evict it if `new` is None, and notify subscribers if that changes it."""
         if self.unreadable and self.unreadable.pop(ref, None) is not None:
             self._notify_state()
         old = self.get(*ref)
@@ -159,7 +168,7 @@ class Objects(Generic[T]):
         listed: Mapping[Ref, tuple[str, T]],
         unreadable: Mapping[Ref, str] = {},
     ) -> None:
-        """Replace the cached objects of a scope with the result of a list.
+        """Replace the cached objects of one namespace, or of all, with the result of a LIST request.
 
         Args:
             listed: The UID and the state of each object.
@@ -179,7 +188,7 @@ class Objects(Generic[T]):
         self._notify_state()
 
     def set_problem(self, scope: str, failure: Failure | None) -> None:
-        """Record the failure of a scope's watch, or clear it with None."""
+        """Record why the watch of one namespace, or of all, is failing, and notify subscribers. None clears it."""
         if self.problems.get(scope) == failure:
             return
         if failure is None:

@@ -68,7 +68,7 @@ class _ListMeta(msgspec.Struct, rename={"version": "resourceVersion", "next": "c
 
 
 class Page(msgspec.Struct):
-    """A part of a list, whose items are not decoded yet."""
+    """One page of a paginated LIST response, whose items are not decoded yet."""
 
     metadata: _ListMeta
     items: list[msgspec.Raw] | None = None
@@ -89,7 +89,7 @@ def failure_in(status: bytes | msgspec.Raw, code: int = 0) -> ApiFailure:
 
 
 def path_of(kind: ApiKind, namespace: str = "", name: str = "", subresource: str = "") -> str:
-    """Return the path of an object, or of a list. Raises ApiFailure for a name that no object can have."""
+    """Return the API server's URL path for an object or a collection. Raises ApiFailure if a name is "." or ".."."""
     if {namespace, name} & {".", ".."}:
         raise ApiFailure(404, f"{kind.full_name}: invalid name")
     place = ("namespaces", namespace) if kind.namespaced and namespace else ()
@@ -98,7 +98,7 @@ def path_of(kind: ApiKind, namespace: str = "", name: str = "", subresource: str
 
 
 def selectors(labels: str, fields: str) -> dict[str, str]:
-    """Return the query parameters that select objects."""
+    """Return the query parameters `labelSelector` and `fieldSelector`, omitting empty ones."""
     return {name: value for name, value in (("labelSelector", labels), ("fieldSelector", fields)) if value}
 
 

@@ -51,7 +51,10 @@ class Cluster:
         self._tasks = BackgroundTasks()
 
     def watch(self, watch: Watch[T]) -> tuple[Objects[T], Callable[[], None]]:
-        """Return the objects of a watch, which starts with its first user, and a function to call once when done."""
+        """Return a shared watch's object cache, and a function that the caller must call once to release it.
+
+        The watch starts with its first user, and stops when the last one has released it.
+        """
         shared = self._shared.get(watch) or self._start(watch)
         shared.users += 1
 
@@ -65,12 +68,12 @@ class Cluster:
         return shared.objects, release
 
     def subscribe(self, listener: Callable[[], object]) -> Callable[[], None]:
-        """Call `listener` when `failure` or the state of a watch changes. Returns a function that unsubscribes."""
+        """Call `listener` when the API server's health or a watch's state changes. Returns an unsubscribe function."""
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
     def watched(self) -> Iterator[Objects[Any]]:
-        """Yield the objects of all watches that have users."""
+        """Yield the object cache of each running watch."""
         return (shared.objects for shared in self._shared.values())
 
     def reflectors(self) -> list[Reflector[Any]]:
@@ -78,7 +81,7 @@ class Cluster:
         return [reflector for shared in self._shared.values() for reflector in shared.reflectors]
 
     async def run(self) -> None:
-        """Write Events, and check that the watches can be trusted, until cancelled; then close everything."""
+        """Write queued Events and probe the API server until cancelled; then stop the watches and close the client."""
         try:
             await run_all(self.events.run(), self._probe_regularly())
         except asyncio.CancelledError:

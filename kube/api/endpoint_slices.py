@@ -15,7 +15,7 @@ SERVICE_NAME = "kubernetes.io/service-name"
 
 
 class EndpointState(enum.Enum):
-    """What the conditions of an endpoint amount to. One that is TERMINATING still serves."""
+    """An endpoint's readiness, derived from its EndpointSlice conditions. A TERMINATING endpoint still serves."""
 
     READY = enum.auto()
     TERMINATING = enum.auto()
@@ -23,7 +23,7 @@ class EndpointState(enum.Enum):
 
     @classmethod
     def of_pod(cls, *, is_ready: bool, is_deleted: bool) -> EndpointState:
-        """Return the state for a pod's condition `Ready` and its deletion timestamp."""
+        """Return UNREADY for a pod that is not ready, TERMINATING for a ready one being deleted, otherwise READY."""
         if not is_ready:
             return cls.UNREADY
         return cls.TERMINATING if is_deleted else cls.READY

@@ -31,7 +31,9 @@ class Owner(NamedTuple):
 
 
 async def write_owned(api: Api, kind: ApiKind, name: str, owner: Owner, wanted: Json) -> Json:
-    """Create or update an object beside its owner, and return it. It is only written when `wanted` has changed.
+    """Create or update an object with an owner reference, in its owner's namespace, and return it.
+
+    It is only written when `wanted` has changed.
 
     Args:
         api: The API server.

@@ -30,7 +30,7 @@ class ReferenceGrant(ApiObject, frozen=True):
     def allows(
         self, kind: str, namespace: str, name: str, group: str = GROUP, to_kind: str = "Service"
     ) -> bool:
-        """Return whether objects of a kind in a namespace may refer to a Service or Secret beside this grant."""
+        """Return whether this grant lets a kind in another namespace refer to the named Service or Secret."""
         is_from = any(
             (source.group, source.kind, source.namespace) == (group, kind, namespace)
             for source in self.spec.from_

@@ -56,7 +56,7 @@ _decode_envelope = msgspec.json.Decoder(_Envelope).decode
 
 
 class Unreadable(Exception):
-    """An object does not have the declared form."""
+    """Raised when a watched Kubernetes object cannot be decoded into the type that its watch declares."""
 
 
 def revision_of(resource_version: str) -> int:
@@ -105,7 +105,10 @@ class Reflector(Generic[T]):
             await asyncio.sleep((ABSENT_PAUSE_S if is_absent else backoff.failed()) * random.uniform(0.5, 1))
 
     async def _follow(self) -> Failure | None:
-        """List, and watch until a watch ends early."""
+        """List the objects, then watch them, renewing the watch request each time that it reaches its timeout.
+
+        Returns None if the API server closes a watch early, and a Failure if a watch outlasts its timeout.
+        """
         loop = asyncio.get_running_loop()
         await self._list()
         while True:

@@ -48,13 +48,13 @@ def own_gateway(inputs: Inputs, ref: Ref) -> Gateway | None:
 
 
 def mesh_of_gateway(gateway: Gateway, namespace: ApiObject | None) -> str:
-    """Return the name of a Gateway's mesh: its own, else that of its namespace."""
+    """Return the mesh in the `kuma.io/mesh` label or annotation of a Gateway, else of its namespace, else "default"."""
     own, outer = gateway.metadata, (namespace or ApiObject()).metadata
     return mesh_of(own.labels, own.annotations, outer.labels, outer.annotations)
 
 
 def route_id(route: Route) -> str:
-    """Return a route's value of ROUTE_TAG."""
+    """Return NAME.NAMESPACE of a TLSRoute or TCPRoute: the tag value that binds MeshGateway listeners to that route."""
     return f"{shortened(route.metadata.name, _ROUTE_ID_CHARS_MAX)}.{route.metadata.namespace}"
 
 
@@ -72,7 +72,7 @@ def supported_kinds(listener: Listener) -> list[str]:
 
 
 def common_hostnames(listener: Listener, route: Route) -> dict[str, str]:
-    """Return the host names that a route serves at a listener, by the route's own host name."""
+    """Map each of a route's host names to its intersection with a listener's host name, omitting those with none."""
     common = {name: intersection(name, listener.hostname) for name in route.spec.hostnames or (ANY_HOST,)}
     return {name: served for name, served in common.items() if served is not None}
 
@@ -80,7 +80,7 @@ def common_hostnames(listener: Listener, route: Route) -> dict[str, str]:
 def attach(
     inputs: Inputs, gateway: Gateway, parent: Json, kind: str, route: Route
 ) -> list[Listener] | Condition:
-    """Return the listeners to which one of a route's `parentRefs` attaches, or the condition that says why to none."""
+    """Return the Gateway listeners that a route's `parentRef` attaches to; if none, a false `Accepted` condition."""
     named = [
         listener
         for listener in gateway.spec.listeners

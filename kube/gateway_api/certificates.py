@@ -42,7 +42,7 @@ class Bundle(NamedTuple):
 
 @dataclass(frozen=True)
 class TlsSecret:
-    """The two values of a TLS Secret, in Base64. They are only parsed if a Gateway uses them."""
+    """A TLS Secret's `tls.crt` and `tls.key`, in Base64. They are only parsed if a Gateway uses them."""
 
     chain: str = field(repr=False)
     key: str = field(repr=False)
@@ -135,7 +135,7 @@ def find_certificate(inputs: Inputs, ref: SecretRef, gateway_namespace: str) -> 
 
 
 def invalid_certificate(message: str) -> Condition:
-    """Return the condition of a listener with an unusable certificate."""
+    """Return a listener's false `ResolvedRefs` condition, with the reason `InvalidCertificateRef`."""
     return Condition("ResolvedRefs", False, "InvalidCertificateRef", f"tls.certificateRefs: {message}")
 
 

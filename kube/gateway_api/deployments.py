@@ -107,7 +107,7 @@ def _service_type_problem(obj: Gateway | GatewayClass) -> str:
 
 
 def gateway_problem(gateway: Gateway, gateway_class: GatewayClass) -> Condition | None:
-    """Return the condition `Accepted` of a Gateway whose pods and Service cannot be provided as it asks; else None."""
+    """Return a false `Accepted` condition if a Gateway or its class has invalid or unsupported settings; else None."""
     reason, message = next(_problems(gateway, gateway_class), ("", ""))
     return Condition("Accepted", False, reason, message) if reason else None
 
@@ -139,7 +139,7 @@ def _problems(gateway: Gateway, gateway_class: GatewayClass) -> Iterator[tuple[s
 
 
 def name_conflict(inputs: Inputs, gateway: Gateway) -> str:
-    """Return the problem of a Gateway whose Service cannot be created because its name is taken, or an empty string."""
+    """Return an error message if an unrelated Service has the name that a Gateway's Service needs; otherwise ""."""
     name = instance_name(gateway)
     service = inputs.get(SERVICES, gateway.metadata.namespace, name)
     if service is None or _OF_GATEWAY in service.labels:
@@ -159,7 +159,10 @@ def proxy_tags(gateway: Gateway) -> dict[str, str]:
 def objects_of(
     gateway: Gateway, gateway_class: GatewayClass, mesh: str, ports: Iterable[int], config: Config, ca: str
 ) -> dict[ApiKind, Json]:
-    """Return the objects of a valid Gateway by kind, in the order of their creation. Pure. Raises Refused."""
+    """Return the ServiceAccount, Service and Deployment manifests for a valid Gateway, by kind, in creation order.
+
+    Pure. Raises Refused.
+    """
     name = instance_name(gateway)
     infrastructure = gateway.spec.infrastructure
     tags = proxy_tags(gateway)
@@ -228,8 +231,9 @@ class GatewayDeployments:
         return [gateway.metadata.ref for gateway in neighbours if mesh_gateway_name(gateway) == key.name]
 
     async def reconcile(self, ref: Ref, view: View, now: float) -> None:
-        """Write the objects of a Gateway. They stay as they are while it is invalid, or has no listener to serve.
+        """Create or update a Gateway's ServiceAccount, Service and Deployment.
 
+        They are left unchanged while the Gateway is invalid, or has no listener to serve.
         Raises ApiFailure and OSError, after which the key is retried.
         """
         gateway = self._gateways.get(*ref)

@@ -105,7 +105,10 @@ class Checked(NamedTuple):
 
 
 def translate(gateway: Gateway, inputs: Inputs) -> Translation:
-    """Return the resources of a Gateway. The detail is a Checked; None if the Gateway is another controller's."""
+    """Translate a Gateway to a MeshGateway and its certificate Secrets; to nothing if another controller owns it.
+
+    The result's `detail` holds the validation results (`Checked`) for the Gateway's status, or None if it is not ours.
+    """
     gateway_class = inputs.get(CLASSES, "", gateway.spec.gateway_class_name)
     if gateway_class is None:
         return Translation()
@@ -148,7 +151,10 @@ def _resources(
     listeners: Sequence[CheckedListener],
     certificates: Sequence[Certificate],
 ) -> Iterator[Resource]:
-    """Yield the Secrets, the MeshGateway and its MeshTCPRoute; nothing without a listener. Raises Unsupported."""
+    """Yield a Gateway's mesh resources: certificate Secrets, a MeshGateway, and a MeshTCPRoute for unrouted hosts.
+
+    Yields nothing if no listener can be served. Raises Unsupported.
+    """
 
     def resource(kind: str, name: str, **fields: Any) -> Resource:
         stored = inputs.reader.get(kind, mesh, name)
@@ -242,7 +248,7 @@ def _patch(old: Json, status: Json) -> Patch | None:
 
 
 def translate_class(gateway_class: GatewayClass, inputs: Inputs) -> Translation:
-    """Return the problem of a GatewayClass, which has no resources."""
+    """Validate a GatewayClass. The result has the reason for rejecting it, if any, and never any mesh resources."""
     return Translation(refusal=class_problem(gateway_class))
 
 

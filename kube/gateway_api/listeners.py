@@ -113,7 +113,7 @@ def _acceptance(inputs: Inputs, gateway: Gateway, listener: Listener) -> Conditi
 def _certificates(
     inputs: Inputs, gateway: Gateway, listener: Listener, mesh: str
 ) -> tuple[list[Certificate], Condition | None]:
-    """Return the certificates that a listener can serve, and its first problem with any of them."""
+    """Return a listener's usable TLS certificates, and a `ResolvedRefs` condition for the first invalid one, if any."""
     usable: list[Certificate] = []
     problems: list[Condition] = []
     for ref in listener.tls.certificate_refs:
@@ -140,8 +140,9 @@ def _certificates(
 def _within_limit(
     gateway: Gateway, listener: Listener, routes: Sequence[Route]
 ) -> tuple[Sequence[Route], Condition | None]:
-    """Return the routes whose host names a listener can serve, oldest first, and the problem of the first other one.
+    """Return the routes that fit a TLS listener's host name limit, and a condition naming the first that does not.
 
+    Older routes take precedence. The condition is None if all routes fit.
     Each host name of a TLSRoute is an entry of the MeshGateway, and too many would make that invalid as a whole.
     """
     if listener.protocol != "TLS":

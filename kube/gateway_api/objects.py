@@ -101,7 +101,7 @@ def is_of_service(parent: Json) -> bool:
 
 
 def gateway_of(parent: Json, namespace: str) -> Ref | None:
-    """Return the Gateway that an item of `parentRefs` names in a route of a namespace; None for other kinds."""
+    """Return the namespace and name of the Gateway in a route's `parentRef`; None if it refers to another kind."""
     if (parent.get("group", GROUP), parent.get("kind", GATEWAY.kind)) != (GROUP, GATEWAY.kind):
         return None
     return Ref(parent.get("namespace") or namespace, parent["name"])

@@ -20,7 +20,7 @@ ENDPOINTS_MAX = 1_000
 
 
 def _without_selector(document: Json) -> Service | None:
-    """Keep the Services whose endpoints are written by hand, which the watch for the mesh's Services leaves out."""
+    """Parse a Service that has no selector, and so has manually managed endpoints; None for any other Service."""
     spec = document.get("spec") or {}
     if spec.get("selector"):
         return None
@@ -32,7 +32,10 @@ SERVICES_WITHOUT_SELECTOR: Watch[Service] = Watch(SERVICE, dict, keep=_without_s
 
 
 def outside_backend(inputs: Inputs, service: Service, port: ServicePort) -> Resource:
-    """Return the record with the endpoints of one port of a Service: the ready ones, else the terminating ones."""
+    """Return an internal resource that lists the endpoints of a Gateway's backend: a Service port outside the mesh.
+
+    It has the ready endpoints or, if there are none, the terminating ones.
+    """
     slices = inputs.lookup(SLICES, service.namespace, "service", service.name)
     # A dual-stack Service lists each pod in both families.
     endpoints = _usable(slices, "IPv4", port) or _usable(slices, "IPv6", port)

@@ -63,7 +63,10 @@ _GRPC_PROTOCOLS = ("grpc", "http2")
 
 
 def admitted(inputs: Inputs, document: Json) -> Resource:
-    """Return the resource for a document that was derived from an object. Raises Unsupported if it is invalid."""
+    """Validate the JSON of a mesh resource generated from a Gateway API object, and return the parsed resource.
+
+    Raises Unsupported if it is invalid.
+    """
     kind = KINDS[document["type"]]
     control_plane = control_plane_of(inputs.config, inputs.reader)
     result = admit_document(document, control_plane, own=True, is_labelled=True)
@@ -102,7 +105,10 @@ class Backends:
         self._parents = parents
 
     def resolve(self, ref: BackendRef, *, by_tags: bool = False) -> Json | None:
-        """Return the `backendRef` of a policy for a reference; None if that is invalid."""
+        """Convert a Gateway API `backendRef` to the `backendRef` of a MeshHTTPRoute or MeshTCPRoute.
+
+        Returns None if it is invalid, and records the first such error in the route's `ResolvedRefs` condition.
+        """
         namespace = ref.namespace or self.route.metadata.namespace
         if not is_service(ref.group, ref.kind):
             reason, message = "InvalidKind", f"the backend {ref.name} must be a Service, not a {ref.kind}"
@@ -126,12 +132,18 @@ class Backends:
                 self.resolve(ref)
 
     def follow(self, refs: Iterable[BackendRef]) -> None:
-        """Keep the endpoints of the backends of stored policies current. They have no bearing on `resolved`."""
+        """Collect the current endpoints of non-mesh backends that the route's last valid policies still use.
+
+        Errors do not affect the route's `ResolvedRefs` condition.
+        """
         for ref in refs:
             self._find(ref.namespace, ref, by_tags=False)
 
     def is_permitted(self, namespace: str, service: str) -> bool:
-        """Return whether the route may send traffic to a Service."""
+        """Return whether the route may use a Service as a backend.
+
+        It may if the Service shares a namespace with the route or a parent Service, or a ReferenceGrant allows it.
+        """
         own = self.route.metadata.namespace
         # A consumer needs no grant for the namespace of a parent: it only redirects its own requests.
         if namespace == own or any(namespace == parent.namespace for parent in self._parents):
@@ -171,10 +183,13 @@ class Policies(ABC):
 
     @abstractmethod
     def resources(self) -> Iterator[Resource]:
-        """Yield the policies. Raises Unsupported."""
+        """Yield the MeshHTTPRoutes, MeshTimeouts or MeshTCPRoute that implement the route. Raises Unsupported."""
 
     def last_valid(self) -> list[ResourceKey]:
-        """Return the keys of the stored policies, to leave them in effect, and resolve their backends (ADR 233)."""
+        """Return the keys of the policies stored for the route's last valid version, so they stay in effect (ADR 233).
+
+        Their backends' endpoints are refreshed. Returns no keys if a backend has lost its ReferenceGrant.
+        """
         reader, mesh = self._inputs.reader, self.backends.mesh
         kinds = (*sorted(ROUTE_KINDS), "MeshTimeout")
         stored: list[Resource] = []
@@ -234,7 +249,10 @@ class Policies(ABC):
 
 
 class ServicePolicies(Policies):
-    """The policies of a route for the Services that have the same mesh and give it the same role."""
+    """Generates the MeshHTTPRoutes and MeshTimeouts for a route whose parents are Services.
+
+    One instance covers the parents with the same mesh and the same policy role (producer or consumer).
+    """
 
     def __init__(self, kind: str, route: Route, inputs: Inputs, role: str, parents: Sequence[Target]) -> None:
         super().__init__(Backends(kind, route, inputs, parents[0].mesh, parents), role, scope=role[0])
@@ -256,7 +274,7 @@ class ServicePolicies(Policies):
 
 
 class ListenerPolicies(Policies):
-    """The policies of a route for one listener of a Gateway."""
+    """Generates the MeshHTTPRoutes and MeshTimeouts, or the MeshTCPRoute, for a route at one Gateway listener."""
 
     def __init__(self, backends: Backends, gateway: Gateway, listener: Listener) -> None:
         super().__init__(backends, "system", scope=f"g{listener_id(gateway, listener)}")
@@ -284,7 +302,7 @@ class ListenerPolicies(Policies):
 
 
 def connection_route(gateway: Gateway, tags: Json, backends: Sequence[Json]) -> Json:
-    """Return the spec of a MeshTCPRoute for the listeners of a Gateway that have some tags."""
+    """Return a MeshTCPRoute spec that forwards connections to backends from the Gateway listeners with these tags."""
     to = {"targetRef": {"kind": "Mesh"}, "rules": [{"default": {"backendRefs": list(backends)}}]}
     return {"targetRef": _select(gateway, tags), "to": [to]}
 

@@ -60,7 +60,7 @@ class Parent:
 
 
 class _Outcome(NamedTuple):
-    """The new policies for a group of parents, or the stored ones that stay."""
+    """The result of translating a route for some of its parents: `Accepted`, and new policies or old ones to keep."""
 
     accepted: Condition
     resources: Sequence[Resource] = ()
@@ -72,7 +72,10 @@ _Group = tuple[Policies, Sequence[Parent]]
 
 
 def translate(kind: str, route: Route, inputs: Inputs) -> Translation:
-    """Return the policies of a route of a kind. The detail is the list of its Parents in the mesh."""
+    """Translate a Gateway API route to mesh policies for each of its parent Services and Gateways.
+
+    The result's `detail` lists each `Parent` with its conditions, from which the route's status is written.
+    """
     parents: list[Parent] = []
     groups: list[_Group] = []
     if kind in REQUEST_ROUTES:
@@ -151,7 +154,10 @@ def _for_services(kind: str, route: Route, inputs: Inputs, parents: list[Parent]
 
 
 def _for_gateways(kind: str, route: Route, inputs: Inputs, parents: list[Parent]) -> Iterator[_Group]:
-    """Add the Gateways of this controller to `parents`, and yield one group for each listener that admits the route."""
+    """Yield a policy generator, with its `Parent`, for each Gateway listener to which a route attaches.
+
+    Each `parentRef` that names one of this controller's Gateways is also appended to `parents`, for the route's status.
+    """
     for ref in route.spec.parent_refs:
         named = gateway_of(ref, route.metadata.namespace)
         gateway = own_gateway(inputs, named) if named is not None else None

@@ -28,13 +28,14 @@ class Unsupported(Exception):
 
 
 def matches_of(rule: Rule, kind: str) -> list[Json]:
-    """Return the matches of a rule of an HTTPRoute or GRPCRoute."""
+    """Convert the matches of an HTTPRoute or GRPCRoute rule to MeshHTTPRoute matches. Without any, match everything."""
     return [_match(match, is_grpc=kind == "GRPCRoute") for match in rule.matches or ({},)]
 
 
 def config_of(rule: Rule, resolve: Resolve, listener_port: int = 0) -> Json:
-    """Return a rule's `default`. It always has filters and backends, to inherit none from a route with equal matches.
+    """Convert a Gateway API rule's filters and backends to the `default` section of a MeshHTTPRoute rule.
 
+    Both fields are always set, so that neither is inherited from another route with equal matches.
     Requests for an invalid backend, or without any, get the status 500. Raises Unsupported.
 
     Args:
@@ -130,7 +131,7 @@ def _filter(given: Json, resolve: Resolve, listener_port: int) -> Json | None:
 
 
 def _implied_port(redirect: Json, listener_port: int) -> Json:
-    """Return the port of a redirect that names none, unless Envoy chooses the same."""
+    """Return the default `port` field that the Gateway API implies for a redirect; {} if Envoy needs none to comply."""
     if "scheme" in redirect:
         # Without a new host name, Envoy would keep the port of the request.
         return {} if "hostname" in redirect else {"port": _PORTS.get(redirect["scheme"])}
@@ -152,7 +153,10 @@ def _header_modifier(config: Json) -> Json:
 
 
 def _literal(value: str) -> str:
-    """Escape a header value. Raises Unsupported."""
+    """Double each `%` in a header value, so that Envoy takes it literally.
+
+    Raises Unsupported if the value resembles a restricted Envoy command operator.
+    """
     # The value reaches the proxies of other namespaces, so escaping must not be the only barrier (ADR 136).
     for operator in restricted_in_text(value):
         raise Unsupported(

@@ -34,13 +34,13 @@ class Target(NamedTuple):
     mode: MeshServicesMode | None
 
     def target_refs(self, *, by_tags: bool) -> Iterator[Json]:
-        """Yield the `targetRef` of each port."""
+        """Yield a mesh policy's `targetRef` for each selected Service port, by service tag or by MeshService name."""
         for port in self.ports:
             section = section_of(port.name, port.port)
             yield self._by_tag(port) if by_tags else self._by_name() | {"sectionName": section}
 
     def backend_ref(self, *, by_tags: bool) -> Json:
-        """Return the `backendRef` of its only port."""
+        """Return a mesh route's `backendRef` for the selected Service port, by service tag or by MeshService name."""
         return self._by_tag(self.ports[0]) if by_tags else self._by_name() | {"port": self.ports[0].port}
 
     def _by_name(self) -> Json:
@@ -70,7 +70,10 @@ class GatewayBackend(NamedTuple):
 
 
 def uses_tags(mode: MeshServicesMode | None) -> tuple[bool, ...]:
-    """Return the ways in which the proxies of a mesh know a Service: True for its tag, False for its MeshService."""
+    """Return how policies must refer to Services in a `meshServices.mode`, as a tuple with one flag for each form.
+
+    True means by `kuma.io/service` tag, and False by MeshService name. The mode ReachableBackends needs both.
+    """
     return {"Disabled": (True,), "ReachableBackends": (True, False)}.get(mode or "", (False,))
 
 
@@ -107,7 +110,11 @@ def find_service(
 def find_gateway_backend(
     inputs: Inputs, namespace: str, name: str, port: int, protocols: Collection[str], mesh_name: str
 ) -> GatewayBackend | Missing:
-    """Return how a gateway of a mesh reaches a Service's port, which must have one of `protocols` if there are any."""
+    """Resolve a Service port as a Gateway route's backend, or return why it cannot be one.
+
+    For a Service outside the mesh, the result includes its endpoints. Unless `protocols` is empty, the port must have
+    one of them.
+    """
     context = context_of(inputs, namespace)
     named = f"the Service {namespace}/{name}"
     service = inputs.get(SERVICES, namespace, name) or inputs.get(SERVICES_WITHOUT_SELECTOR, namespace, name)
@@ -141,7 +148,7 @@ def find_gateway_backend(
 
 
 def other_mesh(target: Target) -> Missing:
-    """Return the problem of a backend that is not in the mesh of the route's parent."""
+    """Return the `BackendNotFound` error for a backend Service that is in another mesh than the route's parent."""
     named = f"the Service {target.namespace}/{target.name}"
     return Missing("BackendNotFound", f'{named} is in the mesh "{target.mesh}", not in that of the parent')
 
@@ -164,6 +171,9 @@ def _ports(
 
 
 def _is_in_mesh(context: Context, service: Service, mode: MeshServicesMode | None) -> bool:
-    """Return whether a Service is in a mesh. Any pod with a sidecar yields tags, but a MeshService needs a label."""
+    """Return whether a Service is in a mesh, by its own `kuma.io/mesh` label or its namespace's injection label.
+
+    If MeshServices are disabled, any value of the injection label counts. A Service with `kuma.io/ignore` is never in.
+    """
     by_namespace = context.may_inject if mode == "Disabled" else context.injects
     return not is_ignored(service) and (by_namespace or MESH in service.labels)

@@ -115,7 +115,7 @@ WATCHES: Final[tuple[Watch[tuple[Call, ...]], ...]] = tuple(
 def findings(
     context: Context, service: Service, pods: Sequence[AnyPod], calls: Iterable[Call]
 ) -> Iterator[NamespaceFinding]:
-    """Yield a finding for each port of a Service that the API server calls through a sidecar, now or after joining.
+    """Yield a `doctor` finding for each Service port where a sidecar intercepts, or would intercept, API server calls.
 
     It is an error if mTLS is strict there. Pure.
 
@@ -151,7 +151,10 @@ def findings(
 def _intercepted(
     context: Context, service: Service, pods: Iterable[AnyPod]
 ) -> Iterator[tuple[UnmeshedPort, bool]]:
-    """Yield the ports of a Service at each pod where a sidecar gets its calls, and whether that accepts plain text."""
+    """Yield each Service port that a pod's sidecar intercepts, or would once it is injected.
+
+    Each port is paired with whether the sidecar accepts plain text there.
+    """
     for pod in pods:
         annotations = pod.metadata.annotations
         if not pod.has_sidecar and why_skipped(Candidate.of(pod), {INJECTION: "enabled"}, context.config):
@@ -184,7 +187,10 @@ def _all_calls(caches: Iterable[Objects[tuple[Call, ...]]]) -> list[Call]:
 
 
 async def read_calls(cluster: Cluster, namespace: str) -> tuple[list[Call], list[NamespaceFinding]]:
-    """Return the calls of the API server, and a warning for the namespace if some of them cannot be read."""
+    """Return the Service ports that the API server calls for webhooks and aggregated APIs, and a list of warnings.
+
+    There is a warning if webhook configurations, APIServices or CRDs could not be listed in time.
+    """
     caches = []
     for watch in WATCHES:
         cache, release = cluster.watch(watch)
@@ -230,7 +236,7 @@ class Reporter:
         return {call.service for call in _all_calls(self._registrations)}
 
     def reconcile(self, ref: Ref, view: View, now: float) -> None:
-        """Write an Event for each port of a Service at which the API server is refused, or would be."""
+        """Emit an Event for each Service port where strict mTLS rejects the API server, or would after injection."""
         service = self._services.get(*ref)
         namespace = self._namespaces.get("", ref.namespace)
         if (

@@ -20,11 +20,11 @@ _MISSING: Final = object()
 
 
 class _Quantity:
-    """The type of an amount such as 1Gi, which the model declares as a string or not at all."""
+    """A marker type for container fields that hold a Kubernetes quantity, such as 1Gi. lightkube's model has none."""
 
 
 def field_errors(pointer: str, value: object = _MISSING) -> list[str]:
-    """Return the errors of a JSON pointer into a container, and of the value to be put there, as `pointer: problem`."""
+    """Check a JSON Patch path and value against Kubernetes' Container schema. Returns `pointer: problem` messages."""
     type_: Any = Container
     parts = pointer.split("/")[1:]
     try:

@@ -116,7 +116,7 @@ def control_plane_url(config: Config) -> str:
 
 
 def volumes(plan: Plan) -> list[Json]:
-    """Return the volumes of both containers."""
+    """Return the volumes to add to a pod for the injected sidecar and init container."""
     token = {"audience": AUDIENCE, "expirationSeconds": TOKEN_LIFE_S, "path": "token"}
     # Optional, so that a pod starts before the ConfigMap exists.
     ca = {"name": CA_CONFIG_MAP, "optional": True, "items": [{"key": CA_KEY, "path": CA_KEY}]}
@@ -140,7 +140,7 @@ def volumes(plan: Plan) -> list[Json]:
 
 
 def safe_to_evict(annotations: Mapping[str, str], added: list[Json]) -> dict[str, str]:
-    """Return the annotation that lets the Cluster Autoscaler discard the added volumes, and those that it names."""
+    """Return the Cluster Autoscaler's `safe-to-evict-local-volumes` annotation, with the injected emptyDirs added."""
     own = filter(None, annotations.get(_SAFE_TO_EVICT, "").split(","))
     ours = (volume["name"] for volume in added if "emptyDir" in volume)
     return {_SAFE_TO_EVICT: ",".join(dict.fromkeys((*own, *ours)))}
@@ -191,7 +191,7 @@ def configure_grpc(container: Json) -> None:
 
 
 def init_container(plan: Plan, uid: int) -> Json:
-    """Return the container that redirects all traffic but that of the user `uid`."""
+    """Return the init container whose iptables rules redirect a pod's traffic to the sidecar, except that of `uid`."""
     ports, mounts = plan.ports, [_mount(_INIT_VOLUME, RECORD_DIR)]
     arguments = [
         f"--pod={json.dumps(_redirection(plan))}",

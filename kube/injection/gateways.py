@@ -38,7 +38,7 @@ _OWNED: tuple[Watch[Json], ...] = tuple(
 
 
 def tags_of(instance: Json, spec: InstanceSpec) -> dict[str, str]:
-    """Return the tags of the Dataplanes of an instance, by which a MeshGateway selects them."""
+    """Return the Dataplane tags of a MeshGatewayInstance's pods, by which a MeshGateway selects them."""
     return {
         SERVICE_TAG: service_tag(instance["metadata"]["name"], instance["metadata"]["namespace"]),
         **spec.tags,
@@ -51,7 +51,7 @@ def admin_port(config: Config) -> int:
 
 
 def service_of(instance: Json, spec: InstanceSpec, ports: Iterable[int]) -> Json:
-    """Return the Service of an instance. Pure."""
+    """Return the manifest of the Service that exposes a MeshGatewayInstance's pods at the given ports. Pure."""
     added, is_node_port = spec.service_template.metadata, spec.service_type == "NodePort"
     return {
         "metadata": {"labels": added.labels, "annotations": {**added.annotations, keys.GATEWAY: "builtin"}},
@@ -68,7 +68,10 @@ def service_of(instance: Json, spec: InstanceSpec, ports: Iterable[int]) -> Json
 
 
 def deployment_of(instance: Json, spec: InstanceSpec, mesh: str, config: Config, ca: str) -> Json:
-    """Return the Deployment of an instance, which meets the Pod Security level `restricted`. Pure. Raises Refused."""
+    """Return the Deployment manifest for a MeshGatewayInstance's proxy pods. Pure. Raises Refused.
+
+    The pods meet the Pod Security level `restricted`.
+    """
     added, pod, selector = (
         spec.pod_template.metadata,
         spec.pod_template.spec,
@@ -142,7 +145,10 @@ class Gateways:
         return self._instances.refs()
 
     async def reconcile(self, ref: Ref, view: View, now: float) -> None:
-        """Update an instance's Deployment, Service and status. Raises ApiFailure and OSError, which cause a retry."""
+        """Update a MeshGatewayInstance's Deployment, Service and status.
+
+        Raises ApiFailure and OSError, which cause a retry.
+        """
         instance = self._instances.get(*ref)
         if instance is None or instance["metadata"].get("deletionTimestamp"):
             return

@@ -196,7 +196,10 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
 
 
 def _init_container(plan: Plan, uid: int, spec: Json, patches: list[Json]) -> Json:
-    """Return the container that redirects the traffic, or waits for that. Raises Refused if the agent could not."""
+    """Return the init container that installs a pod's iptables rules, or waits for the node agent to install them.
+
+    ContainerPatches are applied. Raises Refused if the pod relies on the agent, but has settings that it cannot serve.
+    """
     if not plan.uses_node_agent:
         return patched(containers.init_container(plan, uid), patches, "initPatch")
     remedy = f"remove it, or set the annotation {keys.REDIRECTION} to InitContainer"
@@ -292,7 +295,7 @@ def _choose_ports(pod: Json, values: Mapping[str, Any], config: Config) -> Ports
 
 
 def _check_proxyless(values: Mapping[str, Any]) -> None:
-    """Raises Refused if an annotation asks for something that only an Envoy does."""
+    """Raise Refused if a proxyless gRPC pod has an annotation for a feature that needs an Envoy sidecar."""
     of_envoy = (
         keys.GATEWAY,
         keys.REDIRECTION,
@@ -337,7 +340,11 @@ def _recorded(plan: Plan, uid: int) -> dict[str, str]:
 
 
 def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
-    """Modify the probes and hooks of the containers that start after the sidecar, once. Returns the warnings."""
+    """Adapt a pod's own containers to the injected sidecar, in place, and return admission warnings. Idempotent.
+
+    Probes, hooks and Prometheus scrapes are routed through the sidecar, and a preStop hook delays termination. With
+    proxyless gRPC, the containers get its bootstrap settings instead.
+    """
     spec, values = pod["spec"], keys.read_annotations(pod["metadata"].get("annotations") or {})
     after = spec["initContainers"][spec["initContainers"].index(sidecar) + 1 :]
     if _variable(sidecar, containers.PROXYLESS_DIR):
@@ -388,7 +395,7 @@ def _check_users(spec: Json, init_containers: list[Json], uid: object) -> Iterat
 
 
 def _wait_for_callers(spec: Json, sidecar: Json) -> None:
-    """Delay the application's SIGTERM until callers have learnt that the pod terminates (ADR 111).
+    """Add preStop hooks that delay the application's SIGTERM until clients know that the pod terminates (ADR 111).
 
     The grace period grows by the longest delay, so the application keeps all of its own. A container with its own
     hook keeps it.
@@ -418,14 +425,14 @@ def _wait_for_callers(spec: Json, sidecar: Json) -> None:
 
 
 def _delay_s(container: Json) -> float:
-    """The timeout of the hook that `_wait_for_callers` has given a container; 0 without one."""
+    """Return the timeout in seconds of the injected preStop hook that waits for draining; 0 if a container has none."""
     request = ((container.get("lifecycle") or {}).get("preStop") or {}).get("httpGet") or {}
     match = re.fullmatch(re.escape(probes.DRAINED) + r"([0-9]{1,6}(\.[0-9]{1,3})?)", request.get("path", ""))
     return float(match[1]) if match else 0
 
 
 def _blocked_hooks(lasting: list[Json], values: Mapping[str, Any]) -> Iterator[str]:
-    """Yield a warning for each hook of a pod without a probe proxy that the sidecar may refuse."""
+    """Yield a warning for each `httpGet` lifecycle hook that strict mTLS would block, as there is no probe proxy."""
     for container in lasting:
         for name, hook in probes.http_hooks(container):
             if hook["httpGet"].get("port") not in values.get(keys.EXCLUDE_INBOUND_PORTS, ()):

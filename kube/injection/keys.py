@@ -45,7 +45,7 @@ class Refused(Exception):
 
 
 def switch(text: str) -> bool:
-    """Return the value of `enabled`, `disabled` and their synonyms."""
+    """Parse a Boolean label or annotation: enabled, true or yes; or disabled, false or no. Raises ValueError."""
     if text not in SWITCHES:
         raise ValueError("must be enabled or disabled (or true, false, yes, no)")
     return SWITCHES[text]
@@ -363,7 +363,7 @@ def _annotation(name: str) -> Key | None:
 
 
 def read_value(where: str, name: str, text: str, parse: Callable[[str], Any]) -> Any:
-    """Return the value of one of a pod's `labels` or `annotations`. Raises Refused."""
+    """Parse the value of one pod label or annotation. Raises Refused, naming the field, if it is invalid."""
     try:
         if len(text) > VALUE_CHARS_MAX:
             raise ValueError(f"must have at most {VALUE_CHARS_MAX} characters")
@@ -374,7 +374,7 @@ def read_value(where: str, name: str, text: str, parse: Callable[[str], Any]) ->
 
 
 def read_annotations(annotations: Mapping[str, str]) -> dict[str, Any]:
-    """Return the values of a pod's annotations that are in KEYS, by name. Raises Refused with all invalid ones."""
+    """Parse a pod's known mesh annotations, and return their values by name. Raises Refused, listing invalid ones."""
     values, errors = {}, []
     for name, text in sorted(annotations.items()):
         if (key := _annotation(name)) is not None:

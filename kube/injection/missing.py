@@ -83,7 +83,7 @@ class MissingSidecars:
         self._release_namespaces()
 
     def missing(self, ref: Ref) -> PodSidecar | None:
-        """Return why a pod has no sidecar, if it expects one."""
+        """Return why a pod's expected sidecar is missing or cannot start; None if there is nothing to report."""
         pod, namespace = self.pods.get(*ref), self.namespaces.get("", ref.namespace)
         if pod is None or namespace is None or pod.metadata.deletion_timestamp:
             return None

@@ -127,7 +127,7 @@ def _of_service(context: Context, service: Service, pods: list[AnyPod]) -> Itera
 
 
 def _strict(context: Context, service: Service, pods: Sequence[AnyPod]) -> str:
-    """The ports at which mTLS is strict for one of these pods, with commas."""
+    """Return a comma-separated list of a Service's ports at which mTLS is strict for any of these pods."""
     ports = set(strict_ports(context, service, grouped(context, service, pods)))
     return ", ".join(map(str, sorted(ports)))
 

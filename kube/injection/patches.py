@@ -38,7 +38,10 @@ def check_patch(patch: Mapping[str, Any]) -> list[str]:
 
 
 def mistakes_of(patch: Mapping[str, Any]) -> Iterator[str]:
-    """Yield `field: problem` for what the API server would drop or refuse of a patch that passes `check_patch`."""
+    """Yield `field: problem` for the unknown container fields and mistyped values in a well-formed ContainerPatch.
+
+    The API server would drop or reject them in the patched pod. The patch must have passed `check_patch`.
+    """
     for section in _SECTIONS:
         for index, operation in enumerate((patch.get("spec") or {}).get(section) or ()):
             where, op = f"spec.{section}[{index}]", operation["op"]
@@ -71,7 +74,7 @@ def _value(operation: Mapping[str, Any]) -> Any:
 
 
 def patched(container: Json, patches: Sequence[Mapping[str, Any]], section: Section) -> Json:
-    """Return the container after one section of each ContainerPatch, in their order. Raises Refused."""
+    """Return a container with each ContainerPatch's `sidecarPatch` or `initPatch` applied in order. Raises Refused."""
     name = container["name"]
     for patch in patches:
         where = f"ContainerPatch {patch['metadata']['name']}"

@@ -59,7 +59,7 @@ def through_probe_proxy(container: Json, port: int) -> None:
 
 
 def through_virtual_probes(container: Json, port: int) -> None:
-    """Change a container's HTTP probes into requests to Envoy's listener for them. Raises Refused."""
+    """Rewrite a container's HTTP probes to Envoy's plain-text probe listener, as /PORT/PATH. Raises Refused."""
     for name, _, kind, handler in _probes(container):
         if name in PROBES and kind == "httpGet" and not _is_rewritten(container, name, kind, handler, port):
             handler.update(path=_path(_port(container, name, handler), handler), port=port)
@@ -77,7 +77,7 @@ def declared_paths(container: Json, port: int) -> Iterator[str]:
 
 
 def http_hooks(container: Json) -> Iterator[tuple[str, Json]]:
-    """Yield the name and the content of each of a container's own hooks that sends a request to the pod."""
+    """Yield the name and spec of each `httpGet` lifecycle hook that targets the pod, except the injected one."""
     for name in _HOOKS:
         hook = (container.get("lifecycle") or {}).get(name) or {}
         request = hook.get("httpGet")
@@ -86,7 +86,7 @@ def http_hooks(container: Json) -> Iterator[tuple[str, Json]]:
 
 
 def _probes(container: Json) -> Iterator[tuple[str, Json, str, Json]]:
-    """(name, probe, kind, handler) of each probe or hook that connects to the pod."""
+    """Yield (name, spec, handler type, handler) for each network probe or HTTP hook that targets a container's pod."""
     for name, hook in http_hooks(container):
         yield name, hook, "httpGet", hook["httpGet"]
     for name in PROBES:

@@ -28,7 +28,7 @@ def waiting_since(pod: AnyPod) -> float | None:
 
 
 def failure_of(pod: AnyPod) -> Event | None:
-    """Return why the init container has failed, unless it runs again or has succeeded since."""
+    """Return an Event that says why a pod's traffic redirection init container failed; None if it runs or succeeded."""
     ended = pod.init_status.failure
     if ended is None:
         return None
@@ -51,7 +51,7 @@ def why_blocked(pod: AnyPod, now: float) -> Event | None:
 
 
 def pod_security_conflict(namespace_labels: Mapping[str, str]) -> str:
-    """Return why Pod Security refuses a pod of this namespace that redirects its own traffic; "" if it does not."""
+    """Return a message if a namespace's Pod Security level forbids the init container's NET_ADMIN; otherwise ""."""
     level = namespace_labels.get(_ENFORCE)
     if level not in ("baseline", "restricted"):
         return ""

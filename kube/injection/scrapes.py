@@ -20,7 +20,7 @@ _FORWARDED: Final = re.compile(SCRAPE + "[0-9]{1,5}/")
 
 
 def annotated_port(pod: Json) -> int:
-    """Return the port in a pod's annotation; 0 if it has no valid one."""
+    """Return the port in a pod's `prometheus.io/port` annotation; 0 if it is missing or invalid."""
     text = (pod["metadata"].get("annotations") or {}).get(_PORT, "")
     return int(text) if re.fullmatch("[0-9]{1,5}", text) and int(text) <= 65535 else 0
 
@@ -50,7 +50,7 @@ def through_probe_proxy(pod: Json, values: Mapping[str, Any], proxy_port: int) -
 
 
 def declared_paths(pod: Json, values: Mapping[str, Any]) -> list[str]:
-    """Return the paths that scrapers request from the probe proxy, without spaces and `$`."""
+    """Return the URL-encoded Prometheus scrape paths that the sidecar's probe proxy must allow for a pod."""
     annotations = pod["metadata"]["annotations"]
     if not _is_wanted(annotations, values) or not _is_forwarded(pod, values):
         return []

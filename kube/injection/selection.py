@@ -29,7 +29,7 @@ class Candidate(NamedTuple):
 
     @classmethod
     def of(cls, pod: AnyPod) -> Candidate:
-        """Return the candidate that an existing pod would be if it were recreated."""
+        """Extract from an existing pod the fields that decide whether it would get a sidecar if it were recreated."""
         meta = pod.metadata
         return cls(meta.namespace, meta.labels, meta.annotations, pod.spec.host_network, pod.spec.os.name)
 

@@ -76,7 +76,9 @@ def waiting_on(node: str, pod: AnyPod) -> Waiting | None:
 
 
 class Agent:
-    """Serves each waiting pod once, in a task of its own, so that no pod can hold up another.
+    """Installs the traffic redirection rules for each pod on this node whose init container is waiting for them.
+
+    Each pod is handled once, in a task of its own, so that no pod can hold up another.
 
     Attributes:
         pods: The waiting pods of the node. Reflectors keep them current.
@@ -131,7 +133,10 @@ class Agent:
                 await loop.sock_sendall(sandbox.connection, msgspec.json.encode(outcome))
 
     async def _await_sandbox(self, ref: Ref, pod: Waiting) -> Sandbox:
-        """Search until the pod's init container listens, and warn once if that takes long."""
+        """Poll until a pod's init container listens, and return the pod's network namespace with a connection to it.
+
+        Logs one warning if that takes long.
+        """
         backoff = Backoff(SEARCH_PAUSE_S_MIN, SEARCH_PAUSE_S_MAX)
         searches = 0
         while not (sandbox := find_sandbox(self._directory, pod.pod_uid, pod.pod_address, pod.node_address)):

@@ -25,7 +25,10 @@ ERROR_CHARS_MAX: Final = 1_000
 
 
 async def install_in(namespace: int, settings: str) -> Outcome:
-    """Validate a pod's settings, and install them in the namespace of that file descriptor."""
+    """Validate a pod's redirection settings, and install its iptables rules from a child process.
+
+    The child enters the network namespace of the given file descriptor. Its errors are returned in the outcome.
+    """
     child = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "kube.node_agent.installer", str(namespace)),
         stdin=asyncio.subprocess.PIPE,
@@ -50,7 +53,7 @@ async def install_in(namespace: int, settings: str) -> Outcome:
 
 
 def _reap_group(group: int) -> None:
-    """Wait for the programs of a killed installer. As the first process of its container, the agent inherits them."""
+    """Reap the processes in a killed iptables installer's process group. As PID 1, the agent inherits them."""
     with contextlib.suppress(ChildProcessError):
         while True:
             os.waitpid(-group, 0)

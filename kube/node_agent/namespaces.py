@@ -41,7 +41,7 @@ def enter(namespace: int) -> None:
 
 
 def check_access(directory: Path) -> None:
-    """Raises RunnerError unless this process can list the directory, and may enter network namespaces."""
+    """Raise RunnerError unless the node's netns directory exists, and this process may enter network namespaces."""
     if not directory.is_dir():
         raise RunnerError(f"--netns-dir: {directory} is not a directory; mount the node's /var/run/netns")
     try:
@@ -54,8 +54,9 @@ def check_access(directory: Path) -> None:
 
 
 def find_sandbox(directory: Path, pod_uid: str, pod_address: str, node_address: str) -> Sandbox | None:
-    """Return the namespace that has the pod's address, and in which that pod waits; None if there is none yet.
+    """Find a pod's network namespace, and connect to its waiting init container; None if that is not possible yet.
 
+    The namespace must have both the pod's IP address and a listening socket that is named after the pod's UID.
     Neither suffices alone. After a reboot, the API server has an address that another pod may have got since. And
     any pod can listen under the UID of another. It does not block. The caller closes the result.
     """
@@ -84,7 +85,7 @@ def _opened(path: Path | str) -> Iterator[int]:
 
 
 def _is_local(address: str) -> bool:
-    """Whether this thread's namespace has the address."""
+    """Return whether an IP address is assigned in this thread's current network namespace."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.bind((address, 0))

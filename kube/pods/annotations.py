@@ -38,7 +38,7 @@ Role = Literal["", "sidecar", "delegated", "builtin", "ingress", "egress"]
 
 
 def is_on(text: str | None) -> bool:
-    """Return whether a label or annotation switches something on."""
+    """Return whether a label's or annotation's value is `enabled`, `true` or `yes`."""
     return SWITCHES.get(text or "", False)
 
 
@@ -94,7 +94,10 @@ class Annotations:
             return None
 
     def transparent_proxying(self) -> TransparentProxying | None:
-        """Return the redirect ports and reachable destinations. Ports that the runner reports override these."""
+        """Return the Dataplane's `transparentProxying` section: its redirect ports and reachable destinations.
+
+        Ports that the sidecar itself reports override these.
+        """
         proxying = TransparentProxying(
             direct_access_services=self._get("kuma.io/direct-access-services", _items) or (),
             reachable_services=self._get(f"{_PROXYING}-reachable-services", _items) or (),
@@ -112,7 +115,7 @@ class Annotations:
         )
 
     def excluded_inbound_ports(self) -> tuple[int, ...] | None:
-        """Return the ports that are not redirected to the sidecar; None if the settings decide that."""
+        """Return the annotated inbound ports that bypass the sidecar; None if the injector's defaults apply."""
         return self._get(
             "traffic.kuma.io/exclude-inbound-ports", lambda text: tuple(map(_port, _items(text)))
         )
@@ -122,7 +125,7 @@ class Annotations:
         return EnvoyAdmin(port=port) if port else None
 
     def metrics(self) -> MetricsBackend | None:
-        """Return what overrides `Mesh.metrics` for this pod."""
+        """Return the Prometheus settings from a pod's annotations, which override `Mesh.metrics`; None without any."""
         names = sorted({match[1] for key in self._annotations if (match := _AGGREGATE.fullmatch(key))})
         settings = {
             "port": self._get(f"{_METRICS}port", _port),
@@ -162,7 +165,7 @@ class Annotations:
         return Probes(port, tuple(endpoints))
 
     def gateway_tags(self) -> dict[str, str]:
-        """Return the tags that a builtin gateway asks for."""
+        """Return a built-in gateway pod's Dataplane tags, from the JSON in its `kuma.io/tags` annotation."""
         return self._get("kuma.io/tags", _tags) or {}
 
     def public_address(self) -> tuple[str, int] | None:

@@ -69,7 +69,7 @@ class ContainerStatus(Fields, frozen=True, rename={"container_id": "containerID"
 
     @property
     def failure(self) -> Terminated | None:
-        """How the container has failed, unless it runs again or has succeeded since."""
+        """The exit code and message of the container's last run if it failed; None if it succeeded or is running."""
         ended = self.state.terminated or self.last_state.terminated
         return None if self.state.running or ended is None or ended.exit_code == 0 else ended
 
@@ -123,14 +123,17 @@ class AnyPod(ApiObject, frozen=True):
         return EndpointState.of_pod(is_ready=READY in self.status.conditions, is_deleted=is_deleted)
 
     def port(self, target: int | str) -> Port | None:
-        """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
+        """Resolve a Service's `targetPort` to a container port; None for an unknown name. Any number resolves."""
         ports = (port for container in self.containers for port in container.ports)
         declared = next((port for port in ports if target in (port.container_port, port.name)), None)
         return declared or (Port(target) if isinstance(target, int) else None)
 
     @property
     def agent_settings(self) -> str | None:
-        """The settings for the node agent, not yet validated; None unless it is injected, and relies on the agent."""
+        """The unvalidated traffic redirection settings (JSON) that the init container declares for the node agent.
+
+        None if the pod has no sidecar, or does not use the node agent.
+        """
         containers = {container.name: container for container in self.spec.init_containers}
         if INIT not in containers or SIDECAR not in containers:
             return None

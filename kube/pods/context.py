@@ -78,7 +78,7 @@ class Context:
     is_endpoint: Callable[[str, Service, Pod | AnyPod], bool] = lambda mesh, service, pod: False
 
     def mesh_name(self, of: Pod | Service) -> str:
-        """Return the mesh of an object: its own, else that of its namespace."""
+        """Return the mesh name from `kuma.io/mesh` on a Pod or Service, else on its namespace, else "default"."""
         return mesh_of(of.labels, of.annotations, self.namespace.labels, self.namespace.annotations)
 
     def mesh(self, of: Pod | Service) -> Mesh | None:
@@ -86,7 +86,10 @@ class Context:
         return None if resource is None else resource.spec
 
     def has_tags(self, mesh: Mesh) -> bool:
-        """Return whether inbounds have tags. A mesh that knows services by them always needs them."""
+        """Return whether a mesh's Dataplane inbounds get tags, such as `kuma.io/service`.
+
+        They can only be turned off if `meshServices.mode` is Exclusive, as other modes identify services by tags.
+        """
         is_disabled = self.config.runtime.kubernetes.inbound_tags_disabled or mesh.is_3_0
         return mesh.mesh_services_mode != "Exclusive" or not is_disabled
 
@@ -108,7 +111,7 @@ class Context:
         return excluded
 
     def workload(self, labels: Mapping[str, str], service_account: str) -> str:
-        """Return the name of the workload of a pod with these labels."""
+        """Return a pod's workload name: the value of its first label in `workloadLabels`, else its service account."""
         names = (labels.get(name) for name in self.config.runtime.kubernetes.workload_labels)
         return next(filter(None, names), service_account)
 
@@ -138,5 +141,5 @@ def chosen(labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def as_tags(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the labels of a pod that its inbounds have as tags."""
+    """Return the pod labels to copy to Dataplane inbound tags: all but empty, reserved and `kuma.io/` ones."""
     return {name: value for name, value in chosen(labels).items() if value and "kuma.io/" not in name}

@@ -50,7 +50,7 @@ def is_strict(context: Context, service: Service) -> bool:
 
 
 def typical_pod(service: Service) -> AnyPod:
-    """Return a pod with the labels that a Service selects, and the ports that it names."""
+    """Return a synthetic pod with a Service's selector labels and named target ports, for evaluating policies."""
     named = tuple(Port(port.port, port.target) for port in service.ports if isinstance(port.target, str))
     return AnyPod(
         Meta(namespace=service.namespace, labels=service.selector), PodSpec((Container(ports=named),))
@@ -71,7 +71,7 @@ def undeclared_ports(
 
 
 def unlisted_ports(context: Context, pod: Pod, dataplane: Resource) -> Iterator[Event]:
-    """Yield an Event if strict mTLS closes declared ports of a pod, because they have no inbound."""
+    """Yield an Event if strict mTLS blocks some of a pod's `containerPorts`, because no mesh Service targets them."""
     networking = dataplane.spec.networking
     served = {listener.port for listener in (*networking.inbound, *networking.listeners)}
     # Probes pass the sidecar anyway, and their ports seldom have other callers.

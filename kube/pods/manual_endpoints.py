@@ -25,7 +25,10 @@ MANUAL_SLICES: Watch[EndpointSlice] = Watch(
 
 
 def translate_slice(found: EndpointSlice, inputs: Inputs) -> Translation:
-    """Return no resources, but an Event if calls through the Service of a slice are refused."""
+    """Check a manually managed EndpointSlice of a Service without a selector. It produces no mesh resources.
+
+    The result has an Event if the slice lists a pod whose strict mTLS rejects the Service's plain-text traffic.
+    """
     service = found.metadata.labels.get(SERVICE_NAME, "")
     if inputs.get(SERVICES, found.metadata.namespace, service) is not None:
         return Translation()  # it has a selector, by which sidecars find its pods

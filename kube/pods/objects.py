@@ -64,7 +64,7 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     probed_ports: tuple[int, ...] = ()
 
     def port(self, target: int | str) -> ContainerPort | None:
-        """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
+        """Resolve a Service's `targetPort` to a container port; None for an unknown name. Any number resolves."""
         declared = next((port for port in self.ports if target in (port.number, port.name)), None)
         return declared or (ContainerPort(target, "", "") if isinstance(target, int) else None)
 
@@ -116,15 +116,15 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_exposed(self) -> bool:
-        """Whether it has an address besides its cluster IPs."""
+        """Whether the Service is reachable from outside the cluster, by a node port, load balancer or external IP."""
         return self.type != "ClusterIP" or bool(self.external_ip)
 
     def selects(self, pod: Pod | Meta) -> bool:
-        """Return whether it selects a pod of its namespace."""
+        """Return whether this Service's selector matches a pod's labels. Namespaces are not compared."""
         return self.selector.items() <= pod.labels.items()
 
     def with_targets_of(self, other: Service) -> Service:
-        """Return it with the selector and the ports of another Service."""
+        """Return a copy of this Service with the selector and the ports of another one."""
         return msgspec.structs.replace(self, selector=other.selector, ports=other.ports)
 
 

@@ -22,7 +22,7 @@ RETAINED_MAX: Final = 32
 
 
 class ServedPort(NamedTuple):
-    """A port of a Service at a pod.
+    """A Service port, paired with the container port that it targets in one pod.
 
     Attributes:
         is_active: False if the port is open, but callers must not use it yet, or any longer.
@@ -40,7 +40,7 @@ class ServedPort(NamedTuple):
 
 
 def ports_of(pod: Pod, services: Iterable[Service]) -> Iterator[ServedPort]:
-    """Yield the ports of those Services that select a pod."""
+    """Yield each port of the Services that select a pod, paired with the container port that it targets."""
     for service in services:
         for port in service.ports if service.selects(pod) else ():
             if (target := pod.port(port.target)) is not None:
@@ -60,7 +60,9 @@ def with_implied_ports(context: Context, pod: Pod, services: Sequence[Service]) 
 
 
 def inbound_ports(context: Context, pod: Pod, services: Sequence[Service]) -> list[ServedPort]:
-    """Return the ports for which a sidecar has inbounds.
+    """Return the Service ports for which a pod's sidecar needs inbound listeners.
+
+    Ports that Services no longer target are included as inactive, so that their open connections survive.
 
     Args:
         services: Those that select the pod, or did before a switch that is in progress.
@@ -77,7 +79,10 @@ def inbound_ports(context: Context, pod: Pod, services: Sequence[Service]) -> li
 
 
 def has_own_service_tag(context: Context, pod: Pod) -> bool:
-    """Return whether a pod has run without a Service, so that permissions know it by the name of its owner."""
+    """Return whether a pod's stored Dataplane has the placeholder inbound that a pod gets while it has no Service.
+
+    That inbound's service tag is named after the pod's controller, and traffic permissions may refer to it.
+    """
     return any(inbound.port == RESERVED_PORT and inbound.tags for inbound in _stored_inbounds(context, pod))
 
 
@@ -121,7 +126,7 @@ def _stored_port(context: Context, pod: Pod, inbound: Inbound) -> ServedPort:
 def _retained(
     context: Context, stored: list[ServedPort], current: list[ServedPort], services: Sequence[Service]
 ) -> Iterator[ServedPort]:
-    """Yield the stored ports that no Service leads to any longer. Their open connections must survive."""
+    """Yield a pod's existing inbound ports that no Service targets any longer, to keep their connections open."""
     if any(ZONE_PROXY_TYPE in service.labels for service in services):
         return  # its listeners may need these ports
     keys = {port.key for port in current}

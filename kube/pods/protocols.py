@@ -10,7 +10,7 @@ OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kuber
 
 
 def protocol_of(service: Service, port: ServicePort) -> str:
-    """Return the protocol of a port, for inbounds and MeshServices alike; "" if it has none that proxies know."""
+    """Return a Service port's protocol from `appProtocol`, else from Kuma's annotation; "" if neither is supported."""
     given = (port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", ""))
     names = (OF_KUBERNETES.get(protocol, protocol.lower()) for protocol in given)
     return next((name for name in names if name and not checks.protocol_error(name)), "")

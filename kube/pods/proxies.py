@@ -68,7 +68,7 @@ _HTTP = ("grpc", "http2", "http")
 
 
 class _Refused(Exception):
-    """The pod gets no proxy; the message says why, and what to do."""
+    """Raised when no Dataplane or zone proxy resource can be derived from a pod. The message has cause and remedy."""
 
 
 def derive_pod(
@@ -173,7 +173,7 @@ class _Derivation:
         return Dataplane(networking, annotations.metrics(), annotations.virtual_probes(pod.probes))
 
     def _excluded_ports(self, mesh: Mesh) -> list[int]:
-        """The ports of its Services that bypass the sidecar. With mTLS, each gets an Event."""
+        """Return the pod's ports that Services target, but that bypass the sidecar. With mTLS, each gets an Event."""
         excluded = self._context.excluded_inbound_ports(self.annotations)
         served = [
             inbound
@@ -190,7 +190,7 @@ class _Derivation:
         return [inbound.target.number for inbound in served]
 
     def _identity_tags(self, service: str) -> dict[str, str]:
-        """Return the tags that permissions rely on, for an inbound or a gateway."""
+        """Return the service, namespace and zone tags by which traffic permissions identify an inbound or gateway."""
         return {SERVICE_TAG: service, K8S_NAMESPACE: self._pod.namespace, ZONE_TAG: self._zone}
 
     # --- inbounds ----------------------------------------------------------------------------------
@@ -266,7 +266,10 @@ class _Derivation:
         return "Ready" if verdicts == {True} else "NotReady"
 
     def _protocol(self, sharing: list[ServedPort]) -> str:
-        """The protocol of a port. HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse."""
+        """Choose the protocol of a container port that several Services may target, with an Event if they disagree.
+
+        HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse.
+        """
         sharing = [port for port in sharing if port.is_active] or sharing
         given = {protocol_of(served.service, served.port) or "tcp": served.service.name for served in sharing}
         protocol = next((name for name in _HTTP if name in given), next(iter(given)))

@@ -16,7 +16,10 @@ from mesh.kinds.proxies.pods import SERVICE_NAME
 def is_endpoint(
     inputs: Inputs, switches: Watch[Transition[Service]], mesh: str, service: Service, pod: Pod | AnyPod
 ) -> bool:
-    """Return whether a pod that a Service selects gets its requests."""
+    """Return whether a pod should receive a Service's traffic, judging by EndpointSlices as kube-proxy does.
+
+    A ready pod does. A terminating one generally only does if the Service is headless, or has no ready pod.
+    """
     state = _listed_state(inputs, service, pod)
     if state is None:
         # The slices lag behind a new selector, or are ahead of a switch. They are made from the pod's own condition.
@@ -40,7 +43,10 @@ def _listed_state(inputs: Inputs, service: Service, pod: Pod | AnyPod) -> Endpoi
 
 
 def _only_seems_lost(inputs: Inputs, mesh: str, pod: Pod | AnyPod) -> bool:
-    """Whether a pod's node counts as lost although its proxy is connected, as after an outage of the API server."""
+    """Return whether a pod is unready only because its node stopped reporting, while its proxy is still connected.
+
+    This happens after an outage of the API server.
+    """
     if not isinstance(pod, Pod) or not pod.is_lost:
         return False
     insight = DATAPLANE_INSIGHT.get(inputs.reader, mesh, f"{pod.name}.{pod.namespace}")
@@ -48,7 +54,10 @@ def _only_seems_lost(inputs: Inputs, mesh: str, pod: Pod | AnyPod) -> bool:
 
 
 def _has_ready_pod(inputs: Inputs, mesh: str, service: Service) -> bool:
-    """Whether callers have a ready pod. It must be in the log, or they would have no endpoint between two writes."""
+    """Return whether a Service has a ready endpoint whose stored Dataplane, if it has one, is also marked ready.
+
+    If only EndpointSlices counted, clients could be left without any endpoint between two Dataplane writes.
+    """
     for endpoint_slice in inputs.lookup(SLICES, service.namespace, "service", service.name):
         for endpoint in endpoint_slice.endpoints or ():
             if endpoint.state is not EndpointState.READY:

@@ -101,7 +101,10 @@ def _is_known_by_tags(context: Context, service: Service, pods: Sequence[Pod]) -
 
 
 def _add_details(context: Context, service: Service, unmeshed: Sequence[AnyPod], derived: Derived) -> None:
-    """Add the record of a Service's unmeshed pods, affinity and selector change, and Events for unsupported fields."""
+    """Add to a Service's translation an internal resource with its sidecar-less pods, affinity and selector change.
+
+    Events are added for unsupported Service fields, and for sidecar-less pods under strict mTLS.
+    """
     if len(unmeshed) > PODS_MAX:
         message = (
             f"only {PODS_MAX} of its pods without a sidecar get requests from the mesh; "
@@ -136,7 +139,10 @@ def _switching_selectors(context: Context, service: Service) -> tuple[tuple[tupl
 
 
 def _is_still_called(context: Context, service: Service) -> bool:
-    """Whether callers still have a cluster for a Service that has left the mesh, and so need its details."""
+    """Return whether clients still have an Envoy cluster for a Service that has left the mesh.
+
+    While they do, its stored `ServiceDetails`, which list its pods without a sidecar, must be kept.
+    """
     name, view = f"{service.name}.{service.namespace}", context.meshes
     details = SERVICE_DETAILS.get(view, name)
     if details is None:
@@ -146,9 +152,10 @@ def _is_still_called(context: Context, service: Service) -> bool:
 
 
 def while_leaving(context: Context, service: Service, pod: Pod) -> Service:
-    """Return a Service with its mesh label added if it was in the mesh and this pod's sidecar has outlived injection.
+    """Keep a Service in the mesh while a pod still has a sidecar after injection was disabled for its namespace.
 
-    So when a namespace leaves the mesh, callers go on using mTLS until the last such pod is gone.
+    Returns the Service with the label `kuma.io/mesh` added if it was in the mesh, and otherwise unchanged. Clients thus
+    go on using mTLS until the last such pod is gone.
     """
     has_opted_in = context.may_inject and is_on(pod.labels.get(INJECTION))
     if context.injects or has_opted_in or MESH in service.labels:
@@ -176,7 +183,7 @@ def services_of_pod(context: Context, pod: Pod, services: Iterable[Service]) -> 
 
 
 def of_other_meshes(context: Context, pod: Pod, services: Iterable[Service]) -> Iterator[Event]:
-    """Yield a warning for each MeshService that would select a pod, if they were in the same mesh."""
+    """Yield a warning Event for each of a pod's Services that sends it no traffic, because it is in another mesh."""
     for service in services:
         if (mesh := context.mesh_name(service)) != context.mesh_name(pod) and _has_mesh_service(
             context, service
@@ -199,7 +206,10 @@ def outside_the_mesh(context: Context, pod: Pod, services: Iterable[Service]) ->
 
 
 def missing_annotations(context: Context, service: Service) -> dict[str, str]:
-    """Return the annotations to add to a Service. One that its owner has set is never changed."""
+    """Return the `service-upstream` annotations that a mesh Service is missing. Existing values are never changed.
+
+    They make ingress controllers call the Service's cluster IP instead of pod IPs.
+    """
     if not context.injects or is_ignored(service) or service.annotations.get(GATEWAY) == "builtin":
         return {}
     return {name: "true" for name in UPSTREAM_ANNOTATIONS if name not in service.annotations}
@@ -271,7 +281,10 @@ def _mesh_service(
 
 
 def _name_for(service: Service, pod: Pod) -> str:
-    """The name of a pod's MeshService. Other zones and policies know it, so it is the one that Kuma gives."""
+    """Return the name of the per-pod MeshService of a headless Service: the pod's name and a hash.
+
+    It is computed as in Kuma, because policies and other zones refer to it.
+    """
     room = SERVICE_NAME_CHARS_MAX - _HASH_CHARS_MAX - 1
     digest = 0x811C9DC5  # FNV-1a
     for byte in (service.name + service.namespace + (pod.name if len(pod.name) > room else "")).encode():

@@ -39,7 +39,7 @@ def offer_reviews(worker: Worker) -> None:
 
 
 async def review(api: Api, token: str, audiences: tuple[str, ...]) -> Mapping[str, Any]:
-    """Return the status of a TokenReview. Raises ConnectionError."""
+    """Submit a service account token in a TokenReview, and return the response's `status`. Raises ConnectionError."""
     try:
         reviewed = await api.create(TOKEN_REVIEW, {"spec": {"token": token, "audiences": list(audiences)}})
     except ApiFailure as failure:
@@ -48,7 +48,7 @@ async def review(api: Api, token: str, audiences: tuple[str, ...]) -> Mapping[st
 
 
 async def read_keys(api: Api) -> ServiceAccountKeys:
-    """Return the keys of the cluster, and the audiences that its API server is known to have. Raises ApiFailure."""
+    """Fetch the public keys (JWKS) for service account tokens, and the API server's audiences. Raises ApiFailure."""
     keys = (await api.request("GET", "/openid/v1/jwks")).get("keys") or ()
     audiences = {(await api.request("GET", "/.well-known/openid-configuration")).get("issuer", "")}
     with contextlib.suppress(OSError):
@@ -59,7 +59,7 @@ async def read_keys(api: Api) -> ServiceAccountKeys:
 
 
 class KeyReader:
-    """Periodically copies the public keys for service account tokens from the API server into the log."""
+    """Periodically copies the public keys for service account tokens from the API server into the Raft store."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

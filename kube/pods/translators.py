@@ -52,7 +52,7 @@ NODES: Watch[Node] = Watch(NODE, dict, keep=node_of)
 
 
 def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
-    """Return the proxy of a pod, and its MeshServices in headless Services."""
+    """Translate a pod to its Dataplane or zone proxy resource, and a MeshService for each of its headless Services."""
     settings = inputs.config.runtime.kubernetes.injector
     node = inputs.get(NODES, "", pod.node) if settings.node_labels_to_copy else None
     of_node = {
@@ -64,7 +64,7 @@ def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
 
 
 def _services_of(pod: Pod, inputs: Inputs) -> list[Service]:
-    """The Services that select a pod, or did before a switch that is in progress, sorted by name."""
+    """Return the Services that select a pod, or did before a selector change that is in progress, sorted by name."""
     names = set()
     for pair in pod.labels.items():
         former = (switch.former for switch in inputs.lookup(SWITCHES, pod.namespace, "one", pair))
@@ -75,7 +75,10 @@ def _services_of(pod: Pod, inputs: Inputs) -> list[Service]:
 
 
 def is_switch(old: Service, new: Service) -> bool:
-    """Return whether a change of a Service sends its callers to ports that sidecars may have yet to open."""
+    """Return whether a Service update changes its selector or a target port, and so must be applied in stages.
+
+    Sidecars may have yet to open the new ports. Headless Services and those of zone proxies are never staged.
+    """
     # The callers of these follow the name server or kube-proxy, which do not wait.
     if not new.cluster_ip or ZONE_PROXY_TYPE in new.labels:
         return False
@@ -85,7 +88,7 @@ def is_switch(old: Service, new: Service) -> bool:
 
 
 def translate_service(service: Service, inputs: Inputs) -> Translation:
-    """Return the MeshService and the cluster IP of a Service, or the public address of a zone ingress."""
+    """Translate a Service to mesh resources: its MeshService and cluster IPs, or a zone ingress's public address."""
     context = context_of(inputs, service.namespace)
     switch = context.switch(service.name)
     skips_stages = False
@@ -123,13 +126,16 @@ def _unmeshed_pods(service: Service, inputs: Inputs) -> list[AnyPod]:
 
 
 def annotate_service(service: Service, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Patch | None:
-    """Return the patch that adds the annotations for ingress controllers, if a Service lacks them."""
+    """Return a patch that adds the `service-upstream` annotations for ingress controllers; None if none is needed."""
     missing = missing_annotations(context_of(inputs, service.namespace), service)
     return Patch({"metadata": {"annotations": missing}}, subresource="") if missing else None
 
 
 def merged(new: Resource, stored: Resource | None) -> Resource:
-    """Merge the fields that the generators (cp/services) wrote in the stored resource into a newly derived one."""
+    """Return a newly translated resource with the fields that other controllers wrote into its stored version.
+
+    These include the status, and a MeshService's state and identities (cp/services). Its VIPs come from Kubernetes.
+    """
     if stored is None:
         return new
     if UNREACHABLE_LABEL in stored.labels:
@@ -161,7 +167,7 @@ def _node_labels(inputs: Inputs, name: str) -> Mapping[str, str] | None:
 
 
 def _node_address(inputs: Inputs) -> str:
-    """The address of the first node that is ready; without one, of the first."""
+    """Return the IP at which to advertise node ports: that of the first ready node, else of the first node, else ""."""
     nodes = sorted(
         (node for node in inputs.values(NODES) if node.address), key=lambda node: not node.is_ready
     )

@@ -124,7 +124,7 @@ def _sorted(mapping: dict[str, str]) -> tuple[tuple[str, str], ...]:
 
 
 def strict_ports(context: Context, service: Service, groups: Iterable[UnmeshedGroup]) -> Iterator[int]:
-    """Yield the ports of a Service at which mTLS is strict for one of these groups."""
+    """Yield the ports of a Service at which mTLS is strict for any of these groups of its pods."""
     mesh = context.mesh_name(service)
     for group in groups:
         for port in group.ports:
@@ -133,7 +133,7 @@ def strict_ports(context: Context, service: Service, groups: Iterable[UnmeshedGr
 
 
 def has_listener(context: Context, service: Service) -> bool:
-    """Return whether sidecars handle the calls to a Service's pods without a sidecar; otherwise they pass through."""
+    """Return whether client sidecars have an outbound listener for a Service. If not, its traffic passes through."""
     mesh = context.mesh(service)
     if not service.cluster_ip or mesh is None:
         return False
@@ -143,7 +143,7 @@ def has_listener(context: Context, service: Service) -> bool:
 
 
 def has_proxies(view: Reader, mesh: str, service: Service) -> bool:
-    """Return whether a Dataplane has the tag of a port of a Service."""
+    """Return whether any stored Dataplane serves a port of this Service, according to its `kuma.io/service` tags."""
     tags = (service_tag(service.name, service.namespace, port.port) for port in service.ports)
     return any(view.lookup("dataplane_by_service", mesh, tag) for tag in tags)
 

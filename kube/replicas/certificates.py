@@ -36,7 +36,7 @@ class ClusterCa(NamedTuple):
 
 
 def new_cluster_ca(key: bytes = b"") -> ClusterCa:
-    """Return the CA of a new cluster, with the key of an earlier one if there is one."""
+    """Create the CA for a new Raft cluster of control plane replicas, reusing the private key if one is given."""
     with tempfile.TemporaryDirectory() as name:
         directory, key_path = Path(name), Path(name) / "earlier.key"
         write_private(key_path, key, durable=False)
@@ -45,7 +45,7 @@ def new_cluster_ca(key: bytes = b"") -> ClusterCa:
 
 
 def read_cluster_ca(directory: Path) -> ClusterCa:
-    """Return the CA in a directory. Raises BadCertificate, OSError."""
+    """Read the replicas' CA certificates, key and Raft cluster ID from a directory. Raises BadCertificate, OSError."""
     identity = cluster_id(directory / CA_CERT)
     return ClusterCa((directory / CA_CERT).read_bytes(), (directory / CA_KEY).read_bytes(), identity)
 

@@ -15,7 +15,10 @@ VOLUME_SIZE = "raftmesh.io/volume-size"
 
 
 async def expand_volume(pod: Pod) -> None:
-    """Raise this replica's claim to the size in the StatefulSet's annotation. Raises ApiFailure and RetryLater."""
+    """Grow this replica's PersistentVolumeClaim to the size in the StatefulSet's annotation.
+
+    Raises ApiFailure and RetryLater.
+    """
     stateful_set = await pod.api.get(STATEFUL_SET, pod.namespace, pod.settings.name)
     annotations = (stateful_set or {}).get("metadata", {}).get("annotations") or {}
     size = annotations.get(VOLUME_SIZE)

@@ -23,7 +23,7 @@ FORMER_CLUSTERS_MAX = 20
 
 
 class Holds(StrEnum):
-    """What the volume of a replica holds."""
+    """The state of the Raft data on a replica's volume: empty, damaged, a member's, or a removed member's."""
 
     EMPTY = "empty"
     DAMAGED = "damaged"  # data that cannot be read: the replica can be rebuilt, but the cluster is not new
@@ -58,7 +58,10 @@ class Record:
         return replace(self, replicas={**self.replicas, name: holds})
 
     def founded(self, name: str, ca: bytes, key: bytes, cluster_id: str) -> Record:
-        """Return the record of a new cluster with one replica."""
+        """Return the shared bootstrap state for a new Raft cluster whose only member is the named replica.
+
+        The ID of the previous cluster, if any, is remembered as replaced.
+        """
         former = (*self.former, self.cluster_id) if self.cluster_id else self.former
         replicas: dict[str, Holds] = {
             other: holds for other, holds in self.replicas.items() if holds is Holds.EMPTY
@@ -67,7 +70,10 @@ class Record:
         return Record(replicas, ca, key, cluster_id, former[-FORMER_CLUSTERS_MAX:], version=self.version)
 
     def recovered(self, name: str, index: int) -> Record:
-        """Return the record of a cluster that continues from one replica. The data of all others is outdated."""
+        """Return the shared bootstrap state after a disaster recovery of the Raft cluster from one replica's data.
+
+        That replica is the only member. All others with data are marked as removed.
+        """
         replicas = {**self.replicas, **dict.fromkeys(self.with_data(), Holds.REMOVED), name: Holds.MEMBER}
         return replace(self, replicas=replicas, recover_from="", recovered_index=index)
 
@@ -80,7 +86,7 @@ class Record:
 
 
 class Start(Enum):
-    """What a replica does with the data on its volume."""
+    """What a starting replica does with its Raft data: use it, discard it, or recover the cluster from it."""
 
     USE = auto()
     DISCARD = auto()
@@ -88,9 +94,9 @@ class Start(Enum):
 
 
 def start_with_data(name: str, cluster_id: str, record: Record) -> Start:
-    """Decide whether a starting replica uses its intact data, discards it, or recovers the cluster from it.
+    """Decide whether a starting replica uses its intact Raft data, discards it, or recovers the cluster from it.
 
-    If the record does not know the replica's cluster, the record is considered stale, not the data.
+    If the replicas' bootstrap Secret does not know the data's cluster ID, the Secret is considered stale, not the data.
     """
     if cluster_id in record.former or record.replicas.get(name) is Holds.REMOVED:
         return Start.DISCARD
@@ -98,7 +104,10 @@ def start_with_data(name: str, cluster_id: str, record: Record) -> Start:
 
 
 def is_superseded(status: Status, record: Record) -> bool:
-    """Return whether the cluster was recovered without a running replica, which may even have a quorum of its own."""
+    """Return whether a running replica is obsolete, because the Raft cluster was recovered from another one's data.
+
+    This can hold even while it has a quorum with other obsolete replicas.
+    """
     # The index protects a replica that has joined since from a record that a backup of etcd has brought back.
     return record.replicas.get(status.id) is Holds.REMOVED and status.commit_index < record.recovered_index
 
@@ -124,7 +133,7 @@ def why_not_found(name: str, pods: Sequence[str], record: Record, unclaimed: Col
 
 
 class Step(NamedTuple):
-    """One change to the Raft membership (observe, promote, remove) or to the bootstrap record (admit, retire)."""
+    """One change to the Raft membership (observe, promote, remove) or to the bootstrap Secret (admit, retire)."""
 
     op: Literal["observe", "admit", "promote", "remove", "retire"]
     name: str

@@ -50,7 +50,7 @@ class _Identity(msgspec.Struct):
 
 
 def resource_of(secret: Json) -> Resource | None:
-    """Decode the mesh resource in a Kubernetes Secret of one of TYPES; None if it cannot be read."""
+    """Decode the mesh secret or cluster ID that a Kubernetes Secret holds; None if it cannot be read."""
     meta, kind = secret["metadata"], _KINDS[secret["type"]]
     labels, value = meta.get("labels") or {}, (secret.get("data") or {}).get("value", "")
     try:
@@ -68,12 +68,15 @@ def resource_of(secret: Json) -> Resource | None:
 
 
 def _is_handed_over(mirror: Json) -> bool:
-    """Whether an operator has labelled a Secret as a mirror, and the leader has not written it since."""
+    """Return whether an operator has relabelled a Kubernetes Secret as a backup, passing it to the control plane.
+
+    This is true until the leader first rewrites the Secret, which adds the annotation `raftmesh.io/resource`.
+    """
     return IDENTITY not in (mirror["metadata"].get("annotations") or {})
 
 
 def mirror_of(resource: Resource, namespace: str, name: str) -> Json:
-    """Return the Kubernetes Secret that mirrors a resource."""
+    """Return the manifest of the Kubernetes Secret that backs up a mesh secret or the cluster ID."""
     identity = _Identity(resource.name, resource.mesh, dict(sorted(resource.labels.items())))
     mesh = {MESH: resource.mesh} if 0 < len(resource.mesh) <= 63 else {}
     is_record = resource.kind == RECORD_KIND
@@ -93,19 +96,22 @@ def mirror_of(resource: Resource, namespace: str, name: str) -> Json:
 
 
 def names_for(key: ResourceKey) -> list[str]:
-    """Return candidate names for a mirror Secret: Kuma's name if it is valid, then a hashed fallback."""
+    """Return candidate names for a resource's backup Secret: its own name if Kubernetes allows it, then a hash."""
     unique = "raftmesh-" + hashlib.sha256("/".join(key).encode()).hexdigest()[:20]
     return [key.name, unique] if _NAME.fullmatch(key.name) and len(key.name) <= 253 else [unique]
 
 
 def _is_kept(key: ResourceKey) -> bool:
-    """Return whether a resource is mirrored: secrets, and the cluster ID, by which zones recognize their Global."""
+    """Return whether a resource is of a type that is backed up in Kubernetes Secrets: a secret, or the cluster ID.
+
+    Zones recognize their global control plane by that ID.
+    """
     return key.kind in TYPES and (key.kind != RECORD_KIND or CLUSTER_ID.matches(key))
 
 
 @dataclass
 class Keys:
-    """The last seen Kubernetes Secrets, by the key of the resource that each holds.
+    """The key backup controller's cache of Kubernetes Secrets, by the key of the mesh resource that each holds.
 
     Attributes:
         others: The resources in Secrets that are not mirrors.
@@ -117,13 +123,13 @@ class Keys:
     is_listed: bool = False
 
     def is_own(self, resource: Resource) -> bool:
-        """Return whether a resource comes neither from the API server, nor from another control plane."""
+        """Return whether a resource was created in this control plane, not synced from Kubernetes or another one."""
         mode = self.context.config.mode
         return resource.labels.get(ORIGIN, mode) == mode and not is_from_kubernetes(resource, mode)
 
 
 def follow(keys: Keys, view: View, changes: Changes) -> Iterable[None]:
-    """Reconcile if a secret has changed."""
+    """Schedule a backup to Kubernetes Secrets if a mesh secret or the cluster ID has changed in the Raft store."""
     return (None,) if any(map(_is_kept, changes.keys)) else ()
 
 
@@ -134,7 +140,7 @@ def resync(keys: Keys, view: View) -> Iterable[None]:
 
 
 async def reconcile(keys: Keys, key: None, view: View, now: float) -> Result:
-    """Restore the secrets once after each restore of the log; afterwards, mirror them."""
+    """Back up the Raft store's secrets to Kubernetes Secrets; first restore missing ones if it is new or recovered."""
     pod = keys.context.services.get(Pod)
     try:
         if not keys.is_listed:
@@ -162,7 +168,10 @@ async def _list(keys: Keys, pod: Pod) -> None:
 
 
 def _restoration(keys: Keys, view: View) -> Writes:
-    """Return the next batch of writes that restore missing secrets. The last batch also records completion."""
+    """Return the next batch of Raft writes that restore missing secrets from their backups in Kubernetes Secrets.
+
+    The last batch also marks the restoration as complete.
+    """
     kept = keys.others | {secret.key: secret for secret in map(resource_of, keys.mirrors.values()) if secret}
     absent = list(lost_secrets(view, kept))
     resources = list(_first_batch(absent))
@@ -178,7 +187,7 @@ def _restoration(keys: Keys, view: View) -> Writes:
 
 
 def lost_secrets(view: View, kept: Mapping[ResourceKey, Resource]) -> Iterator[Resource]:
-    """Yield the backed-up secrets that are missing from the log, and revocation lists merged with their backups."""
+    """Yield the backed-up secrets that are missing from the Raft store, and revocation lists merged with backups."""
     for key, secret in sorted(kept.items()):
         stored = view.get(*key)
         if stored is None:

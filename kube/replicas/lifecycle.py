@@ -47,7 +47,10 @@ _CONFLICTS = (404, 409)
 
 
 async def run_in_pod(config: Config) -> None:
-    """Run one replica until SIGTERM or SIGINT, and until the others can spare it. Raises Unusable, StoreError."""
+    """Run a control plane replica in a StatefulSet pod. After SIGTERM or SIGINT, stop once the quorum allows it.
+
+    Raises Unusable and StoreError.
+    """
     terminating = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, terminating.set)
@@ -67,7 +70,7 @@ async def run_in_pod(config: Config) -> None:
 
 
 async def _run_processes(pod: Pod, terminating: asyncio.Event) -> None:
-    """Run the store and the workers until the pod may end, or a recovery needs the data directory."""
+    """Run the Raft store and worker processes until graceful shutdown, or until a disaster recovery needs a restart."""
     with run_directory() as run_dir:
         supervisor = Supervisor(pod.config, run_dir)
 
@@ -88,7 +91,7 @@ async def _run_processes(pod: Pod, terminating: asyncio.Event) -> None:
 
 
 async def _until_recovery(pod: Pod, store_socket: str) -> None:
-    """Return when the cluster is to be recovered from this replica, or was recovered without it (ADR 255)."""
+    """Wait until an operator requests a disaster recovery from this replica, or one has excluded it (ADR 255)."""
     store = SocketStore(store_socket)
     try:
         while True:
@@ -104,7 +107,10 @@ async def _until_recovery(pod: Pod, store_socket: str) -> None:
 
 
 async def _without_needless_recovery(pod: Pod, record: Record) -> Record:
-    """Withdraw a request to recover from this replica if any replica has a quorum. Raises ApiFailure."""
+    """Cancel an operator's request for a disaster recovery from this replica if the Raft cluster still has a quorum.
+
+    Returns the resulting content of the replicas' bootstrap Secret. Raises ApiFailure.
+    """
     if record.recover_from == pod.name and (ready := await pod.ready(record.with_data())):
         log.warning(
             "not recovering from this replica: the cluster still has a quorum, according to %s",
@@ -121,7 +127,10 @@ def host_names(pod: Pod) -> list[str]:
 
 
 async def prepare(pod: Pod) -> None:
-    """Return once the data directory and the certificates are ready for the store. Raises Unusable, StoreError."""
+    """Prepare a starting replica's Raft data directory and TLS certificate. Raises Unusable, StoreError.
+
+    Without usable data, wait until it can join the existing cluster, or bootstrap a new one.
+    """
     data_dir, tls_dir = Path(pod.config.raft.data_dir), Path(pod.config.raft.tls_dir)
     try:
         holds, cluster_id = volume.examine(data_dir)
@@ -165,7 +174,10 @@ async def _keeps_data(pod: Pod, cluster_id: str) -> bool:
 
 
 async def _get_data(pod: Pod, holds: Holds) -> None:
-    """Declare what the volume holds, and wait until this replica is admitted, or founds the cluster."""
+    """Wait until a replica without usable Raft data is admitted by the leader, or may bootstrap a new cluster.
+
+    It first reports its volume as empty or damaged in the bootstrap Secret, and finally initializes its data directory.
+    """
     is_declared, logged = False, ""
     while True:
         try:
@@ -198,9 +210,10 @@ def _join(pod: Pod, record: Record) -> None:
 
 
 async def _found(pod: Pod, record: Record) -> None:
-    """Bootstrap a new cluster with this replica as its only voter.
+    """Bootstrap a new Raft cluster with this replica as its only voter.
 
-    The record is written first. After a crash in between, the volume is still empty, and the replica bootstraps again.
+    The replicas' shared Secret is written before the volume. After a crash in between, the volume is still empty, and
+    the replica bootstraps again.
     """
     raft = pod.config.raft
     try:
@@ -216,7 +229,10 @@ async def _found(pod: Pod, record: Record) -> None:
 
 
 async def leave(pod: Pod, store_socket: str) -> None:
-    """Return once the other replicas can spare this one. The kubelet ends the wait with the grace period."""
+    """Delay a replica's shutdown until the Raft quorum no longer needs it, then transfer leadership if it leads.
+
+    The wait is limited only by the pod's termination grace period.
+    """
     store, logged = SocketStore(store_socket), ""
     try:
         await asyncio.sleep(DRAIN_S)

@@ -37,7 +37,10 @@ class Scaling:
     surplus_since: dict[str, float] = field(default_factory=dict)
 
     def drained(self, surplus: Iterable[str], now: float) -> list[str]:
-        """Return the surplus replicas that get no more requests, which they would refuse once they are removed."""
+        """Return the scaled-down replicas whose drain time has passed, so that they can leave the Raft membership.
+
+        The timer of a replica starts when it is first seen here. Once removed, it would reject requests.
+        """
         self.surplus_since = {name: self.surplus_since.get(name, now) for name in surplus}
         return [name for name, since in self.surplus_since.items() if now - since >= DRAIN_S]
 
@@ -66,7 +69,7 @@ async def reconcile(scaling: Scaling, key: None, view: View, now: float) -> floa
 
 
 async def _take(step: Step, pod: Pod, store: Operable, pods: list[str], record: Record) -> bool:
-    """Apply one change to the membership or the record, and return whether it was made.
+    """Apply one change to the Raft membership or the replicas' bootstrap Secret, and return whether it was made.
 
     Raises StoreError and ApiFailure.
     """

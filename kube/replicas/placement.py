@@ -19,7 +19,9 @@ _ZONE = "topology.kubernetes.io/zone"
 
 
 def place_of_majority(nodes: Sequence[str], zones: Sequence[str]) -> str:
-    """Return the node, or else the zone, that has most of several replicas, such as "node a"; "" if none has.
+    """Return the node, else the availability zone, that hosts a majority of the replicas, such as "node a".
+
+    Returns "" if none does, or if there is only one replica.
 
     Args:
         nodes, zones: Those of each replica; "" where it is unknown.

@@ -26,7 +26,7 @@ _STATE = "replicas.json"
 
 
 class _State(msgspec.Struct, rename="camel"):
-    """The key replicas.json of the Secret."""
+    """The content of `replicas.json` in the replicas' bootstrap Secret: volume states and Raft cluster history."""
 
     replicas: dict[str, Holds] = {}
     cluster_id: str = ""
@@ -35,7 +35,7 @@ class _State(msgspec.Struct, rename="camel"):
 
 
 class Pod:
-    """This replica's access to its StatefulSet, its peers and the bootstrap record. API requests raise ApiFailure."""
+    """This replica's access to its StatefulSet, its peers and their bootstrap Secret. Requests raise ApiFailure."""
 
     def __init__(self, config: Config, api: Api) -> None:
         self.config, self.api = config, api
@@ -67,11 +67,11 @@ class Pod:
         return found is not None and not (found.get("status") or {}).get("readyReplicas")
 
     async def has_claim(self, name: str) -> bool:
-        """Return whether the volume of a pod still exists."""
+        """Return whether the PersistentVolumeClaim of the named replica still exists."""
         return await self.api.get(CLAIM, self.namespace, f"data-{name}") is not None
 
     async def ready(self, names: Iterable[str]) -> list[str]:
-        """Return those of these replicas whose `/ready` says that a quorum confirms their view."""
+        """Probe `/ready` on the named replicas, and return those that a Raft quorum confirms to be up to date."""
         port = self.config.diagnostics.server_port
 
         async def if_ready(name: str) -> str:
@@ -86,7 +86,10 @@ class Pod:
             return list(filter(None, await asyncio.gather(*map(if_ready, names))))
 
     async def read(self) -> Record:
-        """Return the bootstrap record; empty if its Secret does not exist. Raises Unusable if it cannot be decoded."""
+        """Read the replicas' shared bootstrap state (volume states, cluster ID and CA) from its Kubernetes Secret.
+
+        The result is empty if the Secret does not exist. Raises Unusable if it cannot be decoded.
+        """
         secret = await self.api.get(SECRET, self.namespace, self.settings.secret)
         if secret is None:
             return Record()
@@ -107,7 +110,10 @@ class Pod:
         )
 
     async def write(self, record: Record) -> None:
-        """Store a changed record. The failure has the code 409 or 404 if it was changed since it was read."""
+        """Write the replicas' shared bootstrap state to its Kubernetes Secret, with optimistic concurrency.
+
+        Raises ApiFailure with the code 409 or 404 if the Secret was changed or deleted since it was read.
+        """
         state = msgspec.json.encode(
             _State(dict(record.replicas), record.cluster_id, record.former, record.recovered_index)
         )

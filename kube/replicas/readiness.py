@@ -30,7 +30,7 @@ class Readiness:
         self._is_last_resort = False
 
     async def why_not_serving(self) -> str:
-        """Return why the pod should not be in the Service; "" if it should."""
+        """Return why this control plane pod should fail its readiness probe; "" if it should pass."""
         worker, pod = self._worker, self._pod
         if not worker.is_started or not (worker.live.was_current or await self._may_enter()):
             return _UNCONFIRMED

@@ -29,7 +29,11 @@ CHECK_S = 15.0
 
 
 async def reconcile(context: Context, task: str, view: View, now: float) -> float:
-    """Run one maintenance task of TASKS, and return when it is next due. Each is retried independently."""
+    """Run one of a replica's periodic maintenance tasks, and return when it is next due.
+
+    The tasks maintain its certificate, the bootstrap Secret, the webhooks' `caBundle` and its volume's size. Each is
+    retried independently.
+    """
     try:
         await TASKS[task](context, context.services.get(Pod))
     except ApiFailure as failure:
@@ -70,7 +74,7 @@ async def _keep_record(context: Context, pod: Pod) -> None:
 
 
 async def _publish_ca(context: Context, pod: Pod) -> None:
-    """Make the API server trust this replica's webhooks."""
+    """Add this replica's CA to each `caBundle` in the webhook configurations, so that the API server trusts it."""
     if not (name := pod.settings.webhook_configuration):
         return
     anchors = trust_anchors(pod.config, server_files(pod.config)[0])

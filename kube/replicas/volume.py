@@ -21,7 +21,10 @@ _FIRST_INDEX = 2
 
 
 def examine(path: Path) -> tuple[Holds, str]:
-    """Return what a directory holds, and for MEMBER the id of its cluster. Raises DiskFailed, WrongDataDir."""
+    """Return whether a Raft data directory is empty, damaged or a member's, and a member's cluster ID or "".
+
+    Raises DiskFailed and WrongDataDir.
+    """
     try:
         meta = read_meta(path)
         if meta is None and any(any((path / name).glob("*")) for name in ("wal", "snapshots")):
@@ -37,9 +40,10 @@ def examine(path: Path) -> tuple[Holds, str]:
 
 
 def found_cluster(path: Path, cluster_id: str, name: str, earlier_clusters: int) -> None:
-    """Write the log of a new cluster whose only voter is this replica. Its indexes are in an epoch of their own.
+    """Initialize a data directory for a new Raft cluster whose only voter is this replica.
 
-    The voter is in a snapshot, and in no setting: so no replica can ever take an empty log for a cluster of one.
+    Its log indexes are offset by the number of earlier clusters. The voter is stored in a snapshot, and in no setting,
+    so no replica can mistake an empty log for a cluster of one.
     """
     discard(path)
     index = earlier_clusters * RESTORE_EPOCH_GAP + _FIRST_INDEX
@@ -51,7 +55,10 @@ def found_cluster(path: Path, cluster_id: str, name: str, earlier_clusters: int)
 
 
 def prepare_to_join(path: Path, cluster_id: str, name: str, addresses: Mapping[str, str]) -> None:
-    """Mark a directory so that its replica neither votes nor acknowledges until the leader has readmitted it."""
+    """Reset a Raft data directory so that its replica can join an existing cluster, and save the peers' addresses.
+
+    The replica neither votes nor acknowledges entries until the leader has readmitted it.
+    """
     discard(path)
     with DataDir.open(path, cluster_id=cluster_id, node_id=name) as directory:
         directory.set_aside()

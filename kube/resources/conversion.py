@@ -74,7 +74,10 @@ def admit(obj: Json, config: Config, reader: Reader) -> Admitted:
 
 
 def rights_of(obj: Json, config: Config) -> Allowed:
-    """Return the rights of an object's author. RBAC has allowed the object; Secrets belong to the system namespace."""
+    """Return the authorization check for a Kubernetes object: only from the system namespace may it use Secrets.
+
+    Cluster-scoped objects may, too. Everything else is permitted, because RBAC has already allowed the object.
+    """
     is_operator = namespace_of(obj) in ("", config.system_namespace)
 
     def allowed(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
@@ -85,7 +88,7 @@ def rights_of(obj: Json, config: Config) -> Allowed:
 
 
 def allows_zone_proxies(config: Config, namespace: str) -> bool:
-    """Return whether a namespace may have the ingress or egress of a mesh, and publish its address."""
+    """Return whether a namespace may run a zone ingress or zone egress, and publish its address to other zones."""
     return namespace == config.system_namespace or ZONE_ADDRESS.allows(namespace_owner(namespace, config))
 
 

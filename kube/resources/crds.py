@@ -32,7 +32,7 @@ _ACCEPTED = '.status.conditions[?(@.type=="Accepted")]'
 
 
 def definitions() -> list[Json]:
-    """Return all definitions, sorted by name."""
+    """Return the manifests of all `kuma.io` CustomResourceDefinitions, sorted by name."""
     made = [_of_kind(KINDS[name], api) for name, api in CUSTOM_KINDS.items()]
     made += (_of_container_patch(), _of_gateway_instance())
     return sorted(made, key=lambda crd: crd["metadata"]["name"])

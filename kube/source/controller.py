@@ -76,7 +76,7 @@ class _SyncStage(enum.StrEnum):
 
 @dataclass(frozen=True)
 class NextStage:
-    """A work item that advances the transition of one Kubernetes object."""
+    """A work item that moves a make-before-break change, such as a Service's new selector, to its next stage."""
 
     source: Source
 

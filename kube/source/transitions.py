@@ -15,7 +15,7 @@ from kube.api.objects import Ref, T, Watch
 
 
 class Stage(enum.IntEnum):
-    """The progress of a transition.
+    """The stages of a make-before-break change to a Kubernetes object, such as a Service's new selector.
 
     Attributes:
         PREPARING: The former state is in effect, and proxies get what the new one needs.
@@ -34,7 +34,7 @@ DURATIONS_S = {Stage.PREPARING: 3.0, Stage.OVERLAPPING: 0.25, Stage.SWITCHED: 0.
 
 @dataclass(frozen=True)
 class Transition(Generic[T]):
-    """A change in progress, with the object as it was before."""
+    """A make-before-break change of a Kubernetes object in progress: its previous version, and the current stage."""
 
     former: T
     stage: Stage = Stage.PREPARING
@@ -42,7 +42,7 @@ class Transition(Generic[T]):
 
 @dataclass(frozen=True)
 class StagedChanges(Generic[T]):
-    """Declares which changes of a kind are applied in stages.
+    """Declares which updates of a Kubernetes kind reach proxies in make-before-break stages, not all at once.
 
     Attributes:
         watch: The pseudo-kind under which translators read the transitions, by the names of their objects.
@@ -54,7 +54,10 @@ class StagedChanges(Generic[T]):
 
 
 class Transitions(Generic[T]):
-    """The transitions in progress of one kind. Subscribers of `objects` are notified as for a Kubernetes watch."""
+    """Tracks the make-before-break changes that are in progress for the objects of one Kubernetes kind.
+
+    Subscribers of `objects` are notified as for a Kubernetes watch.
+    """
 
     def __init__(self, staged: StagedChanges[T]) -> None:
         self.objects = Objects(staged.watch)
@@ -63,7 +66,10 @@ class Transitions(Generic[T]):
         self._due_at: dict[Ref, float] = {}
 
     def note_change(self, ref: Ref, old: T | None, new: T | None) -> bool:
-        """Begin a transition if a change needs one, and return whether it does. Then `advance` must be called."""
+        """Start a make-before-break change if a Kubernetes object's update needs one, and return whether it does.
+
+        If so, the caller must call `advance` to move it through its stages.
+        """
         if old is None or new is None or not self._applies(old, new):
             return False
         running = self.objects.get(*ref)
@@ -74,7 +80,10 @@ class Transitions(Generic[T]):
         return True
 
     def skip_to_last_stage(self, ref: Ref) -> None:
-        """Put the new state into effect now. The pending call of `advance` then ends the transition."""
+        """Put a Kubernetes object's new version into effect now, skipping the waits of its make-before-break change.
+
+        The pending call of `advance` then completes the change.
+        """
         running = self.objects.get(*ref)
         if running is not None and running.stage < Stage.SWITCHED:
             self.objects.put(ref, "", Transition(running.former, Stage.SWITCHED))

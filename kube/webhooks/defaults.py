@@ -29,7 +29,10 @@ _NOT_CONTENT = ("apiVersion", "metadata", "status")
 
 
 def patch_for(request: Request, control_plane: ControlPlane, reader: Reader) -> list[Json]:
-    """Return the JSON Patch that adds computed labels and the author. An object to be rejected gets no labels."""
+    """Return the JSON Patch that adds the control plane's labels and a `changed-by` annotation to a custom resource.
+
+    An object that is going to be rejected gets no labels.
+    """
     obj, old = request.object, request.old_object
     labels = dict(labels_of(obj))
     if not label_refusal(request, control_plane):
@@ -52,7 +55,7 @@ def patch_for(request: Request, control_plane: ControlPlane, reader: Reader) -> 
 
 
 def computed_labels(obj: Json, control_plane: ControlPlane, reader: Reader) -> dict[str, str]:
-    """Return the labels that the control plane gives the resource of an object; none if it is refused."""
+    """Return the labels that the control plane computes for a custom resource, such as its mesh; {} if rejected."""
     try:
         labels = document_of_object(obj, control_plane, reader)["labels"]
     except Problem:
@@ -61,15 +64,19 @@ def computed_labels(obj: Json, control_plane: ControlPlane, reader: Reader) -> d
 
 
 def is_changed(request: Request) -> bool:
-    """Return whether a request changes the content of its object, or a label other than those that are computed."""
+    """Return whether an admission request creates an object, or changes its content or its user-set labels.
+
+    The status, annotations and other metadata do not count.
+    """
     obj, old = request.object, request.old_object
     return not old or _content(obj) != _content(old) or _chosen(labels_of(obj)) != _chosen(labels_of(old))
 
 
 def label_refusal(request: Request, control_plane: ControlPlane) -> str:
-    """Return why the labels of a write show that it was meant for another control plane; "" if they do not.
+    """Return an error message if an object's origin or zone label does not fit this zone of a multi-zone mesh, or "".
 
-    Objects that are read are not held to this: they must stay in effect when their zone joins a Global, or is renamed.
+    Only the webhook checks this. Existing objects must stay in effect when their zone joins a global control plane, or
+    is renamed.
     """
     kind, labels, was = kind_of(request.object), labels_of(request.object), labels_of(request.old_object)
     if kind is None or not kind.wrapped or not control_plane.federated:

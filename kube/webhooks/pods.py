@@ -28,7 +28,10 @@ class InjectorWebhook:
         self._reading = asyncio.Semaphore(READERS_MAX)
 
     async def review(self, request: Request) -> Response:
-        """Return the response to the creation of a pod. If in doubt, it is refused: its controller will try again."""
+        """Return the admission response for a new pod, with the patch that injects its sidecar if it gets one.
+
+        If the injector's inputs cannot be read, the pod is rejected, and its controller will try again.
+        """
         if (request.operation, request.kind) != ("CREATE", "Pod"):
             return Response()
         if self._config.mode == "global":
@@ -60,7 +63,7 @@ class InjectorWebhook:
         return Surroundings(config, found["metadata"], has_mesh, patches, control_plane_ca(config))
 
     async def _has_mesh(self, name: str) -> bool:
-        """Return whether a Mesh exists in the view or, if new or created without a quorum, only in the API server."""
+        """Return whether a Mesh exists in this replica's store or, if it is not synced yet, in the API server."""
         if self._live.view.get("Mesh", "", name) is not None:
             return True
         return is_1123_subdomain(name) and await self._api.get(CUSTOM_KINDS["Mesh"], "", name) is not None

@@ -64,14 +64,14 @@ class ResourceWebhooks:
         self._context, self._config, self._get = context, context.config, get
 
     async def complete(self, request: Request) -> Response:
-        """Add the computed labels and the author. Refuses nothing."""
+        """Handle a mutating admission request: add computed labels and the `changed-by` annotation. Never denies."""
         view = self._context.live.view
         if request.operation not in ("CREATE", "UPDATE") or request.kind not in CUSTOM_KINDS:
             return Response()
         return Response(patch=defaults.patch_for(request, control_plane_of(self._config, view), view))
 
     async def validate(self, request: Request) -> Response:
-        """Return the errors and warnings of a write or a deletion."""
+        """Handle a validating admission request for a custom resource or Secret: deny it, or allow it with warnings."""
         try:
             if request.operation == "DELETE":
                 return await self._validate_deletion(request)
@@ -134,7 +134,11 @@ class ResourceWebhooks:
         return Response(warnings=[*warnings, *await self._advice(obj, made.results[0].key)])
 
     async def _without_mesh(self, request: Request, operation: PutOp, view: View) -> Response:
-        """Check an object as if its mesh existed. It may be on its way into the log, or later in the same apply."""
+        """Validate an object whose Mesh is not in the store as if it were, and return the admission response.
+
+        The Mesh may not be synced yet, or come later in the same apply. If the API server has no such Mesh either,
+        Secrets and declaratively applied objects get a warning, and other objects are denied.
+        """
         obj = request.object
         mesh = key_of(obj, required(kind_of(obj))).mesh
         assumed = default_mesh(mesh)
@@ -166,7 +170,11 @@ class ResourceWebhooks:
         )
 
     async def _review(self, request: Request, made: Plan) -> list[str]:
-        """Return the warnings of `raftmesh apply`. Only operators, via a verified API server, see traffic details."""
+        """Return admission warnings about a planned change, such as calls that it would break, like `raftmesh apply`.
+
+        Traffic details are only included for cluster-scoped and system namespace objects, and only if the API server
+        has presented a client certificate.
+        """
         reviewer = self._context.services.get(Reviewer)
         review = await reviewer.review_write(lambda mesh: True, made, made.results, is_single=True)
         is_operator = request.namespace in ("", self._config.system_namespace)
@@ -184,7 +192,7 @@ class ResourceWebhooks:
         return warnings
 
     async def _advice(self, obj: Json, key: ResourceKey) -> list[str]:
-        """The warnings that only concern Kubernetes."""
+        """Return warnings if the control plane overrides an object's labels, or its namespace is in another mesh."""
         view, namespace = self._context.live.view, namespace_of(obj)
         warnings = list(defaults.label_warnings(obj, control_plane_of(self._config, view), view))
         if key.mesh and namespace not in ("", self._config.system_namespace):
@@ -208,7 +216,10 @@ class ResourceWebhooks:
 
 
 def _is_applied(obj: Json) -> bool:
-    """Whether kubectl, Helm, Argo CD or Flux applies the object, among others in an order of its own."""
+    """Return whether an object comes from `kubectl apply`, Helm or a server-side apply, as with Argo CD and Flux.
+
+    Such tools choose the order of objects, so the Mesh or Secret that this one needs may still follow.
+    """
     metadata = obj["metadata"]
     by_server = any(entry.get("operation") == "Apply" for entry in metadata.get("managedFields") or ())
     return by_server or not _APPLIED.isdisjoint(metadata.get("annotations") or ())

@@ -143,7 +143,7 @@ def decode_review(review: object, *, is_verified: bool) -> tuple[str, Request]:
 
 
 def encode_review(uid: str, response: Response) -> Json:
-    """Return the AdmissionReview with a response."""
+    """Encode a webhook's verdict, patch and warnings as the AdmissionReview to return to the API server."""
     body: Json = {"uid": uid, "allowed": response.code == 200}
     if response.code != 200:
         # With the reason Invalid, kubectl would print the causes instead of the message.
