@@ -57,7 +57,9 @@ async def deployment(
     await deployed.close()
 
 
-async def test_gunicorn_serves_a_caller_with_each_thread(deployment: Deployment) -> None:
+async def test_gunicorn_serves_concurrent_http2_callers_in_parallel_through_the_mesh(
+    deployment: Deployment,
+) -> None:
     """It serves the streams of one connection in turn. No request ends during the test."""
     call = Call(deployment, GUNICORN)
     for _ in range(CALLERS):

@@ -202,7 +202,9 @@ async def test_a_stopped_service_refuses_connections_only_until_it_listens(site:
             await start_api(host)
 
 
-async def test_a_stopped_application_is_refused_from_the_port_of_a_recent_connection(site: Site) -> None:
+async def test_a_connection_to_a_stopped_application_is_refused_despite_a_time_wait_socket(
+    site: Site,
+) -> None:
     server = site.servers[0]
     outsider = site.cluster.replicas[0]
     loop = asyncio.get_running_loop()
@@ -237,7 +239,9 @@ async def test_a_reload_that_binds_again_refuses_no_connection(site: Site) -> No
         assert not any([await is_refused(peer, server.address, TCP_PORT) for _ in range(20)])
 
 
-async def test_a_reconciler_that_hangs_is_replaced_and_the_queued_call_goes_on(site: Site) -> None:
+async def test_a_hung_firewall_rule_reconciler_is_restarted_and_a_queued_connection_succeeds(
+    site: Site,
+) -> None:
     await site.web.shell("systemctl kill --signal=STOP raftmesh-dp-rules")
     (await site.web.connect(site.servers[2].address, TCP_PORT, DEADLINE_S)).close()
     closed_port = partial(is_refused, site.web, site.servers[2].address, 5432)

@@ -72,7 +72,9 @@ async def test_fault(fault: Fault, size: int, harness: MeshHarness) -> None:
 
 
 @pytest.mark.long
-async def test_partition_that_outlasts_the_wait_for_a_quorum(harness: MeshHarness) -> None:
+async def test_store_guarantees_hold_if_a_leader_partition_outlasts_the_quorum_timeout(
+    harness: MeshHarness,
+) -> None:
     """Release 0.4.0 fails this: after that wait, it rejected writes because of its stale view."""
     (partition,) = (fault for fault in FAULTS if fault.name == "partition-leader")
     assert await violations_of(partition, 3, harness, fault_s=4 * INDEX_WAIT_S) == []

@@ -139,7 +139,9 @@ async def test_calls_leave_a_bad_zone_and_return(harness: MeshHarness, route: st
         assert_bounds(results)
 
 
-async def test_neither_bad_requests_nor_a_denying_zone_do_harm(harness: MeshHarness) -> None:
+async def test_client_errors_and_a_zone_that_denies_callers_do_not_disrupt_cross_zone_balancing(
+    harness: MeshHarness,
+) -> None:
     case = Case("http")
     cells = [(case, placement) for placement in Placement]
     async with TwoZones(harness, [case]) as zones:

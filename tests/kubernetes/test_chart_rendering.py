@@ -231,7 +231,7 @@ def test_null_empties_every_map_and_list() -> None:
     assert pod["securityContext"] == {"fsGroupChangePolicy": "OnRootMismatch"}
 
 
-def test_the_usual_values_reach_their_objects() -> None:
+def test_common_helm_values_appear_in_the_rendered_manifests() -> None:
     found = objects(helm(values=PLATFORM).stdout)
     for each in found.values():
         labels = each["metadata"]["labels"]
@@ -355,7 +355,9 @@ def test_a_parent_chart_shares_its_global_values(tmp_path: Path) -> None:
     "image",
     ["shop:7", {"repository": "shop", "tag": "7", "digest": f"sha256:{'0' * 64}", "pullPolicy": "Never"}],
 )
-def test_the_global_image_of_a_parent_chart_is_not_ours(tmp_path: Path, image: object) -> None:
+def test_global_image_value_of_a_parent_chart_does_not_override_the_control_plane_image(
+    tmp_path: Path, image: object
+) -> None:
     found = in_parent(tmp_path, {"global": {"image": image}, "mesh": {"installCrds": False}})
     replicas = found["StatefulSet", "platform", "raftmesh-control-plane"]
     (container,) = replicas["spec"]["template"]["spec"]["containers"]

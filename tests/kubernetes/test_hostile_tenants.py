@@ -57,7 +57,9 @@ def decisive(*patterns: str) -> Callable[[Attempt], bool]:
     return lambda attempt: attempt.is_decisive and bool(re.search("|".join(patterns), str(attempt)))
 
 
-async def test_a_fixed_sample_of_attempts_is_contained(api_server: Kubernetes, directory: Path) -> None:
+async def test_sampled_tenant_attacks_do_not_affect_other_namespaces(
+    api_server: Kubernetes, directory: Path
+) -> None:
     print(await attack(directory, api_server.kubeconfig, decisive(*SAMPLE)))
 
 

@@ -151,7 +151,9 @@ def has_dataplane(name: str) -> Callable[[View], Any]:
     return lambda view: view.get("Dataplane", "default", name)
 
 
-async def test_the_life_of_a_pod(objects: Cluster, store: MemoryStore, tmp_path: Path) -> None:
+async def test_mesh_resources_track_a_pod_from_creation_to_deletion(
+    objects: Cluster, store: MemoryStore, tmp_path: Path
+) -> None:
     shop = await objects.kubernetes.namespace("shop", INJECTED)
     name, document = f"web-1.{shop}", derived.service(address="", metadata={"namespace": shop})
     cluster_ip = (await objects.call("POST", f"{shop}/services", document))["spec"]["clusterIP"]

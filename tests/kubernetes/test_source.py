@@ -82,7 +82,7 @@ async def test_objects_are_copied_in_any_order_validated_and_given_a_status(scen
     await cp.until_problems()
 
 
-async def test_the_api_changes_everything_but_copies(scene: Scene) -> None:
+async def test_rest_api_cannot_modify_resources_that_are_sourced_from_kubernetes(scene: Scene) -> None:
     key = secret("key", b"one", {"kuma.io/mesh": scene.mesh})
     key["metadata"]["namespace"] = scene.system
     await scene.apply(key, custom("Mesh", "default", skipCreatingInitialPolicies=["*"]))

@@ -32,7 +32,7 @@ def run(request: pytest.FixtureRequest, machines_directory: Path) -> Run:
         declined={
             chosen["case"]: UNSUPPORTED[chosen["case"]] for chosen in selected(request, test_unsupported)
         },
-        examples=[chosen["rule"] for chosen in selected(request, test_unsupported_example)],
+        examples=[chosen["rule"] for chosen in selected(request, test_unsupported_config_is_reported)],
         stops=[chosen["case"] for chosen in selected(request, test_zone_proxies_stop)],
     )
     return asyncio.run(play(plan, machines_directory))
@@ -49,7 +49,7 @@ def test_unsupported(run: Run, case: Case) -> None:
 
 
 @pytest.mark.parametrize("rule", [rule for rule in RULES if rule.example])
-def test_unsupported_example(run: Run, rule: Rule) -> None:
+def test_unsupported_config_is_reported(run: Run, rule: Rule) -> None:
     run.check(rule.reason)
 
 

@@ -38,7 +38,9 @@ class Workloads(MigratingKumaDp):
 
 
 @pytest.mark.skipif("KUMA_DP_3" not in os.environ, reason="KUMA_DP_3 is not set")
-async def test_its_authority_is_rotated_without_a_failed_request(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_mesh_identity_ca_rotation_fails_no_request_of_a_kuma_3_sidecar(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("KUMA_DP", os.environ["KUMA_DP_3"])
     with tempfile.TemporaryDirectory(prefix="identity-") as name:
         mesh = Workloads(Path(name))

@@ -9,7 +9,7 @@ from mesh.registry import KINDS
 from tests.support.mesh.kinds.policies.verdicts import VERDICTS
 
 
-async def test_policy_verdicts(kuma: str) -> None:
+async def test_real_kuma_accepts_and_rejects_the_sample_policies_as_our_tests_expect(kuma: str) -> None:
     mesh = f"{kuma}/meshes/default"
     async with aiohttp.ClientSession() as session:
         await session.put(mesh, json={"type": "Mesh", "name": "default"})

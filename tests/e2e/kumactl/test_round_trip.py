@@ -63,7 +63,7 @@ async def test_kumactl_export_round_trips_through_a_fresh_cluster(
         assert {"Mesh", "HostnameGenerator"} <= there
 
 
-async def test_from_a_kuma_into_raftmesh_and_back(
+async def test_kumactl_export_round_trips_from_kuma_to_raftmesh_and_back(
     api: Api, make_api: ApiFactory, kuma: str, kumactl: Kumactl
 ) -> None:
     await kumactl.apply(kuma, yaml.safe_dump_all(documents()))

@@ -50,7 +50,7 @@ async def on_global(make_api: ApiFactory) -> Api:
     return api
 
 
-async def test_zones_with_their_insights(on_global: Api) -> None:
+async def test_zone_overview_endpoints_return_each_zone_with_its_insight(on_global: Api) -> None:
     east, west = (await on_global.get("/zones+insights")).json["items"]
     assert east["type"] == "ZoneOverview" and east["kri"] == "kri_z____east_"
     assert (east["zone"], east["zoneInsight"]) == ({"enabled": True}, INSIGHT)

@@ -46,7 +46,9 @@ async def lazy(started: Lazy) -> AsyncIterator[Lazy]:
     await started.settled()
 
 
-async def test_first_calls_at_once_take_their_routes_with_the_address_of_the_client(lazy: Lazy) -> None:
+async def test_concurrent_first_requests_follow_their_http_routes_and_keep_the_client_address(
+    lazy: Lazy,
+) -> None:
     names, addresses = zip(*await asyncio.gather(*(lazy.service() for _ in range(4))), strict=True)
     header = {"set": [{"name": "x-client", "value": "routed"}]}
     filters = [{"type": "RequestHeaderModifier", "requestHeaderModifier": header}]
@@ -92,7 +94,7 @@ async def test_the_first_call_needs_a_permission(lazy: Lazy) -> None:
     await eventually(lambda: answers("backend"), "calls are allowed")
 
 
-async def test_a_server_may_speak_first(lazy: Lazy) -> None:
+async def test_a_server_first_protocol_works_with_a_destination_loaded_on_demand(lazy: Lazy) -> None:
     async with lazy.connection((await lazy.service())[1], GREETING) as (reader, _):
         assert await reader.read() == b"welcome\n"
 
@@ -244,7 +246,9 @@ async def test_a_new_instance_starts_with_the_learned_destinations_of_its_worklo
     assert await lazy.on_demand_requests("web-2") == 0
 
 
-async def test_a_scan_ends_the_requests_for_unknown_addresses(lazy: Lazy) -> None:
+async def test_an_address_scan_makes_the_proxy_stop_on_demand_lookups_of_unknown_addresses(
+    lazy: Lazy,
+) -> None:
     _, address = await lazy.service()
     if "web-2" not in lazy.proxies:
         await lazy.caller("web-2", SECOND_CLIENT)

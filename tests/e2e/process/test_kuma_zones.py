@@ -124,7 +124,9 @@ async def test_control_plane_failures_lose_no_synced_resources(world: Linked) ->
         assert {copy["labels"]["kuma.io/display-name"] for copy in await dataplanes_at(replica)} == dataplanes
 
 
-async def test_every_replica_asks_a_proxy_through_its_zone(world: Linked) -> None:
+async def test_every_global_replica_forwards_envoy_stats_requests_to_the_zone_of_the_proxy(
+    world: Linked,
+) -> None:
     """No Envoy runs, which only the zone can know."""
     for zone in world.zones.values():
         await zone.put(_dataplane(zone.name))

@@ -159,7 +159,7 @@ async def site(shared_harness: MeshHarness) -> AsyncIterator[Site]:
     names.close()
 
 
-async def test_an_application_needs_no_change(site: Site) -> None:
+async def test_an_unmodified_application_reaches_mesh_services_and_external_hosts(site: Site) -> None:
     client, server = site.client, site.server
     assert await get(client, BACKEND) == (200, server.name)
     assert (await get(client, BACKEND, "--ipv6"))[0] == 200
@@ -170,7 +170,9 @@ async def test_an_application_needs_no_change(site: Site) -> None:
         assert await get(client, f"http://{host}:{PORT}/") == (200, "outside"), host
 
 
-async def test_the_rules_win_over_a_stored_dataplane(site: Site) -> None:
+async def test_installed_redirection_rules_override_the_redirect_ports_of_a_stored_dataplane(
+    site: Site,
+) -> None:
     async def resolves() -> bool:
         return (await get(site.server, BACKEND))[0] == 200
 

@@ -217,7 +217,7 @@ ROWS: list[Callable[[World, Trial], Awaitable[None]]] = [
 
 
 @pytest.mark.parametrize("name", [pytest.param(RAFTMESH, marks=_ANY_KUMA_DP), with_kuma("2"), with_kuma("3")])
-async def test_nothing_is_lost_with_another_runner_or_control_plane(
+async def test_sidecar_features_work_with_each_combination_of_kuma_and_raftmesh_components(
     name: str, harness: MeshHarness, tmp_path: Path
 ) -> None:
     variables = [each for each in SUPPORTED[name] if each == "raftmesh" or each in os.environ]

@@ -128,7 +128,7 @@ async def test_services_of_kuma_call_those_of_raftmesh(mixed: Mixed) -> None:
     await answers(mixed.west, mixed.ports.everywhere, {"east"})
 
 
-async def test_kuma_calls_an_unreachable_zone_only_if_it_has_no_other(mixed: Mixed) -> None:
+async def test_kuma_drops_disconnected_remote_instances_unless_a_service_has_no_others(mixed: Mixed) -> None:
     """Proxies of Kuma do not check unreachable instances. By tags, they have an instance in their own zone."""
     west, caller = mixed.west, mixed.east.proxies["web"]
 

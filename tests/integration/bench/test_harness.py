@@ -12,7 +12,9 @@ from bench.__main__ import names
 from bench.harness import Report, fdatasync_s, percentile, round_trip_s
 
 
-def test_a_figure_is_one_line_with_its_ratio(capsys: pytest.CaptureFixture[str]) -> None:
+def test_report_prints_each_measurement_on_one_line_with_its_ratio_to_the_baseline(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     report = Report("x")
     report.figure("writes", 5200.4, "1/s", 2889.1, "fdatasyncs per second")
     report.figure("sync", 0.31234, "ms")
@@ -33,7 +35,7 @@ def test_all_figures_are_saved(tmp_path: Path) -> None:
     assert saved["notes"] == ["the machine was busy"] and saved["machine"]["cpus"] >= 1
 
 
-def test_percentiles() -> None:
+def test_percentile_returns_the_median_and_p99_of_unsorted_samples() -> None:
     values = [float(n) for n in range(100, 0, -1)]
     assert (percentile(values, 0.5), percentile(values, 0.99), percentile([7.0], 0.99)) == (51.0, 100.0, 7.0)
 

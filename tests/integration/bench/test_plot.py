@@ -24,7 +24,7 @@ def test_a_flat_series_is_flat_and_a_growing_one_is_not(tmp_path: Path) -> None:
     assert [len(each) for each in heights(path)] == [1, 2]
 
 
-def test_one_point_is_a_chart_too(tmp_path: Path) -> None:
+def test_a_series_with_a_single_point_is_rendered(tmp_path: Path) -> None:
     path = tmp_path / "chart.svg"
     chart(path, "one", "proxies", "", {"all": [(100.0, 0.0)]})
     assert path.read_text().count("<circle") == 1

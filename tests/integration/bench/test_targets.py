@@ -23,7 +23,7 @@ def test_a_ratio_above_its_target_is_missed() -> None:
     ]
 
 
-def test_unequal_proxies_must_only_not_get_slower() -> None:
+def test_a_heterogeneous_mesh_misses_only_the_targets_that_regress_from_the_former_build() -> None:
     ours = all_rows(100) | {(IDLE, "% of a core"): 101}
     assert judge(Report("peers"), 1000, MeshVariant.UNEQUAL, ours=ours, former=all_rows(100)) == {IDLE}
 

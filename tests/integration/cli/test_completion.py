@@ -42,11 +42,13 @@ async def completions(cli: Cli, line: str) -> str:
         ("get --api-timeout soon --no-config nokind ", ""),
     ],
 )
-async def test_commands_kinds_flags_and_values(cli: Cli, line: str, offered: str) -> None:
+async def test_completion_offers_commands_kinds_flags_and_flag_values(
+    cli: Cli, line: str, offered: str
+) -> None:
     assert await completions(cli, line) == offered
 
 
-async def test_names_of_resources_and_meshes(api: Api, cli: Cli) -> None:
+async def test_completion_fetches_resource_and_mesh_names_from_the_control_plane(api: Api, cli: Cli) -> None:
     for name in ("shop", "shelf", "fish"):
         await api.mesh(name)
     assert await completions(cli, f"get --cp-address {api.base} mesh sh") == "shelf shop"
@@ -64,7 +66,7 @@ async def test_only_plain_names_of_the_chosen_mesh_reach_the_shell(cli: Cli, hos
     assert await completions(cli, f"doctor --cp-address {await host(handle)} -m shop dataplane ") == "web-1"
 
 
-async def test_names_of_contexts(cli: Cli, tmp_path: Path) -> None:
+async def test_completion_offers_context_names_from_the_config_file(cli: Cli, tmp_path: Path) -> None:
     file = f"--config-file {tmp_path / 'config'}"
     await cli(*f"config control-planes add --name prod --address http://a --skip-check {file}".split())
     assert await completions(cli, f"get {file} --context ") == "prod"

@@ -26,7 +26,9 @@ def test_every_command_tells_how_it_is_used(command: str, capsys: pytest.Capture
     assert capsys.readouterr().out.startswith(f"Usage: raftmesh {command}")
 
 
-async def test_versions_of_both_ends(api: Api, cli: Cli) -> None:
+async def test_version_prints_the_client_version_and_the_server_version_if_reachable(
+    api: Api, cli: Cli
+) -> None:
     ran = await cli("version", api=api)
     ours, *kumactls = ran.out.splitlines()
     assert ours.startswith("raftmesh: client ") and ", server " in ours
@@ -54,7 +56,9 @@ async def test_get_of_a_missing_resource_prints_the_kumactl_error(api: Api, cli:
     assert ran.err.startswith("Error: No resources found in default mesh")
 
 
-async def test_faults_are_listed_under_their_title(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_apply_lists_validation_errors_with_file_locations_below_the_error_title(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     (tmp_path / "x.yaml").write_text(
         "type: MeshTimeout\nmesh: default\nname: Bad_\nspec: {targetRef: {kind: Mesh}}\n"
@@ -66,7 +70,9 @@ async def test_faults_are_listed_under_their_title(api: Api, cli: Cli, tmp_path:
     assert all(line.startswith(f"  at {tmp_path}/x.yaml:") for line in faults[1::2])
 
 
-async def test_a_context_with_a_dead_first_address(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_cli_fails_over_to_the_second_context_address_if_the_first_is_unreachable(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     file = ("--config-file", str(tmp_path / "config"))
     added = await cli(
         *("config", *file, "control-planes", "add", "--name", "prod"),

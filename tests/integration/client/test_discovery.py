@@ -171,7 +171,9 @@ async def test_reads_and_watches_leave_a_replica_without_a_quorum(
         ControlPlane(addresses=("https://gateway",), headers={"X-Key": "secret"}),
     ],
 )
-def test_nothing_is_learned_where_that_would_be_unsafe_or_useless(control_plane: ControlPlane) -> None:
+def test_replica_discovery_is_disabled_for_connection_settings_that_do_not_support_it(
+    control_plane: ControlPlane,
+) -> None:
     assert discovery_for(control_plane) is None
 
 

@@ -58,7 +58,7 @@ async def test_the_client_discovers_each_kind_by_its_command_line_names(open_api
             assert (match.name, match.path, match.scope) == (kind.name, kind.path, kind.scope)
 
 
-def test_the_declarations_are_the_same_objects_under_both_names() -> None:
+def test_both_import_paths_of_the_api_package_yield_the_same_classes() -> None:
     program = """
 from raftmesh.api.transport.join_token import JoinToken
 from raftmesh.api import cluster
@@ -71,6 +71,6 @@ assert raftmesh.api.guards.Guard is raftmesh.Guard
     subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
 
 
-def test_the_former_name_of_the_declarations_needs_no_import_of_its_own() -> None:
+def test_importing_raftmesh_exposes_the_api_package_as_an_attribute() -> None:
     program = "import raftmesh; assert raftmesh.api.guards.Guard is raftmesh.Guard"
     subprocess.run([sys.executable, "-c", program], check=True, timeout=120)

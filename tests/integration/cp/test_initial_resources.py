@@ -99,7 +99,9 @@ async def test_a_second_start_creates_nothing(make_api: ApiFactory) -> None:
     assert marker.index > before
 
 
-async def test_administrators_are_bound_once_in_the_life_of_a_store(make_api: ApiFactory) -> None:
+async def test_default_admin_role_binding_is_created_once_and_not_restored_after_deletion(
+    make_api: ApiFactory,
+) -> None:
     """Whoever deletes the last binding does not find everybody admitted after a restart, nor anybody."""
     store = MemoryStore()
     first = await make_api(store, **EVERYTHING)

@@ -18,5 +18,5 @@ def test_a_process_at_its_limit_of_open_files_is_noticed() -> None:
         assert check_open_files(process.pid) == "its limit is 3 open files"
 
 
-def test_this_host_has_local_ports() -> None:
+def test_ephemeral_port_exhaustion_is_not_reported_on_a_healthy_host() -> None:
     assert not check_local_ports()

@@ -134,7 +134,9 @@ async def test_bootstrap_is_retried_after_a_transient_401(certificate: Certifica
         await fetch_bootstrap(options(certificate, address), "1.40.0", lambda: 0.0)
 
 
-async def test_the_port_of_the_api_is_named_at_once(certificate: Certificate) -> None:
+async def test_bootstrap_against_the_api_port_fails_immediately_and_names_the_right_port_setting(
+    certificate: Certificate,
+) -> None:
     async def api(_: web.Request) -> web.Response:
         return web.json_response({"title": "Method not Allowed"}, status=405)
 

@@ -44,7 +44,7 @@ async def unavailable_replica(port: int, certificate: Certificate) -> AsyncItera
         await server.stop(0)
 
 
-async def test_each_stream_has_a_new_connection_and_trusts_the_ca_that_the_pod_has_now(
+async def test_envoy_reconnects_for_each_xds_stream_and_picks_up_a_rotated_control_plane_ca(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     old, new = (make_certificate(tmp_path_factory.mktemp("ca")) for _ in range(2))

@@ -44,7 +44,7 @@ def test_parts_of_the_range_share_no_port(monkeypatch: pytest.MonkeyPatch) -> No
     assert max(first) < min(second) < LOWEST + 1000
 
 
-def test_a_reserved_port_is_only_for_a_listener_that_names_it() -> None:
+def test_a_reserved_port_is_not_allocated_again_but_can_be_bound_explicitly() -> None:
     with contextlib.ExitStack() as held:
         ports = [held.enter_context(reserved_port()) for _ in range(500)]
         assert len(set(ports)) == 500

@@ -70,7 +70,7 @@ class Health(grpc.GenericRpcHandler):
         return grpc.unary_unary_rpc_method_handler(check) if is_check else None
 
 
-async def test_grpc() -> None:
+async def test_grpc_probe_maps_the_health_check_result_to_200_or_503() -> None:
     server = grpc.aio.server()
     server.add_generic_rpc_handlers((Health(),))
     port = server.add_insecure_port("127.0.0.1:0")

@@ -35,7 +35,7 @@ async def test_the_first_calls_have_mtls() -> None:
             await mesh.close()
 
 
-async def test_a_mesh_is_created_once(api: Api, cli: Cli) -> None:
+async def test_mesh_init_creates_a_mesh_with_mtls_and_is_idempotent(api: Api, cli: Cli) -> None:
     assert "has mTLS" in (await cli("mesh", "init", "--mesh=shop", api=api)).out
     assert (await api.get("/meshes/shop/meshidentities")).json["total"] == 1
     assert "nothing to do" in (await cli("mesh", "init", "--mesh=shop", api=api)).out
@@ -58,7 +58,7 @@ async def test_other_zones_are_mentioned_only_where_they_can_exist(
     assert ("trust-zones" in ran.out) == bool(advice)
 
 
-async def test_a_mesh_in_use_is_refused(api: Api, cli: Cli) -> None:
+async def test_mesh_init_rejects_a_mesh_that_already_has_mtls_or_proxies(api: Api, cli: Cli) -> None:
     networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
     documents = [
         {"type": "Mesh", "name": "encrypted", **MTLS},

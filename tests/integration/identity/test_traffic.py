@@ -76,7 +76,9 @@ def stopped(proxy: Proxy) -> Iterator[None]:
             os.kill(pid, signal.SIGCONT)
 
 
-async def test_rotations_of_the_mesh_s_authority(mesh: Migrating, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_completed_and_aborted_ca_rotations_distrust_the_dropped_ca_without_draining(
+    mesh: Migrating, capsys: pytest.CaptureFixture[str]
+) -> None:
     builtin, web = mesh.authority(), mesh.proxies["web"]
     assert not await mesh.accepts(root("other"), OTHER_ID), "another mesh"
     assert not await mesh.accepts(root("default"), OLD_ID), "a mesh of the same name elsewhere"

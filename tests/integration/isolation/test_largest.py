@@ -80,7 +80,7 @@ SAME_AS_ANOTHER = (
 
 
 @pytest.mark.parametrize("kind", KINDS_WRITTEN)
-def test_every_declared_list_and_map_is_grown(kind: str) -> None:
+def test_maximum_size_samples_cover_every_list_and_map_field(kind: str) -> None:
     grown = {field_of(path) for shape in shapes(kind) for path in shape.paths}
     left = {
         field for field in declared_collections(kind) - grown if not any(map(field.count, SAME_AS_ANOTHER))

@@ -121,7 +121,9 @@ def connect_timeout(stream: Any) -> str:
     return str(rendered(stream.snapshot())[CLUSTER]["web"]["connectTimeout"])
 
 
-async def test_proxies_keep_the_earlier_version_until_a_change_gets_another_try(world: World) -> None:
+async def test_proxies_keep_the_last_good_version_of_a_quarantined_policy_until_it_is_updated(
+    world: World,
+) -> None:
     stream = await world.connect()
     await world.put(timeout("t", 7), timeout("t", 8, "overrun"), permission("innocent", web="Allow"))
     assert list(await world.failed()) == ["t"]
@@ -149,7 +151,9 @@ async def test_a_quarantined_resource_appears_in_its_status_the_problems_and_a_m
     )
 
 
-async def test_old_policies_are_blamed_and_not_the_proxy_that_arrives(world: World) -> None:
+async def test_costly_existing_policies_are_quarantined_instead_of_the_newly_connected_proxy(
+    world: World,
+) -> None:
     await world.put(timeout("a", 1, "overrun"), timeout("b", 2), timeout("c", 3, "overrun"), timeout("d", 4))
     stream = await world.connect()
     assert set(await world.failed(2)) == {"a", "c"}
@@ -164,7 +168,7 @@ async def test_a_dataplane_is_blamed_and_not_the_policies_that_select_it(world: 
     assert connect_timeout(stream) == "2s"
 
 
-async def test_a_proxy_whose_copies_of_a_policy_need_too_much_memory(
+async def test_a_proxy_over_its_config_memory_limit_keeps_some_inbounds_and_still_gets_updates(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(envoy_limits, "PLAN_BYTES_MAX", 500_000)
@@ -185,7 +189,9 @@ async def test_a_proxy_whose_copies_of_a_policy_need_too_much_memory(
     assert "spiffe://default/client-199" in str(rendered(ordinary.snapshot())[LISTENER])
 
 
-async def test_a_mesh_without_a_substitute_stays_halted_until_it_is_changed(world: World) -> None:
+async def test_a_quarantined_mesh_without_a_good_earlier_version_recovers_when_it_is_updated(
+    world: World,
+) -> None:
     for seconds in range(limits.EARLIER_VERSIONS_MAX + 1):
         await world.put(mesh(labels={"bug": "overrun", "n": str(seconds)}))
     stream = await world.connect()
@@ -236,7 +242,7 @@ async def test_a_write_of_a_generator_that_is_too_large_is_reported(world: World
     await world.failed(0)
 
 
-async def test_a_permission_whose_denials_block_denies_every_client(world: World) -> None:
+async def test_a_quarantined_deny_permission_fails_closed_for_all_clients(world: World) -> None:
     stream = await world.connect()
     await world.put(
         permission("all", web="Allow"), permission("p", thief="Deny") | {"labels": {"bug": "overrun"}}

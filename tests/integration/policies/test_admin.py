@@ -41,7 +41,7 @@ def stored(mesh: Services, kind: str) -> Resource:
     return found
 
 
-async def test_envoys_configuration_statistics_and_clusters(mesh: Services) -> None:
+async def test_api_returns_the_config_dump_stats_and_clusters_of_a_real_envoy(mesh: Services) -> None:
     await eventually(lambda: reachable(mesh), "the admin listener serves")
     status, text = await asked(mesh, "xds?include_eds=true")
     dump: dict[str, Any] = json.loads(text)
@@ -133,7 +133,9 @@ async def test_a_proxy_cannot_pass_the_admin_listener_of_another_for_its_own(mes
             pass
 
 
-async def test_a_proxy_whose_stream_comes_from_another_address(mesh: Services) -> None:
+async def test_envoy_admin_is_reached_behind_nat_without_sending_requests_to_other_listeners(
+    mesh: Services,
+) -> None:
     """As behind NAT or a load balancer. Whoever else listens at one of its addresses is sent no request."""
     await eventually(lambda: reachable(mesh), "the admin listener serves")
     view, insight = mesh.worker.live.view, stored(mesh, "DataplaneInsight")

@@ -110,7 +110,9 @@ def agents(mesh: Services) -> list[int]:
     return found
 
 
-async def test_both_syntaxes_and_all_sources_are_joined(mesh: Services) -> None:
+async def test_rego_modules_in_old_and_new_syntax_are_combined_without_exposing_their_secrets(
+    mesh: Services,
+) -> None:
     path = "input.attributes.request.http.path"
     old = f'package old\nimport data.lib\nallow {{ lib.is_admin; re_match("^/(a|b)", {path}) }}'
     new = 'package new\nallow := true\ndeny contains "not b" if input.parsed_path == ["b"]'

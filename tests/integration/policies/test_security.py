@@ -119,7 +119,7 @@ WEB_ID = "spiffe://default/web"
         ({"allowWithShadowDeny": ("Exact", WEB_ID)}, 200),
     ],
 )
-async def test_meshtrafficpermission_by_identity(
+async def test_meshtrafficpermission_allows_or_denies_by_spiffe_id(
     mesh: Services, lists: dict[str, tuple[str, str]], status: int
 ) -> None:
     everybody = ("Prefix", "spiffe://default/")
@@ -158,7 +158,7 @@ def for_caller(identity: str, default: Any, others: Any = None) -> Any:
 OTHER_ID = "spiffe://default/other"
 
 
-async def test_meshtimeout_of_one_caller(mesh: Services) -> None:
+async def test_meshtimeout_rule_applies_only_to_the_matching_caller_identity(mesh: Services) -> None:
     async def slow(seen: Seen) -> web.Response:
         await asyncio.sleep(0.5)
         return web.Response(text="late")
@@ -171,7 +171,7 @@ async def test_meshtimeout_of_one_caller(mesh: Services) -> None:
         await statuses(mesh, (200, 200))
 
 
-async def test_meshratelimit_of_one_caller(mesh: Services) -> None:
+async def test_meshratelimit_rule_applies_only_to_the_matching_caller_identity(mesh: Services) -> None:
     rates = [{"local": {"http": {"requestRate": {"num": num, "interval": "300s"}}}} for num in (1, 100_000)]
     async with mesh.policy("MeshRateLimit", for_caller(WEB_ID, *rates)):
         await statuses(mesh, (429, 200))
@@ -183,7 +183,7 @@ async def test_meshratelimit_of_one_caller(mesh: Services) -> None:
         await eventually(unlimited, "requests are not limited")
 
 
-async def test_meshfaultinjection_of_one_caller(mesh: Services) -> None:
+async def test_meshfaultinjection_rule_applies_only_to_the_matching_caller_identity(mesh: Services) -> None:
     def abort(status: int) -> Any:
         return {"http": [{"abort": {"httpStatus": status, "percentage": 100}}]}
 
@@ -294,7 +294,9 @@ def tagged(key: str, value: str, action: str = "Allow") -> Any:
 
 
 @pytest.mark.parametrize(("keys", "count"), [(1, 2000), (13, 13), (200, 200), (6, 60)])
-async def test_a_denial_holds_among_many_elements(mesh: Services, keys: int, count: int) -> None:
+async def test_a_deny_entry_is_enforced_in_a_permission_with_many_from_entries(
+    mesh: Services, keys: int, count: int
+) -> None:
     names = ["kuma.io/service", *(f"key{n}" for n in range(1, keys))]
     others = [tagged(names[n % keys], f"other{n}", "Deny" if n % 3 == 2 else "Allow") for n in range(count)]
     before, after = others[: count // 2], others[count // 2 :]

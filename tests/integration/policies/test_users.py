@@ -201,7 +201,9 @@ async def test_host_names_of_one_port_have_their_own_issuers(mesh: Shop) -> None
             assert statuses == [200, 401, 401, 200]
 
 
-async def test_tokens_of_an_openid_connect_provider(mesh: Shop, tmp_path: Path) -> None:
+async def test_meshjwt_verifies_tokens_and_claims_from_a_real_oidc_provider(
+    mesh: Shop, tmp_path: Path
+) -> None:
     allow = [
         {
             "claims": [
@@ -301,7 +303,7 @@ async def test_the_limit_is_divided_among_the_instances_that_take_traffic(mesh: 
         assert await admitted(mesh, mesh.ports.v1) == 10
 
 
-async def test_a_change_of_the_share_ends_no_request(mesh: Shop) -> None:
+async def test_redividing_a_global_rate_limit_among_instances_keeps_in_flight_requests(mesh: Shop) -> None:
     path = "/meshes/default/dataplanes/backend-v2"
     second = await mesh.call("GET", path)
     has_arrived = asyncio.Event()
@@ -347,7 +349,7 @@ def by_plan(**limits: int) -> list[dict[str, Any]]:
     return [{"kind": "OnHeader", "name": "x-plan", "limits": values}]
 
 
-async def test_limits_by_header_at_a_gateway_and_shadow_mode(mesh: Shop) -> None:
+async def test_gateway_rate_limits_apply_per_header_value_and_shadow_mode_only_counts(mesh: Shop) -> None:
     response = {"status": 429, "headers": {"set": [{"name": "retry-after", "value": "60"}]}}
     http = {"ratelimitOnRequest": by_plan(free=3, paid=7), "onRateLimit": response}
     async with mesh.policy(LIMIT, at_gateway(AT_SHOP, http=http)):

@@ -114,7 +114,9 @@ def dataplane(mesh: str, name: str) -> dict[str, Any]:
     return builders.dataplane(name, mesh=mesh, address="10.0.0.1", service="web")
 
 
-async def test_a_mesh_is_deleted_or_joined_but_never_both(cluster: LocalMesh, api: Api) -> None:
+async def test_mesh_deletion_racing_with_dataplane_creation_leaves_no_orphans(
+    cluster: LocalMesh, api: Api
+) -> None:
     outcomes: list[int] = []
     creating = asyncio.Lock()  # each mesh gets a new key; on a busy machine, many at once exceed the timeout
 

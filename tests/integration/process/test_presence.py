@@ -64,7 +64,9 @@ async def time_to_register(through: grpc.aio.Channel) -> float:
     return asyncio.get_running_loop().time() - start
 
 
-async def test_proxies_that_are_cut_at_once_leave_nothing_behind(quick: LocalMesh, api: Api) -> None:
+async def test_proxies_that_disconnect_during_registration_leave_no_stored_resources(
+    quick: LocalMesh, api: Api
+) -> None:
     rng = random.Random(10)
     channels = [channel(quick, replica) for replica in quick.replicas]
     for each in channels:

@@ -135,7 +135,9 @@ async def test_the_same_request_through_two_replicas_applies_once(cluster: Clust
     assert [event.key.name for event in found] == ["once", "race"]
 
 
-async def test_kill_the_leader_twice_during_writes(cluster: Cluster) -> None:
+async def test_killing_the_leader_twice_loses_duplicates_and_reorders_no_acknowledged_write(
+    cluster: Cluster,
+) -> None:
     """Nothing acknowledged is lost, nothing applied twice, order kept, through every replica."""
     writers = [Writer(node, f"{node.id}-{k}") for node in cluster for k in range(3)]
     running = [asyncio.create_task(writer.run()) for writer in writers]
@@ -161,7 +163,7 @@ async def test_kill_the_leader_twice_during_writes(cluster: Cluster) -> None:
     assert everything[0] == everything[1] == everything[2]
 
 
-async def test_kill_all_during_writes_and_start_again(cluster: Cluster) -> None:
+async def test_acknowledged_writes_survive_killing_and_restarting_all_replicas(cluster: Cluster) -> None:
     writers = [Writer(node, node.id) for node in cluster]
     running = [asyncio.create_task(writer.run()) for writer in writers]
 

@@ -42,7 +42,7 @@ def log_segment(node: StoreProcess) -> Path:
     return sorted((node.data_dir / "wal").glob("*.wal"))[-1]
 
 
-async def test_the_data_directory_is_in_use(one: Cluster) -> None:
+async def test_store_exits_with_the_owner_pid_if_its_data_directory_is_locked(one: Cluster) -> None:
     running = one["n1"]
     other = StoreProcess("n1", one.root, running.settings | {"listen": "127.0.0.1:0", "socket_path": ""})
     other.log_path = one.root / "other.log"
@@ -51,7 +51,7 @@ async def test_the_data_directory_is_in_use(one: Cluster) -> None:
     assert running.running
 
 
-async def test_the_port_is_in_use(one: Cluster, tmp_path: Path) -> None:
+async def test_store_exits_with_the_address_if_its_raft_port_is_in_use(one: Cluster, tmp_path: Path) -> None:
     running = one["n1"]
     other = StoreProcess("n1", one.root, running.settings | {"data_dir": str(tmp_path / "other")})
     other.log_path = one.root / "other.log"

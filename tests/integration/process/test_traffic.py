@@ -266,7 +266,9 @@ async def calls_outlive_all_replicas(world: World) -> None:
     )
 
 
-async def test_traffic_of_a_real_mesh(world: World) -> None:
+async def test_real_envoy_traffic_is_counted_on_all_replicas_and_drives_top_plan_and_suggest(
+    world: World,
+) -> None:
     await world.statuses_become(backend=200, db=200, edge=200)
     await every_replica_shows_all_calls(world)
     await errors_are_counted_exactly(world)

@@ -59,7 +59,7 @@ async def all_call_each_other(mesh: GrpcMesh) -> None:
     await mesh.old.sees(mesh.through_sidecar, "v1", "v2")
 
 
-async def test_a_runner_is_refused_with_the_remedy(mesh: GrpcMesh) -> None:
+async def test_bootstrap_rejects_an_invalid_proxyless_setup_and_explains_the_fix(mesh: GrpcMesh) -> None:
     await mesh.start({"labels": {}})
     networking = {"inbound": [inbound("web", 80)]}
     with pytest.raises(BootstrapRefused, match=f"give the Mesh the label {PROXYLESS}"):
@@ -74,7 +74,7 @@ async def test_a_runner_is_refused_with_the_remedy(mesh: GrpcMesh) -> None:
 
 
 @pytest.mark.slow
-async def test_a_workload_that_calls_gets_no_calls_before_it_serves(mesh: GrpcMesh) -> None:
+async def test_a_proxyless_workload_receives_no_traffic_until_its_grpc_server_starts(mesh: GrpcMesh) -> None:
     await mesh.start(MTLS)
     await mesh.service("backend", {"kuma.io/service": "backend"})
     options = mesh.runner("late", {"inbound": [inbound("backend", port := free_ports(1)[0])]})
@@ -226,7 +226,9 @@ async def test_calls_go_on_while_the_runner_restarts_and_then_follow_changes(mes
 
 
 @pytest.mark.slow
-async def test_a_server_keeps_its_calls_when_its_runner_returns_unless_it_has_ended(mesh: GrpcMesh) -> None:
+async def test_a_proxyless_server_stays_ready_across_an_agent_restart_only_if_it_still_runs(
+    mesh: GrpcMesh,
+) -> None:
     await mesh.start(MTLS)
     await mesh.service("backend", {"kuma.io/service": "backend"})
     web = await mesh.workload("web", "web")

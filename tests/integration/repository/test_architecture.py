@@ -67,7 +67,7 @@ def test_the_design_follows_a_write_through_at_most_fifteen_files() -> None:
             assert re.search(rf"(?m)^(class|def|async def) {name}\b", (ROOT / path).read_text()), path
 
 
-def test_only_handlers_take_both_a_request_and_the_means_to_write() -> None:
+def test_helpers_that_write_to_the_store_do_not_take_an_http_request() -> None:
     """A handler parses its request once. An import contract keeps requests out of the packages that plan."""
     writing = r"\b(plan|run_check|check_with_view|write_resources|resources\.write|submit|submit_and_wait)\("
     offenders = []
@@ -150,7 +150,9 @@ def test_commands_send_requests_only_through_the_client() -> None:
     ],
     ids=["begin an mTLS rollout", "accept a copy", "suspect a loss", "submit until the log decides"],
 )
-def test_writes_and_copies_take_one_path(call: str, callers: set[str]) -> None:
+def test_write_and_sync_primitives_are_called_only_from_their_designated_modules(
+    call: str, callers: set[str]
+) -> None:
     """See ADR 87."""
     paths = (path for package in ("mesh", "kds", "cp", "observe") for path in (ROOT / package).rglob("*.py"))
     assert {str(path.relative_to(ROOT)) for path in paths if re.search(call, path.read_text())} == callers
@@ -171,7 +173,7 @@ def test_the_product_parses_arguments_only_with_click() -> None:
     assert [str(path) for path in product if imported(path) & {"argparse", "optparse", "getopt"}] == []
 
 
-def test_mesh_is_pure() -> None:
+def test_mesh_package_imports_no_io_clock_or_randomness_modules() -> None:
     impure = {"asyncio", "time", "random", "socket", "os", "threading", "subprocess", "aiohttp", "uvloop"}
     offenders = {
         str(path.relative_to(ROOT)): sorted(found)

@@ -161,7 +161,7 @@ def test_every_guarantee_documents_its_validator_error_and_fault_tests() -> None
         assert re.search(r"`(test_\w+|scenarios/\w+\.txt)`", row), names
 
 
-def test_every_error_of_a_validator_is_a_promise_that_is_written_down() -> None:
+def test_every_guarantee_that_a_validator_checks_is_documented() -> None:
     """Users can only rely on a guarantee that is documented."""
     assert set(guarantees.GUARANTEES) | {"Linearizable"} == PROMISES
 
@@ -192,7 +192,7 @@ def test_every_security_guarantee_names_its_attacks_and_insecure_builds() -> Non
         assert (attacks, builds) == ({each.attack for each in known}, {each.name for each in known}), promise
 
 
-def test_every_scenario_of_an_outage_has_its_row_and_every_promise_a_broken_build() -> None:
+def test_documented_outage_scenarios_and_broken_builds_match_the_declared_ones() -> None:
     scenarios = outage_trial.declared().values()
     assert {name: row.split("|")[3].strip() for name, row in rows(FAULTS, "| scenario |").items()} == {
         f"`{each.name}`{' *' * each.is_quick}": each.promise.__name__ for each in scenarios
@@ -206,13 +206,13 @@ def test_every_scenario_of_an_outage_has_its_row_and_every_promise_a_broken_buil
     }
 
 
-def test_directed_schedules_that_are_named_exist() -> None:
+def test_simulation_scenarios_named_in_the_docs_exist() -> None:
     text = GUARANTEES.read_text() + FAULTS.read_text()
     named = set(re.findall(r"`([a-z]+(?:_[a-z]+)+)` in `chaos/sim/schedules/directed.py`", text))
     assert named and named <= set(SCENARIOS)
 
 
-def test_every_fault_has_its_row() -> None:
+def test_documented_fault_table_matches_the_injectable_faults() -> None:
     known = {fault.name for fault in (*faults.FAULTS, *container_faults.FAULTS)}
     text = FAULTS.read_text()
     documented = {name for row in rows(FAULTS, "| fault |") for name in re.findall(r"`([a-z-]+)`", row)}

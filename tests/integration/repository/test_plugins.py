@@ -69,7 +69,7 @@ def test_an_isolated_test_only_passes_if_it_reports_so(tmp_path: Path) -> None:
     assert "(1 + 1) == 3" in done.stdout and "for a reason" in done.stdout
 
 
-def test_the_next_run_continues_and_a_release_waits_for_all(tmp_path: Path) -> None:
+def test_ledger_run_resumes_with_unpassed_tests_and_its_check_fails_until_all_pass(tmp_path: Path) -> None:
     repository(tmp_path, test_a=LONG, test_b=LONG)
     run(tmp_path, "--ledger", result="skip")
     run(tmp_path, "--ledger", "--minutes=0")

@@ -226,7 +226,9 @@ async def test_a_listener_works_as_before_until_its_certificate_is_issued(
         await presents(port, "late")
 
 
-async def test_a_secret_without_an_answer_leaves_the_old_listener(tmp_path: Path) -> None:
+async def test_envoy_serves_the_old_listener_until_the_sds_secret_of_the_new_one_arrives(
+    tmp_path: Path,
+) -> None:
     """Also if nobody says that it is being issued; Envoy waits for 15 s."""
     async with rig(tmp_path) as mesh:
         (port,) = free_ports(1)

@@ -255,7 +255,7 @@ def test_17_a_name_that_is_no_longer_wanted_is_no_longer_sent(sotw: Open, servic
 
 
 @pytest.mark.parametrize("service", ALL)
-def test_18_a_client_can_leave_all_names(sotw: Open, service: str) -> None:
+def test_18_a_client_that_unsubscribes_from_all_names_gets_no_updates(sotw: Open, service: str) -> None:
     assert (
         served(sotw(), service, "A@1 B@1", "A B")
         >> Want(service, "")

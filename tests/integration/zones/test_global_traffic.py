@@ -76,7 +76,9 @@ def ends(found: Json) -> list[tuple[str, str, str, str]]:
     ]
 
 
-async def test_global_shows_a_call_once_and_its_destination_shows_it_too(zones: TwoZones) -> None:
+async def test_a_cross_zone_call_is_listed_once_on_global_and_also_in_the_destination_zone(
+    zones: TwoZones,
+) -> None:
     def both_ends_count(found: Json) -> bool:
         # An edge can be listed before its first call is counted.
         return bool(found["inbounds"]) and any(edge["rate"] for edge in found["edges"])
@@ -141,7 +143,7 @@ async def test_a_zone_says_where_to_edit_a_copy(
     assert "a copy from Global, change it there" in ran.err
 
 
-async def test_a_zone_without_counts_is_unknown_and_its_calls_are_seen_by_their_destination(
+async def test_calls_from_a_zone_with_traffic_reports_disabled_are_counted_at_their_destination(
     zones: TwoZones,
 ) -> None:
     zones.zones["west"].worker.services.get(Traffic).unavailable = DISABLED

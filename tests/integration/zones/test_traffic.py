@@ -98,7 +98,7 @@ async def test_the_receiving_zone_decides_who_may_call(zones: TwoZones) -> None:
 OF_EAST = {"kind": "MeshService", "labels": {"kuma.io/display-name": "backend", "kuma.io/zone": "east"}}
 
 
-async def test_a_timeout_for_the_service_of_another_zone(zones: TwoZones) -> None:
+async def test_meshtimeout_applies_to_requests_to_a_service_in_another_zone(zones: TwoZones) -> None:
     west, app = zones.zones["west"], zones.zones["east"].apps["east"]
     released = asyncio.Event()
 
@@ -123,7 +123,9 @@ async def test_a_timeout_for_the_service_of_another_zone(zones: TwoZones) -> Non
         app.forget()
 
 
-async def test_a_route_for_the_service_of_another_zone(zones: TwoZones) -> None:
+async def test_meshhttproute_diverts_requests_for_a_remote_service_to_the_local_backend(
+    zones: TwoZones,
+) -> None:
     """Its backend has only a name, which both zones have: it is that of the caller's zone."""
     west = zones.zones["west"]
     default = {"backendRefs": [{"kind": "MeshService", "name": "backend", "port": 80}]}
@@ -165,7 +167,9 @@ async def test_traffic_leaves_through_the_egress_if_the_mesh_wants_it(zones: Two
     await eventually(is_direct, "requests bypass the egress again", DEADLINE_S)
 
 
-async def test_an_external_service_that_only_another_zone_may_reach(zones: TwoZones) -> None:
+async def test_a_zone_bound_external_service_is_reached_through_the_egresses_of_both_zones(
+    zones: TwoZones,
+) -> None:
     """Its label names the zone: through the egress here, the ingress there, and the egress there."""
     west, east = zones.zones["west"], zones.zones["east"]
     endpoint = {"address": HOST, "port": east.apps["east"].port}

@@ -59,7 +59,9 @@ def with_fields(**fields: Any) -> Callable[[Any], None]:
     return change
 
 
-async def test_invalid_policy_nack(world: Linked, relay: Relay) -> None:
+async def test_zone_nacks_an_invalid_policy_but_stores_the_valid_ones_of_the_same_kds_response(
+    world: Linked, relay: Relay
+) -> None:
     east, calls = world.zones["east"], len(relay.down.calls)
     initial = await east.display_names("MeshTimeout")
 

@@ -19,7 +19,7 @@ _BUNDLED = "tests/unit/cp/pki/certificates/test_bundled.py::"
 _SPIFFE = "tests/unit/xds/model/identity/test_spiffe.py::"
 _ON_DEMAND = "tests/unit/xds/envoy/test_on_demand.py::"
 _PROFILES = "tests/unit/observe/traffic/test_profiles.py::"
-_TARGETS = f"{_ROLES}test_the_target_of_a_policy"
+_TARGETS = f"{_ROLES}test_a_role_with_a_target_ref_qualifier_allows_only_policies_with_a_matching_target"
 
 # Kind -> test -> fields.
 _SHOWN: dict[str, dict[str, str]] = {
@@ -27,7 +27,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_ROLES}test_a_rule_allows_only_writes_within_its_scope": (
             "rules[].access[] rules[].types[] rules[].names[] rules[].mesh"
         ),
-        f"{_ROLES}test_selectors_of_a_gateway_and_wildcards": "rules[].when[].selectors.match",
+        f"{_ROLES}test_a_role_allows_a_gateway_only_if_all_its_selectors_match_the_wildcard": (
+            "rules[].when[].selectors.match"
+        ),
         f"{_ROLES}test_token_generation_is_limited_by_mesh_and_tags": (
             "rules[].when[].dpToken.tags[].name rules[].when[].dpToken.tags[].value"
         ),
@@ -71,7 +73,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         "tests/unit/xds/envoy/test_kuma_versions.py::test_services_by_tags_exist_unless_only_resources_are_services": (
             "compatibility"
         ),
-        f"{_MEMBERS}test_requirements": "constraints.dataplaneProxy.requirements[].tags",
+        f"{_MEMBERS}test_a_proxy_that_meets_no_mesh_requirement_is_rejected": (
+            "constraints.dataplaneProxy.requirements[].tags"
+        ),
         f"{_MEMBERS}test_restrictions_win_over_requirements": "constraints.dataplaneProxy.restrictions[].tags",
         "tests/unit/xds/envoy/observability/test_mesh_metrics.py::test_a_dataplane_overrides_the_mesh_scrape_port": (
             "metrics.backends[].name"
@@ -87,8 +91,12 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_GATEWAY}test_tls_may_end_at_the_gateway": "conf.listeners[].tls.mode",
     },
     "MeshIdentity": {
-        "tests/unit/mesh/proxies/test_identity.py::test_the_most_labels_win": "selector.dataplane.matchLabels",
-        "tests/unit/mesh/proxies/test_identity.py::test_own_templates": "spiffeID.trustDomain spiffeID.path",
+        "tests/unit/mesh/proxies/test_identity.py::test_the_mesh_identity_with_the_most_matching_labels_is_chosen": (
+            "selector.dataplane.matchLabels"
+        ),
+        "tests/unit/mesh/proxies/test_identity.py::test_custom_templates_determine_the_spiffe_id": (
+            "spiffeID.trustDomain spiffeID.path"
+        ),
         f"{_STATUS}test_a_generated_authority_is_trusted_until_its_identity_is_deleted": (
             "provider.bundled.autogenerate.enabled"
         ),
@@ -98,7 +106,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_STATUS}test_status_condition_explains_why_an_identity_is_not_ready": (
             "provider.bundled.insecureAllowSelfSigned"
         ),
-        f"{_BUNDLED}test_the_lifetime_of_certificates": "provider.bundled.certificateParameters.expiry",
+        f"{_BUNDLED}test_leaf_certificate_lifetime_follows_the_mesh_identity_parameters": (
+            "provider.bundled.certificateParameters.expiry"
+        ),
         f"{_BUNDLED}test_ca_is_loaded_from_each_type_of_data_source": " ".join(
             f"provider.bundled.ca.{part}.{field}"
             for part in ("certificate", "privateKey")
@@ -147,12 +157,12 @@ TESTED = {
 _MATCHING = "tests/unit/mesh/policy/matching/test_targetref.py::"
 # Field of a policy's targetRef -> test.
 REFERENCES = {
-    "kind": f"{_MATCHING}test_selected_inbounds",
-    "name": f"{_MATCHING}test_selected_inbounds",
-    "namespace": f"{_MATCHING}test_consumers_stay_in_their_namespace",
-    "labels": f"{_MATCHING}test_selected_inbounds",
-    "sectionName": f"{_MATCHING}test_selected_inbounds",
-    "tags": f"{_MATCHING}test_selected_inbounds",
+    "kind": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
+    "name": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
+    "namespace": f"{_MATCHING}test_a_consumer_policy_applies_only_in_its_own_namespace",
+    "labels": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
+    "sectionName": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
+    "tags": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
     "mesh": "tests/unit/effects/test_fields.py::test_no_reference_names_another_mesh",
-    "proxyTypes": f"{_MATCHING}test_why_a_policy_is_passed_over",
+    "proxyTypes": f"{_MATCHING}test_a_policy_that_does_not_select_the_proxy_is_listed_with_the_reason",
 }

@@ -48,6 +48,6 @@ def test_checker_detects_an_sni_without_the_namespace(monkeypatch: pytest.Monkey
     assert is_found("no filter chain at Kuma's ingress")
 
 
-def test_the_model_of_kumas_ingress_knows_the_name_that_a_real_one_does() -> None:
+def test_modelled_kuma_ingress_sni_matches_one_recorded_from_real_kuma() -> None:
     recorded = "a4ba7a33338984fe3.backend.demo.80.default.ms"
     assert kuma_server_name("default", "backend.demo", "ms") == recorded

@@ -6,13 +6,13 @@ from tests.applications.envoy_limits import LIMITS
 from tests.applications.model import Path, declared
 
 
-def test_each_limit_has_a_scenario_or_a_reason() -> None:
+def test_each_documented_proxy_limit_has_a_test_scenario_or_an_exemption() -> None:
     names = [f"{scenario.name}." for scenario in declared()]
     for limit in LIMITS:
         assert limit.reason or any(name.startswith(f"{limit.scenario}.") for name in names), limit.setting
 
 
-def test_each_difference_differs_and_is_explained() -> None:
+def test_each_declared_deviation_from_meshless_behavior_has_a_reason_and_a_workaround() -> None:
     for scenario in declared():
         assert scenario.title, scenario.name
         for difference in scenario.differences:

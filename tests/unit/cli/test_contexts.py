@@ -71,7 +71,7 @@ def test_an_invalid_context_file_is_rejected_with_the_field(tmp_path: Path, text
     assert said in str(raised.value)
 
 
-def test_a_file_that_cannot_be_written(tmp_path: Path) -> None:
+def test_saving_contexts_to_an_unwritable_path_raises_a_command_error(tmp_path: Path) -> None:
     (tmp_path / "taken").write_text("")
     file = ContextFile(tmp_path / "none")
     file.path = tmp_path / "taken" / "config"

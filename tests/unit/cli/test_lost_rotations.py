@@ -37,14 +37,14 @@ def published(zone: str, identity: str, domain: str = "") -> Json:
     }
 
 
-def test_only_a_return_to_a_predecessor_is_a_lost_rotation() -> None:
+def test_no_lost_ca_rotation_is_reported_unless_the_restore_reverts_to_an_older_identity() -> None:
     assert not list(lost_rotations([MAIN], [published("east", "main"), published("east", "other")], [RETURN]))
     assert not list(lost_rotations([MAIN], [published("east", "main-9")], []))
     creation = held("+ MeshIdentity default/main-2-7vf55vb7z45d2f48")
     assert not list(lost_rotations([MAIN | {"name": "main-2"}], [published("east", "main")], [creation]))
 
 
-def test_all_retired_cas_go_and_a_new_one_is_only_shared_in_place_of_its_predecessor() -> None:
+def test_replaying_a_ca_rotation_deletes_old_trusts_and_trusts_no_additional_zone() -> None:
     of_zones = [
         published("east", "main-3"),
         published("west", "main-3", domain="east"),
@@ -63,7 +63,7 @@ def test_all_retired_cas_go_and_a_new_one_is_only_shared_in_place_of_its_predece
 
 
 @pytest.mark.parametrize("in_west", ["main", "main-3"])
-def test_one_zone_cannot_choose_the_successor(in_west: str) -> None:
+def test_replaying_a_ca_rotation_fails_if_zones_disagree_on_the_new_identity(in_west: str) -> None:
     with pytest.raises(CommandError, match=f"west has {in_west}"):
         list(lost_rotations([MAIN], [published("east", "main-2"), published("west", in_west)], [RETURN]))
 
@@ -80,7 +80,7 @@ def test_one_zone_cannot_choose_the_successor(in_west: str) -> None:
         ),
     ],
 )
-def test_a_rotation_that_cannot_be_repeated_is_not_undone(
+def test_a_ca_rotation_that_cannot_be_replayed_after_a_restore_raises_an_error(
     identities: list[Json], changes: list[HeldChange], reason: str
 ) -> None:
     with pytest.raises(CommandError, match=reason):

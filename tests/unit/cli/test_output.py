@@ -94,7 +94,9 @@ def test_no_command_prints_control_characters(
 
 
 @pytest.mark.parametrize("value", [FOREIGN, "a\u202eb", "a\x85b\nc", "ü\u2028\tb"])
-def test_documents_keep_their_values(value: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_control_character_filtering_preserves_json_and_yaml_values(
+    value: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     for output, load in (("json", json.loads), ("yaml", yaml.safe_load)):
         with filtered_output():
             print(render({"key": value}, output))
@@ -122,7 +124,7 @@ def test_doctor_fits_a_terminal(terminal: tuple[TextIO, int]) -> None:
 
 
 @pytest.mark.parametrize("command", ["version", "dp version"])
-def test_only_scripts_get_the_version_of_kuma(
+def test_version_mentions_kuma_only_if_stdout_is_not_a_terminal(
     command: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raftmesh.cli.version._server_versions", lambda connection: None)

@@ -40,7 +40,9 @@ def test_an_invalid_duration_names_its_flag(text: str, reason: str) -> None:
     ("text", "sent"),
     [("0", "0"), ("42", "42"), ("5m", "1970-01-01T00:55:00.000Z"), ("2026-05-04T10:00:00Z",) * 2],
 )
-def test_an_age_becomes_a_time(text: str, sent: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_at_flag_converts_a_relative_duration_to_a_timestamp(
+    text: str, sent: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("time.time", lambda: 3600.0)
     assert parse("inspect", "meshes", "--at", text)["at"] == sent
 

@@ -41,19 +41,19 @@ def is_compared(command: str) -> bool:
 
 
 @pytest.mark.slow
-def test_every_command_is_compared_or_exempt() -> None:
+def test_every_cli_command_has_an_output_check_against_real_traffic_or_an_exemption() -> None:
     leaves = (context for context in walk() if not hasattr(context.command, "commands"))
     commands = {context.command_path.removeprefix("raftmesh ") for context in leaves}
     exempt = {command for names in EXEMPT.values() for command in names.split(", ")}
     assert {command for command in commands if not is_compared(command)} == exempt
 
 
-def test_every_list_of_inspect_is_compared() -> None:
+def test_every_inspect_listing_has_an_output_check_against_real_traffic() -> None:
     kinds = {kind.arg.replace("-", "") for kind in KINDS.values()}
     lists = [word for word in inspectable() if word.replace("-", "") not in kinds]
     assert [word for word in lists if not is_compared(f"inspect {word}")] == []
 
 
-def test_every_view_is_compared() -> None:
+def test_every_web_ui_view_has_an_output_check_against_real_traffic() -> None:
     compared = {address.partition("?")[0] for address, patterns in HEALTHY_VIEWS.items() if patterns}
     assert compared == {path.stem for path in (ROOT / "cp/ui/views").glob("*.js")}

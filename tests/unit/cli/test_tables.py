@@ -31,7 +31,7 @@ def test_durations_get_coarser_as_they_grow(seconds: float, text: str) -> None:
     assert human_duration(seconds) == text
 
 
-def test_the_zero_time_is_the_longest_duration_of_the_clock() -> None:
+def test_age_of_the_go_zero_time_is_292_years_and_of_an_empty_time_is_never() -> None:
     assert age("0001-01-01T00:00:00Z", datetime(2026, 1, 1, tzinfo=UTC)) == "292y"
     assert age("", datetime(2026, 1, 1, tzinfo=UTC)) == "never"
 

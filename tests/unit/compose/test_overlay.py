@@ -232,7 +232,9 @@ def test_risky_compose_configuration_gets_a_warning(arguments: dict[str, Any], m
         ({"ip_range": "10.5.0.4/30"}, False),
     ],
 )
-def test_no_container_is_taken_for_the_host(pool: dict[str, str], is_usual: bool) -> None:
+def test_a_small_subnet_warns_and_its_container_addresses_are_not_treated_as_gateways(
+    pool: dict[str, str], is_usual: bool
+) -> None:
     networks = {"small": {"ipam": {"config": [{"subnet": "10.5.0.0/29", **pool}]}}}
     web = {"networks": {"small": None}, "scale": 3}
     services, warnings = analyze(
@@ -242,7 +244,7 @@ def test_no_container_is_taken_for_the_host(pool: dict[str, str], is_usual: bool
     assert "enlarge its subnet" in warnings[-1]
 
 
-def test_odd_values_that_compose_accepts() -> None:
+def test_overlay_quotes_a_numeric_looking_hostname_and_rejects_ports_with_zero_replicas() -> None:
     assert "hostname: '0123e4'" in overlay(web={"expose": [""], "hostname": "0123e4"}).render("")
     with pytest.raises(ComposeError, match="web: with 0 replicas"):
         application(web={"scale": 0, "ports": [{"target": 80}]})

@@ -9,7 +9,7 @@ from cp.runtime.settings.loader import load
 from tests.support.xds.envoy.worlds import view_of
 
 
-def test_a_zone_that_left_before_it_had_a_key_does_not_take_the_name_of_globals() -> None:
+def test_a_defederated_zone_generates_its_signing_key_under_a_name_distinct_from_globals() -> None:
     keys = tokens.of_dataplanes("default")
     public_key = tokens.key_document(keys, b"not read") | {"name": f"{keys.public_prefix}-1"}
     view = view_of([mesh(), public_key])

@@ -14,7 +14,7 @@ def put(number: int) -> dict[str, Any]:
     return {"op": "put", "type": document["type"], "name": document["name"], "resource": document}
 
 
-def test_each_write_has_its_number() -> None:
+def test_each_demo_policy_write_encodes_its_sequence_number() -> None:
     first, later = policy(3), policy(3 + POLICIES)
     assert first["name"] == later["name"]
     assert (number_of(first), number_of(later)) == (3, 3 + POLICIES)
@@ -30,5 +30,7 @@ def test_each_write_has_its_number() -> None:
         ([put(0), put(1), put(2), {"op": "delete", "type": "Config", "name": "c"}], ""),
     ],
 )
-def test_faults_are_named(events: list[dict[str, Any]], fault: str) -> None:
+def test_demo_checker_reports_errors_in_the_sequence_of_synced_writes(
+    events: list[dict[str, Any]], fault: str
+) -> None:
     assert violations_in(events, 3) == ([fault] if fault else [])

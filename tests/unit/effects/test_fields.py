@@ -70,7 +70,7 @@ def is_explained(kind: str, field: str) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", OTHERS)
-def test_each_field_is_known(kind: str) -> None:
+def test_every_resource_field_has_a_test_sample_or_a_declared_exemption(kind: str) -> None:
     declared = fields_of(kind)
     sampled = {field_at(kind, path) for sample in SAMPLES.get(kind, ()) for path in leaves(sample)}
     found = {field for field in declared if any(_covers(field, each) for each in sampled)}
@@ -107,7 +107,7 @@ def test_the_named_tests_exist(tests: dict[str, str]) -> None:
         assert name in _tests_in(path), test
 
 
-def test_each_field_of_a_reference_is_known() -> None:
+def test_every_target_ref_field_is_covered_by_the_effect_tests() -> None:
     assert {field.encode_name for field in msgspec.structs.fields(TargetRef)} == set(REFERENCES)
 
 

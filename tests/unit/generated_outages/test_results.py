@@ -15,22 +15,22 @@ MASKED = replace(RIGHT, harmed=0)
 UNSTAGED = Result("o3", OUTAGE, error="no call succeeds")
 
 
-def test_nine_of_ten_must_be_right() -> None:
+def test_a_run_fails_if_under_90_percent_of_outages_are_diagnosed_correctly() -> None:
     assert not shortcomings([GREEN, *[RIGHT] * 9])
     assert shortcomings([GREEN, *[RIGHT] * 8, MASKED, UNSTAGED]) == ["only 8 of 9 outages are named rightly"]
 
 
-def test_one_blind_or_lingering_outage_fails_the_run() -> None:
+def test_a_run_fails_on_one_undetected_major_outage_or_one_problem_that_outlasts_its_repair() -> None:
     results = [replace(GREEN, failed_share=0.6), replace(RIGHT, lingering=["error"]), *[RIGHT] * 50]
     assert shortcomings(results) == ["green although most calls fail: o2", "problems outlast the repair: o1"]
 
 
-def test_a_run_fails_if_it_stages_too_little() -> None:
+def test_a_run_fails_if_outages_could_not_be_injected_or_none_affected_clients() -> None:
     assert shortcomings([RIGHT, UNSTAGED]) == ["1 outages could not be staged or repaired"]
     assert shortcomings([MASKED]) == ["only 0 of 0 outages are named rightly"]
 
 
-def test_a_false_claim_counts_even_if_no_client_was_harmed() -> None:
+def test_a_wrong_diagnosis_is_counted_even_if_the_outage_affected_no_client() -> None:
     wrong = replace(MASKED, verdict=Verdict(Grade.WRONG))
     totals = table([RIGHT, RIGHT, GREEN, MASKED, UNSTAGED, wrong]).splitlines()[-1]
     assert totals.split() == ["all", "2", "0", "1", "1", "1", "1"]

@@ -37,7 +37,7 @@ def dataplane(in_mesh: str, service: str, tags: dict[str, str]) -> Json:
 
 
 @pytest.mark.slow
-def test_an_ingress_fits_into_the_log_before_an_upgrade_is_finished() -> None:
+def test_a_large_zone_ingress_stays_within_the_record_size_limit_during_an_upgrade() -> None:
     tags = {f"key-{n}": "value" for n in range(200)}
     ingress = {
         "type": "ZoneIngress",
@@ -58,7 +58,7 @@ def test_an_ingress_fits_into_the_log_before_an_upgrade_is_finished() -> None:
 
 
 @pytest.mark.slow
-def test_the_plan_of_an_egress_is_started_again_less_often_as_it_grows(
+def test_egress_config_computation_restarts_far_less_than_once_per_service(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "YIELD_AFTER", 10)

@@ -63,12 +63,12 @@ def test_a_derivation_that_needs_very_many_others_is_spread_over_slices() -> Non
     assert len(engine) == 0
 
 
-def test_an_overrun_is_a_failure_where_nothing_can_be_halted() -> None:
+def test_a_computation_over_its_budget_raises_if_the_engine_has_no_circuit_breakers() -> None:
     with pytest.raises(DerivationFailed, match="needs more than its budget"):
         Engine(view_of([mesh("greedy")])).get(greedy)
 
 
-def test_an_overrun_halts_the_mesh_and_is_tried_again_after_it_resumes() -> None:
+def test_a_computation_over_its_budget_halts_its_mesh_and_is_retried_on_resume() -> None:
     breakers, view = Breakers(), view_of([mesh("greedy")])
     engine = Engine(view, breakers, "m")
     engine.watch(greedy.query())
@@ -151,7 +151,7 @@ with_any_listeners = pytest.mark.parametrize(
 
 
 @with_any_listeners
-def test_a_listener_that_fails_stays_until_its_permissions_change(
+def test_the_last_good_listener_is_served_after_a_build_error_until_permissions_change(
     features: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = World(mesh(mtls=MTLS), dataplane("web"), permission("all", {"kind": "Mesh"}, "Allow"))

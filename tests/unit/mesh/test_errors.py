@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.errors import INVALID_DETAIL, FieldError, Invalid, problem
 
 
-def test_plain_problem() -> None:
+def test_error_body_has_type_status_title_and_both_detail_fields() -> None:
     assert problem(404, "Could not retrieve a resource", "Not found") == {
         "type": "/std-errors",
         "status": 404,

@@ -6,7 +6,7 @@ from mesh.documents.codec import decode
 from mesh.indexes import INDEXES, entries
 
 
-def test_entries_of_a_dataplane() -> None:
+def test_a_dataplane_is_indexed_by_service_tag_address_label_display_name_and_zone() -> None:
     inbound = [
         {"port": 1, "tags": {"kuma.io/service": "web"}},
         {"port": 2, "tags": {"kuma.io/service": "off"}, "state": "Ignored"},
@@ -44,7 +44,7 @@ def test_services_are_found_by_their_display_name_without_that_label() -> None:
     assert ("by_label", "MeshService", "m", "kuma.io/display-name", "web") in entries(decode(service))
 
 
-def test_kinds_without_an_index() -> None:
+def test_a_secret_has_no_index_entries() -> None:
     assert entries(decode({"type": "Secret", "name": "s", "labels": {"a": "b"}})) == frozenset()
 
 

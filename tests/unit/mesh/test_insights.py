@@ -63,7 +63,7 @@ VIEW = View.of(
 )
 
 
-def test_a_mesh_is_counted() -> None:
+def test_mesh_insight_counts_dataplanes_policies_resources_and_services() -> None:
     found = to_document(mesh_insight(VIEW, "default"))
     assert found["dataplanes"] == {"total": 4, "online": 1, "offline": 2, "partiallyDegraded": 1}
     assert found["dataplanesByType"] == {

@@ -27,7 +27,9 @@ SERVICE = decode(
         ("mesh-1", "matched-for-rules-mt-bbbbbb", "zone-uni", "matched-for-rules-mt-bbbbbb-49cz499w5458c56v"),
     ],
 )
-def test_hashed_names(mesh: str, name: str, zone: str, hashed: str) -> None:
+def test_hashed_names_of_synced_resources_match_the_reference_values(
+    mesh: str, name: str, zone: str, hashed: str
+) -> None:
     assert naming.hashed_name(mesh, name, zone=zone) == hashed
 
 
@@ -72,7 +74,9 @@ def test_kinds_without_a_short_name_have_no_kri() -> None:
         ),
     ],
 )
-def test_server_names_of_resources(mesh: str, name: str, port: int, expected: str) -> None:
+def test_hashed_sni_of_a_mesh_service_matches_the_reference_value(
+    mesh: str, name: str, port: int, expected: str
+) -> None:
     assert naming.hashed_sni(naming.identify("MeshService", mesh, name, {}), port) == expected
 
 
@@ -85,12 +89,12 @@ def test_the_server_name_of_a_service_in_kubernetes_has_its_namespace() -> None:
     assert naming.hashed_sni(everywhere, 80) == "a601e0c00295a9fbe.backend.80.default.mzms"
 
 
-def test_server_names_of_tags() -> None:
+def test_tag_based_sni_is_the_service_name_followed_by_sorted_tags() -> None:
     assert naming.sni_of_tags({"kuma.io/service": "web"}) == "web"
     assert naming.sni_of_tags({"kuma.io/service": "web", "v": "1", "a": "b"}, "m") == "web{a=b,mesh=m,v=1}"
 
 
-def test_new_server_names() -> None:
+def test_each_service_port_gets_a_dotted_sni_of_kind_mesh_zone_name_and_section() -> None:
     assert naming.snis(SERVICE) == [
         {"port": 80, "sni": "sni.msvc.m.z.web.80"},
         {"port": 81, "sni": "sni.msvc.m.z.web.admin"},
@@ -101,14 +105,14 @@ def test_new_server_names() -> None:
     assert naming.snis(external) == [{"port": 9, "sni": "sni.extsvc.m.e.9"}]
 
 
-def test_namespaces_stand_behind_the_zone() -> None:
+def test_sni_kri_and_cluster_name_include_the_namespace() -> None:
     item = Resource("MeshService", "m", "web", {"kuma.io/zone": "z", "k8s.kuma.io/namespace": "ns"})
     assert naming.sni(naming.identifier_of(item), "80") == "sni.msvc.m.z.ns.web.80"
     assert naming.kri_of(item) == "kri_msvc_m_z_ns_web_"
     assert naming.cluster_name(naming.identifier_of(item), 80) == "m_web_ns_z_msvc_80"
 
 
-def test_names_of_envoy_resources() -> None:
+def test_envoy_resource_names_follow_the_legacy_and_unified_naming_schemes() -> None:
     assert naming.cluster_name(naming.identifier_of(SERVICE), 80) == "m_web__z_msvc_80"
     assert naming.inbound_listener_name("1.1.1.1", 80) == "inbound:1.1.1.1:80"
     assert naming.inbound_listener_name("1.1.1.1", 80, "main", unified=True) == "self_inbound_dp_main"

@@ -44,7 +44,9 @@ def proxy(*states: str | None, **networking: Any) -> Resource:
         (("NotReady",), {"gateway": {}}, Status.ONLINE),
     ],
 )
-def test_a_connected_proxy(states: tuple[str | None, ...], networking: Any, status: Status) -> None:
+def test_dataplane_status_follows_its_inbounds_when_connected_and_is_offline_otherwise(
+    states: tuple[str | None, ...], networking: Any, status: Status
+) -> None:
     dataplane = proxy(*states, **networking)
     assert dataplane_status(dataplane, insight("DataplaneInsight", CLOSED, OPEN))[0] is status
     assert dataplane_status(dataplane, insight("DataplaneInsight", CLOSED))[0] is Status.OFFLINE
@@ -56,7 +58,7 @@ def test_inbounds_that_are_not_ready_are_named() -> None:
     assert reasons == ["inbound[port=81,svc=web] is not ready"]
 
 
-def test_the_old_health_of_an_inbound_counts() -> None:
+def test_legacy_health_ready_false_makes_a_connected_dataplane_offline() -> None:
     document = {
         "type": "Dataplane",
         "name": "a",
@@ -72,7 +74,7 @@ def test_zones_are_online_while_enabled() -> None:
     assert zone_status(on, None) is Status.OFFLINE
 
 
-def test_zone_proxies() -> None:
+def test_a_zone_proxy_is_online_only_with_an_open_subscription() -> None:
     assert zone_proxy_status(insight("ZoneIngressInsight", OPEN)) is Status.ONLINE
     assert zone_proxy_status(insight("ZoneEgressInsight", CLOSED)) is Status.OFFLINE
 

@@ -58,7 +58,7 @@ def test_no_type_matches_the_records_of_another() -> None:
     assert not [(one.name, other.name) for one, other in permutations(RECORDS, 2) if one.matches(other.key())]
 
 
-def test_only_the_identity_and_the_version_splits_of_global_leave_a_cluster() -> None:
+def test_only_cluster_id_and_global_version_split_records_are_synced_to_zones() -> None:
     assert [record for record in RECORDS if record.synced] == [
         records.CLUSTER_ID,
         records.GLOBAL_VERSION_SPLIT,

@@ -48,7 +48,7 @@ def test_a_resource_without_keys_is_shown_as_it_is() -> None:
         assert redact_resource(resource) is resource
 
 
-def test_which_kinds_may_hold_keys() -> None:
+def test_kinds_that_can_contain_key_material_match_the_reviewed_list() -> None:
     """A kind is missing here when somebody declared a field `str` that holds keys: think, then add it."""
     found = {name for name in KINDS if may_hold_keys(name)}
     assert found == {
@@ -74,7 +74,7 @@ def test_secret_references_and_redacted_fields_are_listed_by_path() -> None:
     assert hidden_fields(gateway) == ["conf.listeners[0].tls.certificates[1].inline"]
 
 
-def test_keys_that_the_control_plane_signs_with_are_for_nothing_else() -> None:
+def test_signing_key_secrets_cannot_be_referenced_for_other_purposes() -> None:
     ca = {"certificate": {"type": "File", "file": {"path": "/c"}}}
     ca["privateKey"] = {"type": "Secret", "secretRef": {"kind": "Secret", "name": "identity-key"}}
     identity = {"type": "MeshIdentity", "mesh": "m", "name": "i"}
@@ -112,7 +112,7 @@ def test_keys_that_the_control_plane_signs_with_are_for_nothing_else() -> None:
         TOKEN,
     ],
 )
-def test_keys_and_tokens_in_any_text(text: str) -> None:
+def test_private_keys_and_tokens_are_redacted_from_free_text(text: str) -> None:
     told = f'{{"a": "before {text}", "b": 1}}'
     assert without_keys(told).startswith('{"a": "before (hidden)')
     assert without_keys(told).endswith('", "b": 1}')
@@ -123,7 +123,7 @@ def test_keys_and_tokens_in_any_text(text: str) -> None:
 @pytest.mark.parametrize(
     "text", ["", "PRIVATE KEY", CERTIFICATE, base64.b64encode(CERTIFICATE.encode()).decode()]
 )
-def test_other_text_stays(text: str) -> None:
+def test_text_without_keys_or_tokens_is_not_redacted(text: str) -> None:
     assert without_keys(text) == text
 
 
@@ -131,7 +131,7 @@ def test_other_text_stays(text: str) -> None:
 @pytest.mark.parametrize(
     "part", ["eyJ", ".eyJaaaaaaaa", "-----BEGIN PRIVATE KEY-----", "LS0tLS1CRUdJTi", "LS0tLS1CRUdJTi\n\n"]
 )
-def test_no_text_takes_long(part: str) -> None:
+def test_redaction_takes_linear_time_on_adversarial_text(part: str) -> None:
     """A long text costs as much as a hundred short ones; in quadratic time, it would cost a hundred times more."""
     short, long = ("PRIVATE KEY-----LS0tLS1CRUdJTi.eyJ" + part * count for count in (200, 20_000))
     assert cost_ratio(lambda: without_keys(long), lambda: [without_keys(short) for _ in range(100)]) < 10

@@ -19,7 +19,7 @@ def test_resources_can_be_members_of_sets() -> None:
     assert len({Resource("Mesh", "", "a"), Resource("Mesh", "", "a"), Resource("Mesh", "", "b")}) == 2
 
 
-def test_an_empty_reader() -> None:
+def test_empty_resource_reader_returns_nothing_from_get_list_and_lookup() -> None:
     reader = NoResources()
     assert reader.get("Mesh", "", "a") is None
     assert not reader.list("Mesh")

@@ -66,7 +66,7 @@ CALLER = {"address": "10.0.0.9", "outbound": [{"port": 1, "tags": V1}]}
     ],
     ids=["nothing", "route", "service by tags", "service by name", "port", "outbound"],
 )
-def test_the_last_of_a_subset_is_held_if_something_selects_it(
+def test_the_last_unreachable_proxy_of_a_referenced_subset_is_not_deleted(
     selecting: list[Resource], hold: str | None
 ) -> None:
     found = holds(instance("a-1", 1, version="v1"), instance("a-2", port=81, version="v2"), selecting)

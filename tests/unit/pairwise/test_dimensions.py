@@ -36,7 +36,7 @@ def test_each_kind_of_policy_has_a_row_for_each_of_its_fields() -> None:
     assert {each.kind for each in POLICIES} == {name for name, kind in KINDS.items() if kind.is_policy}
 
 
-def test_the_sample_has_half_of_the_pairs_in_few_worlds() -> None:
+def test_sample_covers_half_of_the_feature_pairs_with_at_most_half_of_the_deployments() -> None:
     cases = covering.pairs(covering.OPTIONAL)
     worlds = covering.sample(cases)
     chosen = [case for case in cases if covering.world_of(case) in worlds]
@@ -48,7 +48,7 @@ def test_each_kind_of_destination_has_a_row() -> None:
     assert REAL_KINDS - {"MeshHTTPRoute"} <= set(Destination)
 
 
-def test_each_value_has_a_case() -> None:
+def test_every_feature_value_appears_in_a_pairwise_case() -> None:
     used = {value for case in covering.pairs() for value in case}
     assert {value for values in DIMENSIONS.values() for value in values} == used, REMEDY
 
@@ -77,7 +77,7 @@ def test_the_search_finds_the_pairs_that_are_valid() -> None:
         assert not any(rule.matches(case) for rule in RULES)
 
 
-def test_each_unsupported_combination_is_written_in_the_run() -> None:
+def test_every_unsupported_combination_with_a_message_is_exercised_by_a_case() -> None:
     tried = {rule.reason for rule in covering.witnesses().values()}
     assert not [rule.reason for rule in RULES if rule.says and not rule.example and rule.reason not in tried]
 

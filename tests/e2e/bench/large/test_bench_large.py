@@ -30,7 +30,7 @@ def test_a_proxy_with_a_list_or_on_demand_pays_for_less(
     assert "| Envoy's private memory, MB |" in (tmp_path / "large-growth.md").read_text()
 
 
-def test_a_mesh_has_at_least_the_services_that_are_called() -> None:
+def test_benchmark_size_parser_rejects_malformed_and_too_small_service_counts() -> None:
     assert bench_large.sizes("100,1000") == [100, 1000]
     for wrong in ("9", "many", "100,"):
         with pytest.raises(ValueError, match="RAFTMESH_BENCH_SERVICES"):

@@ -25,7 +25,9 @@ asyncio.run(main())
 """
 
 
-def test_only_the_iteration_that_computes_is_long(tmp_path: Path) -> None:
+def test_stopwatch_records_a_cpu_bound_event_loop_iteration_as_long_but_not_an_idle_one(
+    tmp_path: Path,
+) -> None:
     environment = {"PYTHONPATH": stopwatch.__path__[0]}
     subprocess.run([sys.executable, "-c", PROGRAM], env=environment, cwd=tmp_path, check=True)
     (path,) = tmp_path.glob("iterations-*")

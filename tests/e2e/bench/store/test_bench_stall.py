@@ -23,7 +23,7 @@ def test_waiting_for_a_processor_only_grows_while_threads_stay() -> None:
     assert 0.0 <= before <= waited_s() or before == 0.0
 
 
-async def test_a_loop_that_is_held_up_shows_as_a_gap(tmp_path: Path) -> None:
+async def test_stall_gauge_measures_how_long_the_event_loop_was_blocked(tmp_path: Path) -> None:
     config = StoreConfig("n1", str(tmp_path / "n1"))
     replica = await Gauged.start(config)
     gauge = Gauge(config.data_dir)

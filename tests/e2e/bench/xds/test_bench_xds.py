@@ -14,7 +14,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 
 @pytest.mark.parametrize("services", [10, 100, 1000])
-def test_the_service_that_changes_has_as_many_clients_in_any_mesh(services: int) -> None:
+def test_the_changed_service_has_the_same_client_count_at_every_benchmark_mesh_size(services: int) -> None:
     clients = [number for number in range(200) if "s0" in reachable(number, services)]
     assert clients == list(range(CLIENTS))
     assert all(len(reachable(number, services)) <= REACHABLE for number in range(200))

@@ -16,7 +16,7 @@ def message(name: str, **fields: Any) -> bytes:
     return frame(wire.DATA, 0, 1, grpc_message(serialize(made)))
 
 
-def test_a_response_and_its_answer_are_one_exchange() -> None:
+def test_tap_pairs_each_xds_response_with_its_ack_or_nack_by_nonce() -> None:
     noted: list[Exchange] = []
     observed = Observed(noted.append)
     observed.request_bytes(wire.PREFACE + message("DeltaDiscoveryRequest", type_url=CLUSTER), 1.0)

@@ -57,7 +57,7 @@ def next_client(listener: socket.socket) -> str:
     return str(peer[0])
 
 
-def test_probes_have_an_address_of_their_own(server: Machine) -> None:
+def test_probes_reach_the_application_from_a_dedicated_loopback_source_address(server: Machine) -> None:
     install(DEFAULTS, ROOT, [])
     for address, prefix in ((server.address, "127.0.0."), (server.address_v6, "::")):
         with listen(address, PORT) as application:

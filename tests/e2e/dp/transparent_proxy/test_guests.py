@@ -289,7 +289,9 @@ def test_the_proxy_reaches_a_protected_port(site: Site, docker: str) -> None:
             assert run_blocking(*as_user(PROXY_UID), *command).strip() == expected
 
 
-def test_a_new_connection_cannot_take_the_place_of_an_open_one(site: Site, docker: str) -> None:
+def test_reusing_the_source_port_of_a_preexisting_connection_does_not_bypass_redirection(
+    site: Site, docker: str
+) -> None:
     """The client of a connection from before the installation loses its state, and connects from the same port."""
     for family in FAMILIES:
         with made_in(site.host, family.host) as application:

@@ -100,7 +100,7 @@ def test_install_and_uninstall_preserve_foreign_firewall_rules(
     assert not uninstall(EVERYTHING)
 
 
-def test_the_operator_is_not_locked_out(host: None) -> None:
+def test_install_is_rolled_back_if_its_rules_make_ssh_unreachable(host: None) -> None:
     """The settings redirect SSH, and no proxy listens."""
     before = rules()
     with socket.create_server(("0.0.0.0", 22)) as daemon:
@@ -154,7 +154,9 @@ echo "$text" | iptables-restore "$@"
 
 
 @pytest.mark.parametrize("has_iptables", [True, False])
-def test_open_connections_stay(machine: Machine, monkeypatch: pytest.MonkeyPatch, has_iptables: bool) -> None:
+def test_established_connections_survive_the_installation_of_redirection_rules(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, has_iptables: bool
+) -> None:
     """The host did not track connections before, so it does not know who opened this one."""
     if not has_iptables:
         monkeypatch.setattr(programs, "find", without_iptables)

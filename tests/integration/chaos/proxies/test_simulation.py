@@ -38,12 +38,12 @@ def test_the_last_proxy_to_return_from_a_long_outage_is_not_deleted() -> None:
     assert schedule.counts["replica cut from all proxies (dropped)"]
 
 
-def test_the_hold_of_many_ends_with_the_clean_up_age() -> None:
+def test_mass_deletion_protection_for_unreachable_proxies_expires_at_the_cleanup_age() -> None:
     assert Schedule(27667375, case=plain()).violation() is None
 
 
 @pytest.mark.slow
-def test_the_seeds_have_the_covering_array_of_all_dimensions() -> None:
+def test_stored_simulation_cases_match_the_computed_covering_array() -> None:
     assert stored_cases() == computed_cases(), "run `python -m chaos.proxies.cases`"
 
 

@@ -116,7 +116,7 @@ async def ask(url: str, token: str = "", body: Any = None) -> tuple[int, Any]:
 
 @pytest.mark.slow
 @in_module
-async def test_a_relay_on_loopback_gains_nothing(replica: Replica) -> None:
+async def test_unauthenticated_requests_through_a_loopback_tcp_relay_get_401(replica: Replica) -> None:
     for scheme, port in (("http", replica.http), ("https", replica.https)):
         async with relay(port) as (relayed, _):
             for path in ("/who-am-i", "/global-secrets", "/cluster/backup"):
@@ -182,7 +182,9 @@ async def test_other_clients_are_told_where_the_token_is(replica: Replica) -> No
 
 @pytest.mark.slow
 @in_module
-async def test_a_second_process_leaves_the_token_alone(replica: Replica) -> None:
+async def test_a_second_process_on_a_locked_data_directory_does_not_overwrite_the_admin_token(
+    replica: Replica,
+) -> None:
     """It has other ports, and fails only at the lock of the data directory."""
     before = replica.token
     names = ["API_SERVER_HTTP", "API_SERVER_HTTPS", "DP_SERVER", "DIAGNOSTICS_SERVER"]
@@ -205,7 +207,9 @@ async def test_the_token_is_not_sent_through_a_relay(replica: Replica, cli: Cli,
 
 
 @pytest.mark.parametrize("kind", ["token", "other file", "link", "pipe", "escape", "no object"])
-async def test_a_hostile_server_gets_no_file(kind: str, cli: Cli, tmp_path: Path) -> None:
+async def test_a_malicious_server_cannot_make_the_cli_send_a_local_file_as_its_token(
+    kind: str, cli: Cli, tmp_path: Path
+) -> None:
     path, seen = write_token(tmp_path, local_token.PREFIX + "marker"), []
     if kind in ("other file", "link"):
         path = path.rename(tmp_path / "private")
@@ -280,7 +284,7 @@ async def test_gui_opens_a_link_that_works_once(
     assert (await ask(f"{replica.url}/login/links", session, {}))[0] == 400
 
 
-def test_links_and_sessions_end(tmp_path: Path) -> None:
+def test_login_links_and_sessions_are_invalid_after_expiry_or_a_restart(tmp_path: Path) -> None:
     local, restarted = LocalAdmin(str(tmp_path)), LocalAdmin(str(tmp_path))
     local.publish()
     code = local.new_code("", 100, is_reusable=True)

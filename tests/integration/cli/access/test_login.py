@@ -10,7 +10,9 @@ from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 
 
-async def test_no_token_is_lost_or_sent_in_the_clear(cli: Cli, api: Api, tmp_path: Path) -> None:
+async def test_login_and_logout_neither_discard_a_stored_token_nor_use_plain_http_unless_told_to(
+    cli: Cli, api: Api, tmp_path: Path
+) -> None:
     file = ContextFile(tmp_path / "config")
     file.add(ControlPlane("prod", (api.base,), token="of the administrator"), overwrite=False)
     save_contexts(file)

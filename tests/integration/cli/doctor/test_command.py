@@ -103,7 +103,9 @@ async def test_a_settings_file_is_checked_before_the_first_start(cli: Cli, tmp_p
         (101, "error", "has expired"),
     ],
 )
-def test_certificates_expire(tmp_path: Path, days: int, status: str, said: str) -> None:
+def test_certificate_check_severity_depends_on_the_days_until_expiry(
+    tmp_path: Path, days: int, status: str, said: str
+) -> None:
     create_ca(tmp_path, days=100)
     then = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days, minutes=-1)
     found = certificate_check(tmp_path / "ca.pem", "raft.tlsDir", then)
@@ -166,7 +168,9 @@ WEB = {
 }
 
 
-async def test_a_held_removal_is_reported_and_an_operator_ends_it(api: Api, cli: Cli) -> None:
+async def test_doctor_reports_suspended_deletion_of_unreachable_proxies_and_confirm_releases_it(
+    api: Api, cli: Cli
+) -> None:
     await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
     for name in ("web-1", "web-2"):
         await api.put(f"/meshes/default/dataplanes/{name}", WEB | {"name": name})
@@ -182,7 +186,7 @@ async def test_a_held_removal_is_reported_and_an_operator_ends_it(api: Api, cli:
     assert (await cli("confirm", "--list", api=api)).out == "nothing is held\n"
 
 
-async def test_a_proxy_that_does_not_run(api: Api, cli: Cli) -> None:
+async def test_doctor_reports_a_missing_or_never_connected_dataplane_as_an_error(api: Api, cli: Cli) -> None:
     found = await checks(cli, api, "dataplane", "web-1", status=1)
     assert "no such Dataplane" in found["connection", "error"]
     await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
@@ -219,7 +223,9 @@ async def test_an_outbound_to_a_missing_service_or_port_is_reported(api: Api, cl
     assert "there is no MeshService with the labels" in await fault(None)
 
 
-async def test_a_service_or_call_is_asked_for_by_name(api: Api, cli: Cli) -> None:
+async def test_doctor_diagnoses_a_service_by_name_and_suggests_a_correction_for_a_typo(
+    api: Api, cli: Cli
+) -> None:
     await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
     await api.put("/meshes/default/dataplanes/web-1", WEB)
     for question in (("service", "wep"), ("call", "wep", "web"), ("call", "web", "wep")):
@@ -230,7 +236,7 @@ async def test_a_service_or_call_is_asked_for_by_name(api: Api, cli: Cli) -> Non
     assert "Error: Service web has no healthy endpoint" in (await cli("top", api=api)).out
 
 
-async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
+async def test_doctor_reports_settings_that_differ_between_replicas(make_api: ApiFactory, cli: Cli) -> None:
     one, other = await make_api(), await make_api(**OPEN)
     ran = await cli("doctor", "replicas", "-o", "json", "--cp-address", other.base, api=one)
     assert "apiServer.authn.openToNetwork differs" in ran.out
@@ -263,7 +269,7 @@ async def test_invalid_arguments_are_rejected(cli: Cli, arguments: str) -> None:
         (30, [21], "warning", "9 days ago"),
     ],
 )
-async def test_backups_are_missed_after_eight_days(
+async def test_doctor_warns_if_there_has_been_no_backup_for_eight_days(
     api: Api, today: int, backups: list[int], severity: str, text: str
 ) -> None:
     view = View.of([LAST_BACKUP.resource(day * DAY_S) for day in backups])

@@ -56,7 +56,9 @@ async def test_a_list_is_whole_however_many_pages_it_has(api: Api, cli: Cli) -> 
     assert (listed["total"], len(listed["items"]), listed["next"]) == (120, 120, None)
 
 
-async def test_inspecting_the_past(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_inspect_with_the_at_flag_shows_the_state_at_a_past_log_index(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     before = (await api.get("/meshes")).headers["X-Raftmesh-Index"]
     await cli("apply", "-f", write(tmp_path / "a.yaml", WEB, timeout("slow")), api=api)

@@ -83,7 +83,7 @@ async def test_cutover_command_is_shown_if_kuma_and_raftmesh_have_the_same_resou
         ({"MeshTimeout": [TIMEOUT, TIMEOUT | {"name": "more"}]}, "default/more: Kuma does not have it"),
     ],
 )
-async def test_no_switch_is_shown_if_they_differ(
+async def test_cutover_command_is_withheld_if_kuma_and_raftmesh_resources_differ(
     cli: Cli, serve: Serve, lists: dict[str, Any], says: str
 ) -> None:
     addresses = ("--address", await kuma(serve), "--cp-address", await raftmesh(serve, **lists))
@@ -110,7 +110,7 @@ async def test_the_cni_plugin_is_a_breaking_change(cli: Cli, serve: Serve) -> No
         ({"connectTime": "1", "version": {"kumaDp": {"version": "0.2.0"}}}, 0, "no pod runs kuma-dp"),
     ],
 )
-async def test_after_the_switch_it_shows_the_sidecars(
+async def test_migrate_reports_sidecar_connection_status_after_the_cutover(
     cli: Cli, serve: Serve, subscription: dict[str, Any], status: int, says: str
 ) -> None:
     pod = {"name": "web-1.shop", "labels": {"k8s.kuma.io/namespace": "shop"}}

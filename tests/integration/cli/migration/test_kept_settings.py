@@ -11,7 +11,9 @@ from tests.support.cli.running import Cli
 from tests.support.cp.worker import ApiFactory
 
 
-async def test_the_settings_are_shown_and_saved(make_api: ApiFactory, cli: Cli, tmp_path: Path) -> None:
+async def test_migrate_prints_the_source_settings_and_saves_them_to_a_new_config_file(
+    make_api: ApiFactory, cli: Cli, tmp_path: Path
+) -> None:
     source = await make_api(KUMA_MULTIZONE_ZONE_NAME="east", KUMA_STORE_UNSAFE_DELETE="true")
     target = await make_api()
     command = ("migrate", "kuma", "--address", source.base)

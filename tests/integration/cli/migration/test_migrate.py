@@ -173,7 +173,9 @@ async def test_zone_owned_resources_are_not_copied_to_global(
     assert [item["name"] for item in items] == ["ours"]
 
 
-async def test_pages_are_followed(target: Api, serve: Serve, cli: Cli) -> None:
+async def test_migration_reads_all_pages_of_a_paginated_source_list(
+    target: Api, serve: Serve, cli: Cli
+) -> None:
     def page(request: web.Request) -> Any:
         offset = int(request.query["offset"])
         following = f"http://elsewhere/meshes?offset={offset + 1}&size=1" if offset < 2 else None

@@ -247,7 +247,7 @@ async def test_manifests_supply_the_secrets_that_the_source_api_denies(
     assert policy["kri"] == "kri_mt_default__kuma-system_t1_"
 
 
-async def test_a_zone_that_ran_alone_brings_its_meshes_but_replaces_none_in_use(
+async def test_takeover_imports_meshes_of_a_standalone_zone_unless_they_conflict_with_one_in_use(
     target: Api, serve: Serve, cli: Cli
 ) -> None:
     async def migrate(zone: str, data: str) -> Any:

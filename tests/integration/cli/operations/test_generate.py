@@ -24,7 +24,9 @@ ISSUERS = {
 DAY = ("--valid-for", "24h")
 
 
-async def test_tokens_from_the_control_plane(make_api: ApiFactory, cli: Cli) -> None:
+async def test_generate_fetches_dataplane_zone_and_user_tokens_with_the_requested_claims(
+    make_api: ApiFactory, cli: Cli
+) -> None:
     api = await make_api(**ISSUERS)
     live = api.worker.live
     while live.view.get("Secret", "default", "dataplane-token-signing-key-default-1") is None:
@@ -68,7 +70,9 @@ async def test_a_token_signed_offline_verifies_with_the_public_key(cli: Cli, tmp
         assert claims["Name"] == "jane"
 
 
-async def test_a_certificate_that_a_server_can_use(cli: Cli, tmp_path: Path) -> None:
+async def test_generate_tls_certificate_writes_a_loadable_certificate_and_private_key(
+    cli: Cli, tmp_path: Path
+) -> None:
     key, cert = tmp_path / "k", tmp_path / "c"
     files = ("--key-file", str(key), "--cert-file", str(cert))
     command = ("generate", "tls-certificate", "--type=server", "--hostname=a.example,127.0.0.1", *files)

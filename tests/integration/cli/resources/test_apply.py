@@ -25,7 +25,7 @@ async def names(api: Api) -> list[str]:
 # --- where documents come from ------------------------------------------------------------
 
 
-async def test_from_a_url_with_variables(api: Api, cli: Cli, host: Host) -> None:
+async def test_apply_fetches_a_url_and_substitutes_template_variables(api: Api, cli: Cli, host: Host) -> None:
     async def serve(request: web.Request) -> web.Response:
         if request.path != "/mesh.yaml":
             raise web.HTTPNotFound
@@ -43,7 +43,7 @@ async def test_from_a_url_with_variables(api: Api, cli: Cli, host: Host) -> None
 
 
 @pytest.mark.slow
-async def test_from_standard_input(api: Api) -> None:
+async def test_apply_reads_resources_from_standard_input(api: Api) -> None:
     command = [sys.executable, "-m", "raftmesh.cli", "apply", "-f", "-", "--cp-address", api.base]
     process = await asyncio.create_subprocess_exec(
         *command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE

@@ -51,7 +51,9 @@ async def seconds(api: Api, name: str = "slow") -> str:
 # --- get, describe, status, explain -----------------------------------------------------------
 
 
-async def test_groups_of_kinds_and_labels(api: Api, cli: Cli, file: str) -> None:
+async def test_get_accepts_kind_categories_short_names_and_label_selectors(
+    api: Api, cli: Cli, file: str
+) -> None:
     await api.mesh("second")
     policies = ["meshretry/again", "meshtimeout/other", "meshtimeout/slow"]
     assert await names(cli, api, "policies") == await names(cli, api, "mr,mt") == policies
@@ -154,19 +156,25 @@ async def test_several_names_are_read_in_the_past(api: Api, cli: Cli, file: str)
     assert len(await names(cli, api, "mt", "slow", "other", "--at", before)) == 2
 
 
-async def test_diff_takes_a_reference(api: Api, cli: Cli, file: str) -> None:
+async def test_diff_accepts_a_kind_slash_name_argument_and_requires_the_name(
+    api: Api, cli: Cli, file: str
+) -> None:
     assert '"7s"' in (await cli("diff", "mt/slow", "--from", "0", api=api)).out
     assert "NAME: is required" in (await cli("diff", "mt", "--from", "0", api=api)).err
 
 
-async def test_other_tables_take_wide_and_name(api: Api, cli: Cli, file: str) -> None:
+async def test_inspect_supports_wide_output_and_cluster_status_supports_name_output(
+    api: Api, cli: Cli, file: str
+) -> None:
     assert "web" in (await cli("inspect", "meshtimeout", "slow", "-o", "wide", api=api)).out
     members = [each["id"] for each in (await api.get("/cluster")).json["members"]]
     ran = await cli("cluster", "status", "-o", "name", api=api)
     assert (ran.status, ran.out.split()) == (0, members)
 
 
-async def test_describe_and_status(api: Api, cli: Cli, file: str) -> None:
+async def test_describe_shows_resource_details_without_secret_data_and_status_summarizes_meshes(
+    api: Api, cli: Cli, file: str
+) -> None:
     policy = (await cli("describe", "meshtimeout", "slow", api=api)).out
     assert all(
         part in policy
@@ -348,7 +356,9 @@ async def test_the_later_of_two_documents_takes_effect(api: Api, cli: Cli, file:
 # --- history and undo -------------------------------------------------------------------------
 
 
-async def test_undo_opens_no_access_unless_it_is_given_the_index(api: Api, cli: Cli, file: str) -> None:
+async def test_undoing_an_access_restriction_requires_an_explicit_commit_index(
+    api: Api, cli: Cli, file: str
+) -> None:
     closed = of_mesh("MeshPassthrough", "closed", default={"passthroughMode": "None"})
     index = (await api.call("POST", "/transactions", [closed])).index
     await api.put("/meshes/default/meshtimeouts/slow", yaml.safe_load(timeout("slow", 9, team="web")))

@@ -145,7 +145,7 @@ async def test_history_is_filtered_by_index_kind_mesh_and_user(api: Api, cli: Cl
     assert "--follow: cannot be used with --at, and needs -o text or jsonl" in ran.err
 
 
-async def test_differences_between_moments(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_diff_shows_field_changes_between_two_log_indexes(api: Api, cli: Cli, tmp_path: Path) -> None:
     await api.mesh()
     indexes = []
     for seconds in (1, 2, 3):

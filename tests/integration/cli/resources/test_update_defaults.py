@@ -17,7 +17,7 @@ async def problem_codes(api: Api) -> set[str]:
     return {problem["code"] for problem in (await api.get("/problems")).json["items"]}
 
 
-async def test_the_update_ends_the_warnings_and_can_be_undone(api: Api, cli: Cli) -> None:
+async def test_updating_default_policies_clears_doctor_warnings_and_can_be_undone(api: Api, cli: Cli) -> None:
     await api.call("POST", "/transactions", [MIGRATED, *kuma_default_policies("default")])
     planned = await cli(*UPDATE, "--dry-run", "--yes", api=api)
     assert 'http.requestTimeout: "15s" -> "0s"' in planned.out, planned.err
@@ -62,7 +62,9 @@ async def test_a_federated_zone_refers_to_global(make_api: ApiFactory, cli: Cli)
     assert "from Global; run the command there" in (await cli(*UPDATE, api=zone)).err
 
 
-async def test_a_deliberate_policy_gets_one_warning(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_a_user_written_unsafe_retry_policy_warns_when_changed_but_passes_doctor(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
     entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"retryOn": ["5xx"]}}}
     file = tmp_path / "retry.yaml"

@@ -57,7 +57,7 @@ async def test_a_client_certificate_makes_an_administrator(
         await who(api, wrong)
 
 
-async def test_a_directory_without_certificates(
+async def test_startup_fails_if_the_client_certificate_directory_has_no_pem_files(
     make_api: ApiFactory, tmp_path: Path, certificate: Certificate
 ) -> None:
     environ = https(certificate, tmp_path)
@@ -86,7 +86,7 @@ async def test_cors_allows_no_origin_by_default(api: Api) -> None:
     assert "Access-Control-Allow-Origin" not in answer.headers
 
 
-async def test_another_base_path(make_api: ApiFactory) -> None:
+async def test_api_is_served_only_under_the_configured_base_path(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_API_SERVER_BASE_PATH="/mesh-api/")
     assert (await api.get("/mesh-api/meshes")).status == 200
     assert (await api.get("/meshes")).status == 404

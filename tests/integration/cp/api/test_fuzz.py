@@ -181,7 +181,9 @@ def test_documents(served: Served, document: Any, kind: str, as_yaml: bool) -> N
 
 @FUZZ
 @given(path=paths, query=queries, method=st.sampled_from(["GET", "PUT", "DELETE", "POST", "PATCH"]))
-def test_paths_and_queries(served: Served, path: str, query: dict[str, str], method: str) -> None:
+def test_random_paths_and_queries_never_return_500(
+    served: Served, path: str, query: dict[str, str], method: str
+) -> None:
     if method == "DELETE" and path.strip("/") == "meshes/default":
         return
     check(served.call(method, path, params=query))
@@ -203,7 +205,7 @@ def test_paths_and_queries(served: Served, path: str, query: dict[str, str], met
         ]
     ),
 )
-def test_headers(served: Served, name: str, value: str) -> None:
+def test_random_headers_never_return_500(served: Served, name: str, value: str) -> None:
     body = b'{"type": "Mesh", "name": "other"}'
     check(served.call("PUT", "/meshes/other", data=body, headers={name: value}))
     check(served.call("GET", "/meshes/other", headers={name: value}))

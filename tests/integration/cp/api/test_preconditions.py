@@ -93,7 +93,7 @@ async def test_writers_at_the_same_time_all_succeed_one_after_the_other(api: Api
     assert len({answer.index for answer in answers}) == 6
 
 
-async def test_a_mesh_and_its_first_proxy_race(api: Api) -> None:
+async def test_only_one_of_a_concurrent_mesh_deletion_and_dataplane_creation_succeeds(api: Api) -> None:
     for _ in range(5):
         await api.mesh()
         joined, deleted = await asyncio.gather(
@@ -161,5 +161,5 @@ async def test_invalid_transaction_operations_return_400_with_the_field(
     assert answer.json["invalid_parameters"][0]["field"] == field
 
 
-async def test_an_empty_transaction(api: Api) -> None:
+async def test_an_empty_transaction_returns_400(api: Api) -> None:
     assert (await api.call("POST", "/transactions", {"operations": []})).status == 400

@@ -96,7 +96,9 @@ async def test_a_replica_that_is_cut_off_ends_watches_and_says_so(
     assert (await api.get("/meshes", headers={"X-Raftmesh-Require-Current": "true"})).status == 503
 
 
-async def test_the_next_page_is_of_the_same_list(make_api: ApiFactory) -> None:
+async def test_next_page_link_keeps_all_filters_and_uses_the_configured_root_url(
+    make_api: ApiFactory,
+) -> None:
     """Each repeated filter is in it, and the address that clients know us by."""
     api = await make_api(KUMA_API_SERVER_ROOT_URL="https://mesh.example.com")
     await api.mesh()
@@ -129,7 +131,7 @@ async def test_invalid_pagination_parameters_return_400(
         assert answer.json["invalid_parameters"] == [{"field": "size", "reason": reason}]
 
 
-async def test_filters(api: Api) -> None:
+async def test_list_filters_select_matching_dataplanes_and_unsupported_filters_return_400(api: Api) -> None:
     await api.mesh()
     await api.put("/meshes/default/dataplanes/dp-1", dataplane("dp-1", team="a"))
     other: dict[str, Any] = dataplane("dp-2")

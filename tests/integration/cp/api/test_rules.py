@@ -48,7 +48,9 @@ async def test_a_trailing_slash_is_ignored(api: Api, path: str) -> None:
         ("GET", "/transactions", "POST"),
     ],
 )
-async def test_methods_that_a_path_does_not_have(api: Api, method: str, path: str, allowed: str) -> None:
+async def test_an_unsupported_method_returns_405_with_an_allow_header(
+    api: Api, method: str, path: str, allowed: str
+) -> None:
     answer = await api.call(method, path)
     assert (answer.status, answer.json["title"]) == (405, NOT_ALLOWED), answer.text
     assert answer.headers["Allow"] == allowed
@@ -107,7 +109,7 @@ async def test_a_page_beyond_the_end_is_empty(api: Api) -> None:
 @pytest.mark.parametrize(
     "path", ["/dataplanes", "/dataplanes+insights", "/dataplanes/_overview", "/service-insights"]
 )
-async def test_across_all_meshes_in_order(api: Api, path: str) -> None:
+async def test_cross_mesh_lists_are_paginated_in_mesh_name_order(api: Api, path: str) -> None:
     for mesh in ("b", "a"):
         await api.mesh(mesh)
         document = dataplane() | {"mesh": mesh}
@@ -273,7 +275,7 @@ async def test_global_insights_count_every_kind(api: Api) -> None:
     assert body["resources"].keys() == {each["name"] for each in kinds}
 
 
-async def test_a_document_that_is_computed_is_answered_with_a_warning(api: Api) -> None:
+async def test_put_of_a_computed_mesh_insight_is_ignored_with_a_warning(api: Api) -> None:
     """So that `kumactl apply` goes on with the rest of an export."""
     await api.mesh()
     answer = await api.put("/mesh-insights/default", {"type": "MeshInsight", "name": "default"})

@@ -187,7 +187,9 @@ async def test_config_dumps_and_cluster_operations_need_a_role(api: Api) -> None
     assert (await api.get("/config", headers=jane)).status == 200
 
 
-async def test_defaults_do_not_come_back(make_api: ApiFactory, api: Api) -> None:
+async def test_a_deleted_default_role_binding_is_not_recreated_on_restart(
+    make_api: ApiFactory, api: Api
+) -> None:
     """Whoever deleted the default binding after writing others does not find everybody admitted again."""
     await apply(api, binding("mine", "jane", "admin"))
     assert (await api.delete("/access-role-bindings/default")).status == 200

@@ -163,7 +163,9 @@ def https(tmp_path: Path, **more: str) -> dict[str, str]:
     } | more
 
 
-async def test_certificates_over_tls(make_api: ApiFactory, tmp_path: Path) -> None:
+async def test_client_certificates_authenticate_users_but_not_for_cross_origin_requests(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
     clients = tmp_path / "clients"
     clients.mkdir()
     admin = certificate(clients, "ops")
@@ -236,7 +238,7 @@ async def throw(port: int, data: bytes, tls: ssl.SSLContext | None) -> bytes:
         return b""
 
 
-async def test_garbage_on_the_port_of_tls(
+async def test_garbage_on_the_https_port_causes_no_outage_traceback_or_logged_token(
     make_api: ApiFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     api = await make_api(**https(tmp_path))

@@ -162,7 +162,9 @@ async def test_each_builtin_role_may_write_only_its_allowed_resources(
     assert wrong == []
 
 
-async def test_a_patch_needs_the_right_to_secrets_by_every_way(make_api: ApiFactory) -> None:
+async def test_writing_deleting_or_restoring_a_meshproxypatch_requires_secret_access(
+    make_api: ApiFactory,
+) -> None:
     api = await started(make_api)
     jane, path = await user(api, "jane"), "/meshes/default/meshproxypatches/p"
     assert (await api.put(path, patch(), headers=jane)).status == 403
@@ -187,7 +189,7 @@ async def test_an_owner_neither_takes_over_nor_deletes_the_policy_of_another(mak
     assert (await api.delete(path, headers=owner)).status == 200
 
 
-async def test_tokens_secrets_and_operations(make_api: ApiFactory) -> None:
+async def test_builtin_roles_limit_access_to_token_secret_and_cluster_endpoints(make_api: ApiFactory) -> None:
     api = await started(make_api)
     audit = {
         "type": "MeshService",
@@ -236,7 +238,9 @@ async def test_tokens_secrets_and_operations(make_api: ApiFactory) -> None:
             assert response.status == (200 if group in allowed else 403), (group, request, response.text)
 
 
-async def test_one_command_gives_a_role(make_api: ApiFactory, cli: Cli) -> None:
+async def test_generate_user_token_maps_the_role_flag_to_a_group_and_rejects_invalid_scopes(
+    make_api: ApiFactory, cli: Cli
+) -> None:
     api = await started(make_api)
     command = ("generate", "user-token", "--name", "jane", "--valid-for", "30d")
     ran = await cli(*command, "--role", "service-owner", "--service", "backend", api=api)

@@ -53,7 +53,7 @@ def bearer(token: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {token}"}
 
 
-async def test_revoking_a_user_ends_all_that_descends_from_the_user(
+async def test_revoking_a_user_transitively_revokes_all_tokens_that_the_user_issued(
     api: Api, cli: Cli, caplog: pytest.LogCaptureFixture
 ) -> None:
     eve = await user(api, "eve", ADMIN)

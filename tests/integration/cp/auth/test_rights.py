@@ -87,7 +87,9 @@ async def test_each_route_enforces_its_required_permission(make_api: ApiFactory,
         assert found not in (401, 403), f"{asked} with the right token: {found}"
 
 
-async def test_open_to_the_network_is_a_setting(make_api: ApiFactory) -> None:
+async def test_anonymous_remote_access_requires_the_open_to_network_setting_and_excludes_secrets(
+    make_api: ApiFactory,
+) -> None:
     far = {"X-Forwarded-For": "10.0.0.1"}
     closed = await make_api()
     open_ = await make_api(RAFTMESH_API_SERVER_AUTHN_OPEN_TO_NETWORK="true")

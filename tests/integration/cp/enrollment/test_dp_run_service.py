@@ -155,7 +155,7 @@ async def test_the_addresses_of_a_newer_join_token_are_kept(api: Api) -> None:
     assert (restarted.cp_addresses, restarted.token) == (moved, first.token)
 
 
-async def test_each_failure_is_named_and_costs_no_use(api: Api) -> None:
+async def test_a_failed_start_reports_its_cause_without_consuming_the_join_token(api: Api) -> None:
     token = await join_token(api)
     with pytest.raises(BadInput, match="incomplete or damaged"):
         await start("--join-token", token.text()[:200])
@@ -191,7 +191,7 @@ async def test_the_port_of_another_user_is_not_taken_for_the_api(
             await start("--bootstrap-timeout", "1ms")
 
 
-async def test_only_a_proxy_learns_the_replicas(api: Api) -> None:
+async def test_listing_control_plane_replicas_requires_a_valid_proxy_token(api: Api) -> None:
     options = await start()
     listing = await ReplicaPoller(options).poll()
     assert listing is not None and listing.addresses == options.cp_addresses

@@ -119,7 +119,7 @@ async def test_the_token_of_a_service_admits_its_pure_client_and_no_other(plane:
     assert await plane.bootstrap(token, client("payments")) == 401
 
 
-async def test_a_refusal_costs_no_use(plane: Plane) -> None:
+async def test_a_rejected_enrollment_does_not_consume_a_use_of_the_join_token(plane: Plane) -> None:
     assert (await plane.enroll(await plane.join_token(), dataplane("web-1"), "b"))[0] == 200
     await store(plane.api, dataplane("web-2"), dataplane("web-admin-1", "web-admin"))
     join = await plane.join_token()
@@ -158,7 +158,9 @@ async def register(plane: Plane, token: str, state: str = "") -> None:
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-async def test_a_name_passes_to_one_successor_after_a_deregistration(plane: Plane, is_removed: bool) -> None:
+async def test_only_one_new_host_can_reuse_the_name_of_a_deregistered_proxy(
+    plane: Plane, is_removed: bool
+) -> None:
     join = await plane.join_token(uses=9)
     _, token = await plane.enroll(join, dataplane("web-a"))
     await register(plane, token)

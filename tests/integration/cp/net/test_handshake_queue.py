@@ -40,7 +40,7 @@ async def begun(
     return order
 
 
-async def test_the_newest_goes_first_and_those_that_gave_up_cost_no_handshake() -> None:
+async def test_handshakes_run_newest_first_and_skip_clients_that_disconnected() -> None:
     assert await begun(["a", "b", "c", "d"], hung_up=["c"]) == ["d", "b", "a"]
 
 

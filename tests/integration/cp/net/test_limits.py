@@ -155,7 +155,7 @@ async def test_tls_connections_count_before_their_handshake(make_api: ApiFactory
         writer.close()
 
 
-def test_the_table_names_settings_with_their_defaults() -> None:
+def test_documented_client_limits_match_the_default_settings() -> None:
     text = (ROOT / "docs/operations/limits.md").read_text()
     _, _, section = text.partition("## Limits for clients")
     config: Any = load(None, {}).config

@@ -45,7 +45,9 @@ async def served(own: Path, theirs: Path) -> str:
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
-def test_an_unknown_certificate_is_named(tmp_path: Path, run: object) -> None:
+def test_a_client_with_an_untrusted_certificate_receives_an_unknown_ca_alert(
+    tmp_path: Path, run: object
+) -> None:
     for name, who in (("a", "client"), ("b", "server")):
         (tmp_path / name).mkdir()
         create_ca(tmp_path / name)

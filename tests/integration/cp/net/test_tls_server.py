@@ -18,7 +18,7 @@ from xds.limits import HANDSHAKE_CPU_S
 from xds.server.budgets import CpuBudget
 
 
-async def test_silent_clients_use_up_neither_the_places_nor_the_cpu_of_their_address(
+async def test_idle_connections_are_evicted_oldest_first_and_block_no_new_tls_handshake(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "UNFINISHED_MAX", 2)

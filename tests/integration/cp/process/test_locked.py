@@ -9,7 +9,7 @@ from dp.http.client import Address, request_async
 from tests.support.cp.worker import ENVIRON, Api
 
 
-async def test_a_locked_worker_serves_on_the_default_interface(api: Api) -> None:
+async def test_a_worker_that_cannot_decrypt_the_store_returns_503_on_the_default_interface(api: Api) -> None:
     environ = {name: value for name, value in ENVIRON.items() if "HTTP_INTERFACE" not in name}
     worker = Worker(load(None, environ).config, api.store, number=1)
     async with contextlib.AsyncExitStack() as stack:

@@ -107,7 +107,7 @@ async def processes() -> AsyncIterator[tuple[aiohttp.ClientSession, list[Replica
                 await replica.stop(signal.SIGKILL)
 
 
-async def test_embedded_survives_kill_and_stops_in_order(tmp_path: Path) -> None:
+async def test_a_single_replica_keeps_its_data_after_sigkill_and_shuts_down_cleanly(tmp_path: Path) -> None:
     config = settings(tmp_path, "cp-1", free_ports(4))
     async with processes() as (session, started):
         first = await start(tmp_path, session, config)
@@ -216,7 +216,9 @@ async def alone(replica: Replica) -> None:
 
 
 @pytest.mark.parametrize("setting", ["apiServer.http.port", "dpServer.port"])
-async def test_a_port_in_use_is_one_line(tmp_path: Path, setting: str) -> None:
+async def test_a_port_conflict_exits_with_an_error_that_names_the_setting_and_no_traceback(
+    tmp_path: Path, setting: str
+) -> None:
     ports = free_ports(4)
     taken = ports[0 if setting == "apiServer.http.port" else 1]
     with socket.create_server(("127.0.0.1", taken)):

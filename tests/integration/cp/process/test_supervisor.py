@@ -133,7 +133,7 @@ async def test_a_child_whose_first_start_fails_is_started_again(tmp_path: Path) 
 
 @pytest.mark.slow
 @pytest.mark.process
-async def test_restarts_are_counted_where_a_worker_serves_them(tmp_path: Path) -> None:
+async def test_child_process_restarts_are_counted_in_a_metric(tmp_path: Path) -> None:
     (tmp_path / "worker-0").write_text("3")
     parent = supervisor(tmp_path)
     running = asyncio.create_task(parent.run())

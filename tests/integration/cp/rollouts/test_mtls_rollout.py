@@ -33,7 +33,9 @@ async def awaited_proxy(api: Any) -> None:
     assert await api.worker.live.wait_for(outcome.index, 5)
 
 
-async def test_an_operator_skips_only_proxies_that_are_waited_for(make_api: ApiFactory) -> None:
+async def test_skip_endpoint_ignores_proxies_that_the_mtls_rollout_is_not_waiting_for(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api()
     await api.put("/meshes/default", mesh())
     await awaited_proxy(api)
@@ -44,7 +46,9 @@ async def test_an_operator_skips_only_proxies_that_are_waited_for(make_api: ApiF
     assert (await api.get("/cluster/mtls-steps/default")).json == {"awaited": {}}
 
 
-async def test_a_mesh_with_proxies_begins_with_the_first_step(make_api: ApiFactory) -> None:
+async def test_toggling_mtls_starts_a_staged_rollout_only_if_the_mesh_has_proxies(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api()
     view = lambda: api.worker.live.view  # noqa: E731
     await api.put("/meshes/default", mesh())
@@ -60,7 +64,9 @@ async def test_a_mesh_with_proxies_begins_with_the_first_step(make_api: ApiFacto
     assert departing is not None and departing.name == "ca-1", "proxies that move meanwhile need certificates"
 
 
-async def test_switching_back_when_the_last_step_ends_takes_steps_again(make_api: ApiFactory) -> None:
+async def test_toggling_mtls_conflicts_with_the_concurrent_completion_of_the_previous_rollout(
+    make_api: ApiFactory,
+) -> None:
     """The controller and a user write at the same time, and the second of them must see what the first one did."""
     api = await make_api()
     live = api.worker.live
@@ -81,7 +87,7 @@ async def test_switching_back_when_the_last_step_ends_takes_steps_again(make_api
     assert record is not None and VersionIs(Key(*record.key), record.version) in off.preconditions
 
 
-async def test_a_global_control_plane_records_no_steps(make_api: ApiFactory) -> None:
+async def test_enabling_mtls_on_a_global_control_plane_starts_no_staged_rollout(make_api: ApiFactory) -> None:
     """No controller would end them there, and zones must not get them."""
     api = await make_api(RAFTMESH_MODE="global")
     await api.put("/meshes/default", mesh())

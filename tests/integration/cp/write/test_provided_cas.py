@@ -6,7 +6,7 @@ from tests.support.cp.worker import Api
 from tests.support.cp.write.provided_cas import BACKEND, CA, mesh, secret
 
 
-async def test_the_secrets_may_be_in_the_same_transaction(api: Api) -> None:
+async def test_a_mesh_and_its_provided_ca_secrets_can_be_created_in_one_transaction(api: Api) -> None:
     documents = [
         mesh({"secret": "cert"}, {"secret": "key"}),
         secret("cert", CA.certificate),

@@ -241,7 +241,9 @@ async def test_a_zone_gets_nothing_of_other_meshes(api: Api, make_api: ApiFactor
 
 
 @pytest.mark.parametrize("meshes", [["default"], []])
-async def test_a_zone_cannot_resume_from_before_its_admission(api: Api, meshes: list[str]) -> None:
+async def test_a_zone_cannot_replay_sync_events_from_before_it_was_authorized(
+    api: Api, meshes: list[str]
+) -> None:
     position_before = view(api).index
     await api.mesh("other")
     await allow(api, "east", meshes=meshes)

@@ -135,7 +135,7 @@ async def test_a_removal_ends_an_interrupted_join(api: Api, on_global: Api, cli:
     assert "was removed after it used this join token" in await refusal(cli, api, token)
 
 
-async def test_a_name_stays_with_a_cluster_that_is_away(
+async def test_the_name_of_a_disconnected_zone_cannot_be_reused_until_the_zone_is_removed(
     make_api: ApiFactory, api: Api, on_global: Api, cli: Cli
 ) -> None:
     await join(cli, api, await invite(cli, on_global))
@@ -343,7 +343,7 @@ async def test_a_host_outside_the_certificate_is_rejected_with_the_remedy(
     assert "certificate is not valid for 0.0.0.0" in await refusal(cli, api, token)
 
 
-async def test_global_forgets_the_zone_of_its_time_as_a_standalone_cluster(
+async def test_global_deletes_the_zone_resource_left_over_from_standalone_mode(
     make_api: ApiFactory, on_global: Api
 ) -> None:
     standalone = (await make_api(RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false")).worker.live

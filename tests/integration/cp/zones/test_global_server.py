@@ -121,7 +121,7 @@ async def test_a_silent_zone_is_disconnected(make_api: ApiFactory, monkeypatch: 
     assert "health" in str(ended.value)
 
 
-async def test_a_replica_without_its_cluster_sends_zones_away(
+async def test_a_global_replica_without_a_quorum_closes_zone_streams_as_unavailable(
     make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(supervision, "LOOK_S", 0.05)
@@ -254,7 +254,7 @@ async def test_a_second_zone_of_the_same_name_is_refused(api: Api, monkeypatch: 
         )
 
 
-async def test_a_new_leader_of_a_zone_gets_the_name_when_the_old_one_has_gone(api: Api) -> None:
+async def test_a_second_zone_instance_syncs_only_after_the_first_has_disconnected(api: Api) -> None:
     await allow(api, "east")
     old, new = Zone(api, "east"), Zone(api, "east", instance="zone-cp-2")
     async with connected(old):
@@ -328,7 +328,7 @@ async def test_a_zone_that_is_merely_absent_deletes_nothing(api: Api) -> None:
     assert api.worker.live.view.list("Dataplane")
 
 
-async def test_the_consent_to_deletions_is_used_once(api: Api) -> None:
+async def test_operator_confirmation_of_a_mass_deletion_is_cleared_once_it_is_applied(api: Api) -> None:
     await allow(api, "east")
     view = lambda: api.worker.live.view  # noqa: E731
     async with connected(zone := Zone(api, "east")):

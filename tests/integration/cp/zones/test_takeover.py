@@ -52,7 +52,7 @@ async def refused(api: Api, zone: Zone) -> str:
     return takeover.why_refused(api.worker.live.view, zone.name)
 
 
-async def test_a_new_zone_needs_no_operator(api: Api) -> None:
+async def test_a_zone_without_meshes_syncs_without_operator_confirmation(api: Api) -> None:
     zone = Zone(api, "east")
     await zone.put(GENERATOR)
     async with connected(zone):
@@ -94,7 +94,7 @@ async def test_a_zone_with_meshes_gets_nothing_until_the_operator_confirms(
         )
 
 
-async def test_the_last_list_decides_although_the_zone_has_asked_long_before(api: Api) -> None:
+async def test_global_sends_nothing_until_the_zone_has_listed_every_resource_kind(api: Api) -> None:
     metadata = [("client-id", "east")]
     async with grpc.aio.insecure_channel(address(api)) as channel:
         asking: Any = channel.stream_stream(messages.GLOBAL_TO_ZONE, None, None)(metadata=metadata)
@@ -123,7 +123,7 @@ async def test_a_zone_that_lists_nothing_is_not_taken_for_a_new_one(
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
 
 
-async def test_a_zone_that_an_earlier_release_served_needs_no_operator(api: Api) -> None:
+async def test_a_previously_connected_zone_syncs_without_operator_confirmation(api: Api) -> None:
     await api.store.submit(transaction_of({"type": "ZoneInsight", "name": "east"}))
     zone = Zone(api, "east")
     await zone.put(MESH, DATAPLANE)

@@ -85,7 +85,7 @@ async def test_idle_unauthenticated_connections_are_evicted_and_block_no_zone(
         writer.close()
 
 
-def test_the_relay_passes_on_little_before_admission() -> None:
+def test_relay_limits_the_bytes_forwarded_before_a_zone_is_authenticated() -> None:
     class Wire(asyncio.Transport):
         written, is_paused = b"", False
 
@@ -139,7 +139,9 @@ async def test_a_second_connection_neither_displaces_a_zone_nor_acts_as_it(
         assert not connection.done()
 
 
-async def test_a_new_leader_of_raftmesh_gets_the_name_at_once(api: Api) -> None:
+async def test_a_new_stream_with_the_same_cluster_key_immediately_replaces_the_old_zone_stream(
+    api: Api,
+) -> None:
     await allow(api, "east")
     metadata = (*EAST, ("cluster-key", "a secret of the zone"))
     async with channel_to(api) as first, channel_to(api) as second:

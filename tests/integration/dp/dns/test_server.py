@@ -77,7 +77,7 @@ async def test_an_unreachable_upstream_yields_servfail(tmp_path: Path) -> None:
         assert server.counts.failed == 1
 
 
-async def test_metrics(tmp_path: Path) -> None:
+async def test_dns_metrics_use_the_names_and_labels_of_kuma_dp(tmp_path: Path) -> None:
     """With the names and labels that dashboards for Kuma's runner expect."""
     async with serving(tmp_path, NOBODY) as (server, port):
         await ask(port, query("web.mesh"))
@@ -96,7 +96,9 @@ async def test_metrics(tmp_path: Path) -> None:
     }
 
 
-async def test_long_answers(tmp_path: Path) -> None:
+async def test_large_responses_are_truncated_over_plain_udp_but_complete_with_edns_or_tcp(
+    tmp_path: Path,
+) -> None:
     """As many addresses as the client can take; it gets all by TCP."""
     async with serving(tmp_path, NOBODY) as (_, port):
         short, long = query("many.mesh"), query("many.mesh", extension=EXTENSION)

@@ -56,7 +56,7 @@ async def test_a_silent_server_is_soon_asked_last(tmp_path: Path) -> None:
     assert len(asked) == MISSES
 
 
-async def test_tcp_where_udp_is_blocked(tmp_path: Path) -> None:
+async def test_forwarding_falls_back_to_tcp_if_the_upstream_does_not_answer_over_udp(tmp_path: Path) -> None:
     """The answer may be longer than the client can take by UDP."""
 
     def long(asked: bytes) -> bytes:
@@ -124,7 +124,7 @@ def test_name_servers_are_read_again_when_they_change(tmp_path: Path) -> None:
     assert servers.current() == ["10.0.0.54"], "while the file is replaced"
 
 
-def test_link_local_name_servers() -> None:
+def test_a_link_local_ipv6_name_server_address_keeps_its_scope_id() -> None:
     assert socket_address("fe80::1%lo", 53) == ("fe80::1", 53, 0, socket.if_nametoindex("lo"))
     assert socket_address("fe80::1%7", 53) == ("fe80::1", 53, 0, 7)
     assert socket_address("::1", 53) == ("::1", 53)

@@ -134,7 +134,7 @@ def from_flags(flags: str) -> Installation:
     return installation_from("etcd", parse_flags(InstallFlags, *arguments.split()))
 
 
-def test_software_with_several_ports_reaches_its_peers() -> None:
+def test_each_port_flag_adds_an_inbound_with_direct_access_to_its_peer_instances() -> None:
     wanted = from_flags("--port 2379/grpc --port peer=2380/tcp --direct-access redis")
     networking = wanted.dataplane["networking"]
     assert networking["inbound"][1]["tags"] == {"kuma.io/service": "peer", "kuma.io/protocol": "tcp"}

@@ -28,7 +28,7 @@ def serve(server: socket.socket) -> None:
 @pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize("requests", [[b"fast"], [b"slow"], [b"begin", b"slow", b"commit"]], ids=str)
-def test_a_connection_is_reset_between_two_transactions(requests: list[bytes]) -> None:
+def test_a_busy_connection_is_reset_only_when_no_request_is_in_flight(requests: list[bytes]) -> None:
     with (
         ThreadPoolExecutor(2) as threads,
         socket.create_server(("127.0.0.1", 0)) as listener,

@@ -100,7 +100,7 @@ async def test_errors_and_warnings_are_those_of_apply(webhook: Webhook) -> None:
         assert response == Response(422 if errors else 200, "; ".join(errors), body.get("warnings", ()))
 
 
-async def test_only_a_verified_operator_learns_whose_calls_end(
+async def test_webhook_warnings_name_the_affected_callers_only_for_verified_requests(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     zone, webhook = Zone(), Webhook(api)

@@ -53,7 +53,9 @@ async def test_an_expiring_token_is_reported_as_a_problem_and_in_a_metric(
         assert metric((await api.get("/metrics")).text, name) == now_s + days * DAY_S + 3600
 
 
-async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path: Path) -> None:
+async def test_an_expiring_file_based_ca_is_reported_even_if_the_mesh_has_no_proxies(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
     pair = new_ca("ca", time.time(), 20 * DAY_S, key_type="ecdsa")
     (tmp_path / "ca.pem").write_bytes(pair.certificate)
     (tmp_path / "ca.key").write_bytes(pair.key)
@@ -74,7 +76,9 @@ async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path:
     assert metric((await api.get("/metrics")).text, name) < time.time() + 21 * DAY_S
 
 
-async def test_the_expired_certificate_of_a_gateway(make_api: ApiFactory) -> None:
+async def test_an_expired_gateway_certificate_is_reported_until_its_secret_is_replaced(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api()
     tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}
     gateway = mesh_gateway("default", "edge", [{"port": 443, "protocol": "HTTPS", "tls": tls}])

@@ -79,7 +79,7 @@ async def test_a_revocation_lists_the_silences_of_its_user(make_api: ApiFactory,
 
 
 @pytest.mark.slow
-async def test_a_revocation_lists_the_other_decisions_of_its_user(make_api: ApiFactory) -> None:
+async def test_revoking_a_user_lists_the_zone_permissions_that_the_user_granted(make_api: ApiFactory) -> None:
     api = await make_api(**SETTINGS, KUMA_MODE="global")
     await until_there(api, "GlobalSecret", "admin-user-token")
     mallory = await user(api, "mallory", "mesh-system:admin")
@@ -95,7 +95,9 @@ async def test_only_a_profile_without_a_service_gets_a_warning(api: Api) -> None
     assert "has no effect" in str((await apply(api, profile("bakend"))).json)
 
 
-async def test_inputs_are_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_invalid_silences_and_profiles_are_rejected_and_silences_per_author_are_limited(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     problem = await offline_backend(api)
     invalid: list[dict[str, Any]] = [
         {"durationSeconds": 0},

@@ -42,7 +42,7 @@ def texts(body: Json) -> list[str]:
     ("document", "path"),
     [(allowing("wbe"), PERMISSION), (routed("empty"), "/meshes/default/meshhttproutes/api")],
 )
-async def test_every_way_of_writing_has_the_warnings_of_the_plan(
+async def test_put_and_transactions_return_the_same_warnings_as_a_dry_run(
     calling: Api, document: Json, path: str
 ) -> None:
     planned = texts((await calling.call("POST", "/transactions?dryRun=true", [document])).json)

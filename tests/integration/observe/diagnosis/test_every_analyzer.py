@@ -595,7 +595,7 @@ async def test_advice_stays_within_the_meshes_of_its_reader(make_api: ApiFactory
         assert {item["mesh"] for item in items} == visible
 
 
-async def test_a_corrected_document_leaves_the_list(api: Api) -> None:
+async def test_fixing_a_resource_removes_its_finding_from_the_problem_list(api: Api) -> None:
     """The diagnostics of documents are cached."""
     await access.apply(api, mesh(), ROUTE)
     assert "invalid-regex" in (await api.get("/problems")).text

@@ -116,7 +116,7 @@ async def test_undo_does_not_repeat_a_deletion_that_a_guard_has_reverted(api: Ap
     assert await seconds_of(api, "a") is None
 
 
-async def test_an_older_page_of_the_history_knows_that_a_guard_has_gone_back(api: Api) -> None:
+async def test_a_change_reverted_by_its_guard_is_not_undoable_on_older_history_pages(api: Api) -> None:
     await api.mesh()
     await aborted(api, await started(api, timeout("a", 9)))
     newest = (await api.get("/history/commits?automatic=false&size=1")).json
@@ -135,7 +135,9 @@ async def test_a_later_change_of_one_resource_ends_the_guard(api: Api, later: st
     assert [await seconds_of(api, name) for name in "ab"] == [9, wanted]
 
 
-async def test_the_control_planes_own_writes_and_a_compacted_history_hide_no_change(api: Api) -> None:
+async def test_guard_ignores_system_rewrites_but_detects_user_edits_even_after_history_compaction(
+    api: Api,
+) -> None:
     await api.mesh()
     guard_id, live = await started(api, timeout("a", 9)), api.worker.live
     guard, stored = guard_of(live.view, guard_id), live.view.get("MeshTimeout", "default", "a")
@@ -162,7 +164,7 @@ async def test_a_guard_from_before_a_restore_writes_nothing(
     assert await seconds_of(api, "a") == 9
 
 
-async def test_the_aborts_of_other_guards_cannot_postpone_a_verdict_for_good(
+async def test_a_guarded_change_finishes_even_while_other_guarded_changes_keep_aborting(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "INTERVAL_S_UNKNOWN", 0.05)

@@ -144,7 +144,9 @@ async def test_tap_reports_are_authenticated_escaped_and_limited(api: Api, chann
     assert (len(batch.requests), batch.dropped, batch.received) == (40, 460, {"web": 500})
 
 
-async def test_the_runtime_needs_the_token_and_expires(api: Api, channel: grpc.aio.Channel) -> None:
+async def test_tap_rtds_stream_requires_the_proxy_token_and_its_runtime_layer_has_a_ttl(
+    api: Api, channel: grpc.aio.Channel
+) -> None:
     request, response = (
         proto.msg(f"envoy.service.discovery.v3.DeltaDiscovery{each}") for each in ("Request", "Response")
     )

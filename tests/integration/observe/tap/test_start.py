@@ -23,7 +23,7 @@ DELAY_S_MAX = 10
 
 @pytest.mark.envoy
 @pytest.mark.parametrize("runner", ["kuma-dp", "reloadable tokens", "cache"])
-async def test_an_unanswered_runtime_does_not_delay_the_start(runner: str) -> None:
+async def test_an_unresponsive_rtds_server_does_not_delay_envoy_startup(runner: str) -> None:
     with tempfile.TemporaryDirectory(prefix="tap-") as name, socket.create_server(("127.0.0.1", 0)) as silent:
         (token := Path(name, "token")).write_text("secret")
         create_ca(name)

@@ -111,7 +111,7 @@ def busy(traffic: Traffic) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("large")
-async def test_a_large_worker_is_waited_for_and_responds_with_the_moment_of_the_query(
+async def test_summary_waits_for_a_busy_worker_and_excludes_reports_received_after_the_query(
     cluster: Cluster,
 ) -> None:
     _, workers = cluster
@@ -141,7 +141,9 @@ async def test_an_overloaded_worker_is_named_and_its_queries_do_not_pile_up(
 
 
 @pytest.mark.usefixtures("large")
-async def test_readers_of_a_large_zone_share_a_summary_but_not_their_rights(tmp_path: Path) -> None:
+async def test_filtering_a_cached_traffic_summary_for_one_reader_does_not_affect_others(
+    tmp_path: Path,
+) -> None:
     report(traffic := worker(tmp_path))
     one, other = await asyncio.gather(
         *(traffic.summary(Query(START - age_s, window_s=0)) for age_s in (60, 61))
@@ -156,7 +158,7 @@ async def test_readers_of_a_large_zone_share_a_summary_but_not_their_rights(tmp_
 
 @pytest.mark.usefixtures("large")
 @pytest.mark.parametrize(("errors", "rate"), [(1, 4), (100, 1)])
-async def test_a_large_worker_asks_again_when_its_store_is_late(
+async def test_traffic_query_is_retried_after_a_store_timeout_and_warns_if_it_stays_partial(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, errors: int, rate: int
 ) -> None:
     _, workers = cluster
@@ -221,12 +223,14 @@ async def test_all_rates_are_fetched_if_a_worker_does_not_report_degraded_destin
     assert (await workers[0].summary(Query(window_s=31, finds_degraded=True))).edges
 
 
-async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Cluster) -> None:
+async def test_traffic_queries_between_replicas_do_not_break_write_forwarding_to_the_leader(
+    cluster: Cluster,
+) -> None:
     (follower,) = await cluster[0].followers()
     assert (await follower.submit(put("a"), timeout_s=30)).index
 
 
-async def test_calls_outlive_their_replica_and_downtime_is_not_observed(
+async def test_observed_calls_survive_replica_loss_and_downtime_is_excluded_from_coverage(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     _, workers = cluster

@@ -44,7 +44,7 @@ def test_append_read_truncate_rename_unlink(disk: Disk) -> None:
     disk.close()
 
 
-def test_writing_over_a_file(disk: Disk) -> None:
+def test_write_at_overwrites_and_extends_an_existing_file_but_creates_none(disk: Disk) -> None:
     disk.append("a", b"hello world")
     disk.write_at("a", 6, b"WORLDS!")
     disk.append("a", b"?")

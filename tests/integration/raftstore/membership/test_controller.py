@@ -98,7 +98,7 @@ async def test_a_leader_hands_over_before_it_is_removed(four: Replicas) -> None:
         await others[1].admin.remove(leader.id)
 
 
-async def test_handing_over_ends_also_when_a_third_one_leads(four: Replicas) -> None:
+async def test_leadership_transfer_terminates_if_another_node_wins_the_election(four: Replicas) -> None:
     (dead, third) = await four.followers()
     leader = await four.leader()
     await four.stop(dead.id)

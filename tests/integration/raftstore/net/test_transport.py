@@ -250,7 +250,7 @@ async def test_a_replica_that_dials_itself_is_no_duplicate(
 
 
 @pytest.mark.slow
-async def test_of_two_processes_that_each_have_a_peer_the_newer_one_ends(net: Net) -> None:
+async def test_the_newer_of_two_processes_with_the_same_node_id_fails_as_a_duplicate(net: Net) -> None:
     a, b, original = [await net.add(node_id) for node_id in "abc"]
     addresses = {node_id: ("127.0.0.1", made.port) for node_id, made in net.transports.items()}
     for peer in (a, b):
@@ -376,14 +376,18 @@ async def test_non_members_and_connections_to_self_are_rejected(
         (struct.pack(">I", 4) + b"\xc1\xc1\xc1\xc1", "not msgpack"),
     ],
 )
-async def test_garbage_inside_tls(net: Net, caplog: pytest.LogCaptureFixture, first: bytes, why: str) -> None:
+async def test_a_peer_that_sends_garbage_after_the_tls_handshake_is_rejected_and_logged(
+    net: Net, caplog: pytest.LogCaptureFixture, first: bytes, why: str
+) -> None:
     await net.add("a")
     issue(net.root, "b")
     await stranger(net, "b", first)
     await refused(caplog, why)
 
 
-async def test_bytes_that_are_not_tls(net: Net, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_non_tls_connection_is_closed_and_logged_without_affecting_peers(
+    net: Net, caplog: pytest.LogCaptureFixture
+) -> None:
     await net.add("a")
     for first, why in ((b"GET / HTTP/1.1\r\n\r\n", "uses HTTP"), (b"\x80\x02cposix\nsystem\n", "(")):
         reader, writer = await asyncio.open_connection("127.0.0.1", net.transports["a"].port)

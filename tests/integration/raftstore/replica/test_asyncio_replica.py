@@ -63,7 +63,7 @@ async def test_event_timestamps_are_equal_on_all_replicas(three: Replicas) -> No
     assert found[0][0].via == follower.id and found[0][0].request_id
 
 
-async def test_requests_leave_no_cycles(three: Replicas) -> None:
+async def test_reads_and_writes_create_no_reference_cycles(three: Replicas) -> None:
     """They would stay for ever: a store process sets aside what it has in use (garbage_collection.py)."""
     leader, follower = await three.leader(), (await three.followers())[0]
     gc.collect()

@@ -184,7 +184,7 @@ async def test_a_feed_goes_on_where_it_was_after_a_restart(served: Served) -> No
     following.cancel()
 
 
-async def test_a_feed_that_began_with_a_snapshot_gets_another_when_it_must(served: Served) -> None:
+async def test_change_feed_sends_a_new_snapshot_if_its_resume_index_was_compacted(served: Served) -> None:
     items: list[FeedItem] = []
 
     async def follow() -> None:

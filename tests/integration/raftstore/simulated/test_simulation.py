@@ -57,7 +57,7 @@ def test_invariants_hold_under_random_faults_which_reach_the_expected_situations
 @pytest.mark.parametrize(
     "seed", [500471, 600203, 7731126, 8840791, 8840961, 734317907, 734322690, 734331354, 870436297, 870436524]
 )
-def test_seeds_that_once_failed(seed: int) -> None:
+def test_regression_seeds_violate_no_raft_invariant(seed: int) -> None:
     assert Schedule(seed).violation() is None
 
 

@@ -58,7 +58,9 @@ async def test_a_connection_without_a_call_is_sent_away() -> None:
 
 @pytest.mark.parametrize("what", ["pings", "resets", "unread"])
 @virtual
-async def test_limits_end_the_connection(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_control_frame_floods_close_the_connection_with_enhance_your_calm(
+    what: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "CONTROL_FRAMES_MAX", 100 if what == "unread" else 7)
     client = Client()
     if what == "unread":

@@ -82,7 +82,7 @@ def _open_streams(port: int) -> socket.socket:
     return client
 
 
-async def test_grpcio_is_built_as_we_expect() -> None:
+async def test_wakeup_sockets_of_the_installed_grpcio_poller_can_be_made_nonblocking() -> None:
     server = grpc.aio.server()
     unblock()
     await server.start()

@@ -193,7 +193,7 @@ def test_reports_are_read_at_a_limited_rate() -> None:
 
 
 @pytest.mark.parametrize(("confirmed", "received"), [(0, 0), (1, 1), (2, 4)])
-def test_a_replica_without_a_quorum_ends_a_new_stream_and_one_with_a_new_result(
+def test_without_a_quorum_an_hds_stream_is_closed_on_open_or_on_a_health_change(
     confirmed: int, received: int
 ) -> None:
     class Quorum(AlwaysFresh):

@@ -29,7 +29,7 @@ def faults(*replicas: Replica) -> list[str]:
 VOTERS = member("a", "leader"), member("b"), member("c")
 
 
-def test_versions_and_settings_that_differ() -> None:
+def test_doctor_reports_version_and_setting_mismatches_between_replicas() -> None:
     a, b, c = cluster(*VOTERS)
     assert faults(a, b, c) == []
     assert faults(a, b, c._replace(version="1.1")) == ["a has 1.0, b has 1.0, c has 1.1"]
@@ -39,13 +39,13 @@ def test_versions_and_settings_that_differ() -> None:
     ]
 
 
-def test_two_clusters_in_one_context() -> None:
+def test_doctor_reports_addresses_that_belong_to_different_clusters() -> None:
     a, b, _ = cluster(*VOTERS)
     other = b._replace(status=msgspec.structs.replace(b.status, cluster_id="d"))
     assert faults(a, other) == ["these are different clusters: a has c, b has d"]
 
 
-def test_clocks_that_differ() -> None:
+def test_doctor_warns_of_clock_skew_between_the_client_and_a_replica() -> None:
     answer = ReplicaChecks(id="cp-1", time="2026-01-01T00:00:10Z", checks=[])
     then = datetime.datetime(2026, 1, 1, 0, 0, 10, tzinfo=datetime.UTC).timestamp()
     assert clock_check(answer, then - 5, then + 5).status == "ok"

@@ -30,7 +30,7 @@ def row(table: str, document: dict[str, Any]) -> dict[str, str]:
     return dict(zip(columns, cells(document, NOW), strict=True))
 
 
-def test_a_dataplane_that_is_connected() -> None:
+def test_connected_dataplane_row_shows_xds_counters_certificate_and_versions() -> None:
     mtls = {
         "certificateExpirationTime": "2026-01-03T04:05:06Z",
         "lastCertificateRegeneration": YESTERDAY,
@@ -67,7 +67,7 @@ def test_a_dataplane_that_is_connected() -> None:
     }
 
 
-def test_a_dataplane_that_never_was_connected() -> None:
+def test_never_connected_dataplane_row_shows_offline_and_placeholders() -> None:
     found = row(
         "dataplanes", {"mesh": "m", "name": "dp", "dataplane": {"networking": {"address": "10.0.0.1"}}}
     )
@@ -92,12 +92,12 @@ def test_a_zone_is_online_while_it_is_enabled(enabled: bool | None, status: str)
     assert (found["STATUS"], found["ZONE-CP VERSION"], found["BACKEND"]) == (status, "2.14.3", "raft")
 
 
-def test_a_zone_whose_settings_cannot_be_read() -> None:
+def test_zone_row_has_an_empty_backend_if_its_reported_config_is_not_json() -> None:
     overview = {"name": "z", "zone": {}, "zoneInsight": {"subscriptions": [{"config": "no json"}]}}
     assert row("zones", overview)["BACKEND"] == ""
 
 
-def test_zone_proxies_meshes_and_services() -> None:
+def test_zone_proxy_mesh_and_service_rows_show_status_and_counts() -> None:
     ingress = {"name": "i", "zoneIngressInsight": {"subscriptions": SUBSCRIPTIONS}}
     assert row("zoneingresses", ingress)["STATUS"] == "Online"
     assert row("zoneegresses", {"name": "e"})["STATUS"] == "Offline"
@@ -112,7 +112,7 @@ def test_zone_proxies_meshes_and_services() -> None:
     }
 
 
-def test_a_certificate_of_an_unknown_authority() -> None:
+def test_certificate_backend_column_shows_unknown_if_none_was_reported() -> None:
     overview = {"mesh": "m", "name": "dp", "dataplane": {"networking": {"address": "10.0.0.1"}}}
     found = row("dataplanes", overview | {"dataplaneInsight": {"mTLS": {"certificateRegenerations": 1}}})
     assert (found["CERT BACKEND"], found["CERT REGENERATIONS"]) == ("unknown", "1")

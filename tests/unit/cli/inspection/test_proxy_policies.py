@@ -7,7 +7,7 @@ from raftmesh.cli.inspection.inspect import policies_text
 INBOUND = {"port": 80, "tags": {"kuma.io/service": "web", "version": "1"}}
 
 
-def test_policies_by_where_they_apply() -> None:
+def test_policy_output_is_grouped_by_dataplane_inbound_and_outbound() -> None:
     meta = {"resourceMeta": {"type": "MeshTimeout", "name": "t"}}
     destination = {"type": "MeshService", "name": "web"}
     rules = [

@@ -52,7 +52,7 @@ def test_grafanas_models_know_every_field(name: str) -> None:
     reason="GRAFANA_SCHEMAS, the folder jsonschema of the repository grafana-foundation-sdk, is not set",
 )
 @pytest.mark.parametrize("name", DASHBOARDS)
-def test_grafanas_json_schema(name: str) -> None:
+def test_dashboards_validate_against_the_grafana_json_schema(name: str) -> None:
     schema = json.loads(Path(os.environ["GRAFANA_SCHEMAS"], "dashboard.jsonschema.json").read_text())
 
     def errors(kind: str, document: Any) -> list[str]:

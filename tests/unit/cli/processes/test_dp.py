@@ -37,7 +37,9 @@ def test_options_record_whether_the_drain_time_was_set_explicitly(
     assert (options.drain_time_set, options.drain_time_s) == (asked, seconds)
 
 
-def test_variables_have_an_effect_or_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kuma_environment_variables_are_applied_or_reported_as_ignored(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     environ = {
         "KUMA_CONTROL_PLANE_CA_CERT": "certificate",
         "KUMA_CONTROL_PLANE_URL": "https://a:1",

@@ -12,6 +12,6 @@ def test_kinds_that_are_unknown_here_are_named() -> None:
     assert ([kind.name for kind in chosen.kinds], chosen.unknown) == (["Mesh"], ["TrafficRoute"])
 
 
-def test_a_builtin_authority_without_its_secrets_stays() -> None:
+def test_federation_export_keeps_a_builtin_ca_backend_unchanged_if_its_secrets_are_missing() -> None:
     mesh = {"type": "Mesh", "name": "m", "mtls": MTLS}
     assert arrange_documents([mesh], "federation")[0]["mtls"] == MTLS

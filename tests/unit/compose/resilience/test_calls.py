@@ -12,7 +12,7 @@ def period(*flows: Flow) -> Period:
     return Period(3.0, {("w", flow): 10 for flow in flows})
 
 
-def test_the_kinds_of_calls() -> None:
+def test_call_graph_classifies_flows_as_regular_background_or_untested_calls() -> None:
     heartbeat = Flow("request", "192.0.2.1", 443)
     always = [heartbeat, Flow("request", "10.0.0.9", 5678), Flow("incoming", "10.0.0.1", 80)]
     first = period(*always, Flow("response", "10.0.0.2", 5432), Flow("request", "10.0.0.2", 9187))

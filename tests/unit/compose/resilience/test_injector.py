@@ -19,7 +19,7 @@ def test_a_large_response_is_delayed_once() -> None:
     assert latency.due_s(RESPONSE._replace(acknowledged=9), 10.625) == 11.125
 
 
-def test_a_message_to_a_subscriber_is_the_subscribers_call_and_a_keepalive_is_none() -> None:
+def test_incoming_response_data_counts_as_a_client_flow_but_an_empty_keepalive_does_not() -> None:
     assert flow_of(RESPONSE, set()) == Flow("response", "fd00::2", 6379)
     assert flow_of(RESPONSE._replace(is_incoming=False), {6379}) is None
     assert flow_of(RESPONSE._replace(has_data=False), set()) is None

@@ -12,7 +12,7 @@ from raftmesh.compose.resilience.reports import read_accepted, write_reports
 from raftmesh.compose.resilience.results import Effect, Report, Result, Status
 
 
-def test_the_output_of_a_check_stays_text_and_an_early_end_is_an_error(tmp_path: Path) -> None:
+def test_reports_escape_check_output_and_record_an_interrupted_run_as_a_junit_error(tmp_path: Path) -> None:
     failed = Result("kill:db", status=Status.FAILED, effect=Effect.HANGS, details=["<b>\x1b[31m$red</b>"])
     write_reports(Report("shop", results=[failed], error="it was interrupted", not_run=["lose:db"]), tmp_path)
     (suite,) = ElementTree.parse(tmp_path / "junit.xml").getroot()

@@ -22,7 +22,7 @@ def taken(quota: Quota, stack: ExitStack, address: str) -> int:
 
 
 @pytest.mark.slow
-def test_some_streams_remain_for_others() -> None:
+def test_each_client_can_take_only_half_of_the_remaining_stream_quota() -> None:
     quota = Quota(100, "watches")
     with ExitStack() as stack:
         assert [taken(quota, stack, f"10.0.0.{n}") for n in range(4)] == [50, 25, 13, 6]

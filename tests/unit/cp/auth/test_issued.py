@@ -47,7 +47,7 @@ def test_a_token_is_reported_as_copied_only_if_its_renewals_show_a_copy(
     assert bool(copied_tokens(view_with(token), 1300)) == is_copied
 
 
-def test_further_copies_and_other_meshes_cause_no_write() -> None:
+def test_token_record_is_unchanged_by_renewals_from_a_third_holder_or_another_mesh() -> None:
     token = renew(renew(TOKEN, 1000, 1050, "a"), 1000, 1051, "b")
     assert renew(token, 1000, 1060, "c") == token
     assert renew(token, 1050, 1100, "a", mesh="other") == token
@@ -68,7 +68,7 @@ def test_a_record_is_kept_while_its_token_may_have_been_renewed() -> None:
     assert obsolete(2000 + RENEWABLE_RETAINED_S, is_global=True) == ["u"]
 
 
-def test_a_record_outlasts_one_unrecorded_renewal() -> None:
+def test_token_record_is_retained_long_enough_to_cover_one_unrecorded_renewal() -> None:
     renewed_until_s = 1200
     assert not obsolete_records(view_with(TOKEN), renewed_until_s + RENEWABLE_RETAINED_S, is_global=False)
 

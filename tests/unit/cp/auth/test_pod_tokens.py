@@ -158,7 +158,7 @@ def test_another_worker_admits_the_token_that_the_log_records() -> None:
     run(scenario())
 
 
-def test_a_refusal_outlasts_the_api_server() -> None:
+def test_a_rejected_pod_token_stays_rejected_while_the_api_server_is_down() -> None:
     async def scenario() -> None:
         world, own = World(), of_pod()
         world.is_revoked = True
@@ -207,7 +207,7 @@ def test_after_a_review_times_out_the_signature_decides_until_a_pause_ends() -> 
     run(scenario())
 
 
-def test_a_token_that_the_kubelet_cannot_replace_counts_at_the_address_of_its_pod() -> None:
+def test_an_expired_token_is_accepted_only_from_its_pod_ip_while_the_api_server_is_down() -> None:
     async def scenario() -> None:
         world, expired = World(), of_pod(exp=NOW)
         world.is_away = True
@@ -255,7 +255,7 @@ def test_a_stream_ends_when_its_pod_is_gone_or_replaced() -> None:
         ("vm-1", {"labels": {"raftmesh.io/pod-uid": "uid"}}, "UNAUTHENTICATED"),
     ],
 )
-def test_even_an_unbound_token_gives_a_machine_nothing_of_a_pod(name: str, more: Any, verdict: str) -> None:
+def test_an_unbound_dataplane_token_cannot_impersonate_a_pod(name: str, more: Any, verdict: str) -> None:
     async def scenario() -> None:
         sent = dataplane(name, **{"service": "vm", **more}) | {"labels": more.get("labels", {})}
         node = NodeInfo(f"default.{name}", metadata={"dataplane.resource": orjson.dumps(sent).decode()})
@@ -265,7 +265,7 @@ def test_even_an_unbound_token_gives_a_machine_nothing_of_a_pod(name: str, more:
     run(scenario())
 
 
-def test_a_pod_waits_until_a_new_log_has_all_pods() -> None:
+def test_pod_authentication_waits_for_the_initial_sync_from_kubernetes() -> None:
     async def scenario() -> None:
         world = World()
         admitted = await world.verdict(of_pod())

@@ -107,7 +107,9 @@ def test_no_setting_unbinds_a_token_from_its_dataplane(claims: Json, setting: st
         (claims_for() | {"Binding": "none"}, PAY, True),
     ],
 )
-def test_which_dataplane_a_proxy_may_register(claims: Json, registered: Resource, expected: bool) -> None:
+def test_a_proxy_may_register_only_a_dataplane_that_its_token_claims_cover(
+    claims: Json, registered: Resource, expected: bool
+) -> None:
     assert admits(check_own, claims, registered) is expected
 
 
@@ -128,7 +130,7 @@ def test_which_dataplane_a_proxy_may_register(claims: Json, registered: Resource
         (claims_for("web-1"), PAY, True, True),
     ],
 )
-def test_which_stored_dataplane_a_proxy_may_take(
+def test_access_to_a_stored_dataplane_depends_on_token_claims_and_on_who_wrote_it(
     claims: Json, stored: Resource, if_by_operator: bool, if_by_proxy: bool
 ) -> None:
     assert admits(check_stored, claims, stored, written_by=WrittenBy.OPERATOR) is if_by_operator

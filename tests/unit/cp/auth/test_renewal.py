@@ -89,7 +89,7 @@ def test_a_token_that_was_issued_after_a_revocation_of_its_name_keeps_its_lifeti
     assert verify(after, KEYS, token, NOW + 4)["exp"] == NOW + 12
 
 
-def test_the_lifetime_of_a_token_of_kuma() -> None:
+def test_token_lifetime_is_measured_from_iat_and_ignores_a_backdated_nbf() -> None:
     assert lifetime_s({"iat": NOW, "nbf": NOW - 300, "exp": NOW + 60}) == 60
 
 

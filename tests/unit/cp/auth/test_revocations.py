@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from cp.auth.revocations import KEPT_S, Revocations, parse
 
 
-def test_a_list_that_was_written_by_hand() -> None:
+def test_revocation_list_parser_tolerates_whitespace_and_empty_entries() -> None:
     assert parse(b" a, b\nname:c,,\n") == Revocations(frozenset({"a", "b", "name:c"}))
     assert not parse(b",").covers({})
 
@@ -21,7 +21,7 @@ def test_no_name_can_add_or_change_other_entries(name: str) -> None:
     assert parse(written.encode()) == written
 
 
-def test_a_name_covers_earlier_tokens_also_within_one_second() -> None:
+def test_revocation_by_name_separates_old_and_new_tokens_issued_in_the_same_second() -> None:
     once = Revocations().with_name("jane", 100)
     assert once.covers({"Name": "jane", "iat": 100}) and once.covers({"Name": "jane"})
     assert not once.covers({"Name": "joe", "iat": 100})

@@ -141,7 +141,9 @@ def test_an_update_needs_permission_for_the_old_and_the_new_resource() -> None:
         ({"kind": "MeshService"}, None, False),
     ],
 )
-def test_the_target_of_a_policy(qualifier: Json, ref: Json | None, allowed: bool) -> None:
+def test_a_role_with_a_target_ref_qualifier_allows_only_policies_with_a_matching_target(
+    qualifier: Json, ref: Json | None, allowed: bool
+) -> None:
     found = rules({"access": WRITES, "when": [{"targetRef": qualifier}]})
     assert created(found, permission(ref, MESH)) == allowed
 
@@ -194,7 +196,7 @@ def test_a_qualifier_on_a_field_that_the_kind_lacks_grants_nothing() -> None:
         assert not created(found, mesh)
 
 
-def test_selectors_of_a_gateway_and_wildcards() -> None:
+def test_a_role_allows_a_gateway_only_if_all_its_selectors_match_the_wildcard() -> None:
     def gateway(*services: str) -> Resource:
         selectors = [{"match": {"kuma.io/service": each}} for each in services]
         return decode({"type": "MeshGateway", "mesh": "default", "name": "g", "selectors": selectors})

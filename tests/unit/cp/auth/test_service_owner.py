@@ -38,13 +38,15 @@ def route(target: Json, backend: Json) -> Json:
         ({"labels": {DISPLAY_NAME: "pay", K8S_NAMESPACE: "bank"}}, None),
     ],
 )
-def test_a_destination_has_one_owner(ref: Json, owner: str | None) -> None:
+def test_only_the_owner_of_a_service_may_use_it_as_a_route_target_or_backend(
+    ref: Json, owner: str | None
+) -> None:
     for service in ("pay", "pay.shop"):
         assert is_allowed(service, route(ref, {"name": service})) == (service == owner)
         assert is_allowed(service, route({"name": service}, ref)) == (service == owner)
 
 
-def test_a_label_does_not_move_a_name_into_a_namespace() -> None:
+def test_a_namespace_label_gives_an_owner_no_rights_to_a_same_named_service_there() -> None:
     own = route({"name": "pay"}, {"name": "pay"})
     assert not is_allowed("pay", own | {"labels": {K8S_NAMESPACE: "shop"}})
 

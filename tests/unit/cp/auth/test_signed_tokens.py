@@ -11,7 +11,7 @@ from cp.auth.tokens import USER, InvalidToken, new_key, sign, user_claims, verif
 
 
 @pytest.mark.slow
-def test_a_known_token_still_needs_its_key_and_its_time() -> None:
+def test_a_cached_token_is_still_checked_for_expiry_and_a_valid_signing_key() -> None:
     key, claims = new_key(), user_claims("ada", ["ops"])
     check = partial(verify, view_of([], "east"), USER, sign(key, "1", claims, 1000, 60))
     check(1000, {"1": key})["Name"] = "changed by its reader"

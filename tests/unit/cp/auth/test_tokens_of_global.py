@@ -18,7 +18,7 @@ def key() -> Resource:
 
 
 @pytest.mark.slow
-def test_tokens_of_the_zone_and_of_global() -> None:
+def test_a_zone_accepts_tokens_signed_by_itself_or_global_but_not_by_other_keys() -> None:
     own, of_global, of_another = key(), key(), key()
     received = public_key(of_global)
     assert isinstance(received, Resource)

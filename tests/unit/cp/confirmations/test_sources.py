@@ -60,7 +60,7 @@ def test_a_mistyped_selector_is_an_error(selector: str) -> None:
         held_changes(GLOBAL, View.of([link()]), selector)
 
 
-def test_nothing_is_confirmed_if_the_link_holds_more_than_was_reviewed() -> None:
+def test_confirmation_fails_if_more_deletions_became_pending_since_the_review() -> None:
     reviewed = digests(GLOBAL, View.of([link(held=(TIMEOUTS,))]))
     with pytest.raises(Problem, match="has changed"):
         plan_confirmation(GLOBAL, View.of([link(held=(TIMEOUTS, RETRIES))]), reviewed)
@@ -85,7 +85,7 @@ def test_a_zone_can_be_taken_over_before_it_connects() -> None:
     assert writes(GLOBAL, View.of([]), "zone/east/takeover") == [confirmed]
 
 
-def test_a_name_goes_only_to_the_cluster_that_was_reviewed() -> None:
+def test_confirming_a_zone_name_transfer_fails_if_the_claiming_cluster_has_changed() -> None:
     def claimed_by(key_hash: str) -> View:
         holder = Holder("10.0.0.1", "owner", rival=Holder("10.0.0.2", key_hash))
         return View.of([link(), ZONE_HOLDER.resource(holder, "east")])

@@ -45,12 +45,14 @@ def test_broken_build(build: type[Formation], seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_broken_build_in_which_two_hosts_suffice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broken_build_that_bootstraps_with_two_hosts_causes_a_split_brain(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(formation, "FOUNDERS_MIN", 2)
     assert any(isinstance(Schedule(seed).violation(), SecondCluster) for seed in range(300))
 
 
-def test_only_the_lowest_of_three_listed_hosts_founds() -> None:
+def test_only_the_host_with_the_lowest_id_of_three_bootstraps_the_cluster() -> None:
     assert [type(Formation(host_id).decide(EMPTY, {})) for host_id in "abc0"] == [Found, Wait, Wait, Wait]
 
 
@@ -74,7 +76,7 @@ def test_a_host_waits_for_one_cluster_with_a_quorum() -> None:
     assert "no quorum" in str(host.decide({"m": replace(MEMBER, has_quorum=False)}, {}))
 
 
-def test_an_address_that_left_the_name_is_asked_for_a_while_if_it_has_answered() -> None:
+def test_a_responsive_address_is_still_polled_for_a_while_after_it_leaves_dns() -> None:
     host = Formation("a")
     host.addresses(["a", "b", "silent"], 0.0)
     host.decide({"a": EMPTY["a"], "b": EMPTY["b"]}, {"silent": "timed out"})

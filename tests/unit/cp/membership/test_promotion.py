@@ -55,7 +55,7 @@ def test_a_replica_with_a_named_predecessor_replaces_no_other() -> None:
     assert next_promotion(without_b, joining, {"c": 99}) == Promotion(NEW)
 
 
-def test_a_replica_whose_predecessor_has_another_successor_is_a_standby() -> None:
+def test_a_replica_is_not_promoted_if_the_voter_it_should_replace_is_already_replaced() -> None:
     cluster = status(replace(FOLLOWER, id="e"), replace(FOLLOWER, id="f"), NEW)
     assert next_promotion(cluster, {"d": JoiningReplica("", 0, True, "b")}, {}) is None
 
@@ -67,7 +67,7 @@ def test_the_record_of_a_join_lasts_until_the_replica_votes_or_is_gone() -> None
     assert is_finished(VOTER, None, RESERVED_S + 1)
 
 
-def test_three_voters_only_grow_by_two_replicas_with_tokens() -> None:
+def test_three_voters_are_extended_only_if_two_replicas_have_joined_with_tokens() -> None:
     cluster = status(FOLLOWER, replace(FOLLOWER, id="c"), NEW, replace(NEW, id="e"))
     assert next_promotion(cluster, {"d": VOTER}, {}) is None
     assert next_promotion(cluster, {"d": FROM_TEMPLATE, "e": FROM_TEMPLATE}, {}) is None

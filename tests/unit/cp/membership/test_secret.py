@@ -25,7 +25,7 @@ def keys_in(directory: Path, text: str, name: str = "mesh.test") -> list[Cluster
     return read_keys(ClusterSettings(name, str(directory / "secret")))
 
 
-def test_a_response_is_for_one_nonce_and_the_holders_of_a_secret() -> None:
+def test_a_discovery_response_decrypts_only_with_the_right_cluster_secret_and_nonce() -> None:
     for_old, for_new = respond([OLD, NEW], STATE, "nonce").states
     assert OLD.unseal(for_old, "nonce") == NEW.unseal(for_new, "nonce") == STATE
     assert OLD.unseal(for_new, "nonce") is None

@@ -14,7 +14,7 @@ def test_memory_that_proxies_explain_causes_no_full_collection() -> None:
     assert growth.is_large()
 
 
-def test_the_next_full_search_is_due_at_twice_the_size_after_the_last() -> None:
+def test_full_gc_is_due_when_memory_has_doubled_since_the_last_collection() -> None:
     size = LEAST_BYTES
     growth = Growth(lambda: size)
     assert not growth.is_large()

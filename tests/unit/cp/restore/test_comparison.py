@@ -48,7 +48,7 @@ def test_a_new_certificate_does_not_hide_another_ca() -> None:
     assert differing(session, backup_with(SECRET, *names)) == ["mesh_ca"]
 
 
-def test_on_demand_loading_explains_additions_but_no_replacement() -> None:
+def test_restore_diff_ignores_clusters_added_on_demand_but_reports_replaced_ones() -> None:
     session = reconnected(CLUSTER, {"replaced": "1", f"{PREFIX}name:web": "1"})
     backup = backup_with(CLUSTER, "added", "loaded", "loaded/part", "replaced")
     assert differing(session, backup, "loaded", "replaced") == ["added", "replaced"]
@@ -72,7 +72,7 @@ def test_a_proxyless_client_may_dial_a_new_service_but_not_start_a_server() -> N
     assert differing(reconnected(LISTENER, {}, *names), backup) == names
 
 
-def test_resources_that_envoy_has_yet_to_request_count_if_it_will_need_them() -> None:
+def test_restore_diff_includes_unsubscribed_routes_only_if_a_listener_references_them() -> None:
     _, inbound = listener("inbound", 80, "used")
     backup = {LISTENER: {"inbound": inbound}, **backup_with(ROUTE, "used", "unused")}
     assert differing(reconnected(CLUSTER, {}), backup) == ["inbound", "used"]

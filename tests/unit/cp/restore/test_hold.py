@@ -108,7 +108,7 @@ class Reconnected:
         return f"10.0.0.{number}".encode() in self.envoy.resources[ENDPOINT]["backend"]
 
 
-def test_a_proxy_presents_its_epoch_and_an_equal_configuration_is_not_held() -> None:
+def test_a_proxy_whose_config_matches_the_backup_is_not_frozen_and_gets_the_new_epoch() -> None:
     proxy = Reconnected([*BASE, backend(1)])
     assert set(proxy.session.presented_epochs) == {"old"}
     assert proxy.meets([*BASE, backend(1)], has_waited=False) is None
@@ -118,7 +118,7 @@ def test_a_proxy_presents_its_epoch_and_an_equal_configuration_is_not_held() -> 
     assert sum(each.endswith("@new") for each in proxy.envoy.versions[CLUSTER].values()) == 1
 
 
-def test_the_epoch_moves_to_another_cluster_when_its_own_is_removed() -> None:
+def test_restore_epoch_marker_moves_to_another_cds_version_when_its_cluster_is_removed() -> None:
     envoy, session = FakeEnvoy("default.web"), DeltaSession()
     session.set_epoch("old")
     for names, requests in (("ab", envoy.hello()), ("b", [])):
@@ -149,7 +149,7 @@ def test_a_dead_endpoint_of_the_backup_does_not_replace_a_live_one() -> None:
     assert proxy.meets(scaled) is None and proxy.has_endpoint(3)
 
 
-def test_held_endpoints_withhold_their_own_cluster_and_no_other() -> None:
+def test_stale_restored_endpoints_block_updates_only_to_their_own_envoy_cluster() -> None:
     proxy = Reconnected([*BASE, backend(2)])
     backup = [*BASE, backend(1), insight("backend-1", connected=False)]
     assert proxy.meets(backup)
@@ -162,7 +162,7 @@ def test_held_endpoints_withhold_their_own_cluster_and_no_other() -> None:
     assert {name for name in before if after[name] == before[name]} == {"backend"}
 
 
-def test_a_held_proxy_needs_no_step_of_a_switch_that_it_has_made() -> None:
+def test_a_frozen_proxy_counts_as_past_an_mtls_step_only_if_its_config_already_satisfies_it() -> None:
     proxy = Reconnected([*BASE, backend(1)])
     secured = {SECRET: {"mesh_ca:secret:default": encode(SECRET, "mesh_ca:secret:default", b"")}}
     step = {**derived([*BASE, backend(1)]), **secured, LISTENER: {}}
@@ -180,7 +180,7 @@ def gone(*numbers: int) -> list[Any]:
 @pytest.mark.slow
 @pytest.mark.parametrize("patches", [[], [PATCH]])
 @pytest.mark.parametrize("is_early", [False, True])
-def test_the_checks_of_the_unreachable_instances_of_a_backup_need_no_operator(
+def test_health_checks_for_unreachable_restored_endpoints_need_no_operator_confirmation(
     is_early: bool, patches: list[Json]
 ) -> None:
     base = [*BASE, *patches]
@@ -193,7 +193,7 @@ def test_the_checks_of_the_unreachable_instances_of_a_backup_need_no_operator(
     assert b"10.0.0.3" in proxy.envoy.resources[ENDPOINT]["backend" + CHECKED]
 
 
-def test_checks_hide_no_other_difference() -> None:
+def test_added_health_checks_do_not_mask_other_cluster_differences_after_a_restore() -> None:
     held = Reconnected([*BASE, backend(1), TIMEOUT]).meets([*BASE, *gone(1)])
     assert held is not None and "cluster 'backend' would be replaced" in held.changes
 
@@ -246,9 +246,7 @@ def test_a_state_of_the_world_client_is_held_for_its_ca_but_not_for_its_certific
         assert hold.is_withheld(SECRET, "own"), "nobody would trust a certificate of the retired CA"
 
 
-def test_a_state_of_the_world_client_keeps_all_clusters_until_the_checked_one_has_a_reconnected_proxy() -> (
-    None
-):
+def test_sotw_cluster_updates_are_withheld_after_a_restore_until_a_backend_reconnects() -> None:
     def met(*documents: Any) -> HeldChanges | None:
         found = derived([*BASE, *documents])
         snapshot = {each: found[each] for each in (CLUSTER, ENDPOINT)}
@@ -285,14 +283,14 @@ def restored(view: View) -> View:
     return view.with_changes(view.index + RESTORE_EPOCH_GAP, ())[0]
 
 
-def test_a_new_proxy_waits_for_those_of_the_backup_but_not_for_ever() -> None:
+def test_config_for_a_new_proxy_is_withheld_until_the_reconnect_period_after_a_restore_ends() -> None:
     reconnections = ReconnectionTracker(restored(view_of([*BASE, backend(1), insight("backend-1")])))
     hold = NewProxy(WEB, None)
     assert hold.evaluate({}, (), RestoreState(reconnections, set(), Phase.AWAITING_STRAGGLERS))
     assert hold.evaluate({}, (), RestoreState(reconnections, set(), Phase.SETTLED)) is None
 
 
-def test_a_restart_is_no_confirmation() -> None:
+def test_a_restarted_proxy_gets_no_restored_config_until_an_operator_confirms_it() -> None:
     hold = NewProxy(WEB, HeldChanges("differs", "token"))
     assert hold.evaluate({}, (), facts(BASE))
     assert hold.evaluate({}, (), facts(BASE, "token")) is None
@@ -369,14 +367,14 @@ def held_changes(runner: Cache, backup: Snapshot) -> str:
     return "; ".join(held.changes) if held else ""
 
 
-def test_a_proxyless_server_that_dials_nobody_keeps_its_denial_and_its_ca() -> None:
+def test_restored_permissions_and_cas_that_differ_are_withheld_from_a_proxyless_server() -> None:
     runner = runner_after(proxyless("Deny"))
     assert "listener 'grpc/server" in held_changes(runner, proxyless("Allow"))
     assert "the trusted CA" in held_changes(runner, proxyless("Deny", b"retired"))
     assert not held_changes(runner, proxyless("Deny"))
 
 
-def test_a_removed_cluster_that_a_proxyless_runner_keeps_is_no_difference() -> None:
+def test_restore_diff_ignores_a_removed_cluster_that_a_proxyless_agent_still_caches() -> None:
     before = proxyless("Deny")
     after = proxyless("Deny", service="stock")
     runner = runner_after(before)
@@ -407,7 +405,7 @@ def test_a_confirmed_proxy_trusts_a_new_ca_before_it_gets_a_certificate_from_it(
 @pytest.mark.parametrize(
     ("domain", "pem", "is_lost"), [("west", "own", False), ("east", "other", False), ("west", "other", True)]
 )
-def test_a_ca_is_lost_if_only_global_has_it_for_the_zones_domain(
+def test_a_ca_counts_as_lost_in_a_restore_if_global_trusts_it_but_its_zone_no_longer_has_it(
     domain: str, pem: str, is_lost: bool
 ) -> None:
     pems = {name: new_ca(name, 0, 60, uri=f"spiffe://{name}").certificate.decode() for name in {"own", pem}}

@@ -115,7 +115,7 @@ def test_a_backup_is_sent_only_after_a_confirmation_and_the_wait_for_other_proxi
     run(scenario())
 
 
-def test_time_alone_releases_nothing() -> None:
+def test_outdated_restored_config_stays_withheld_after_the_reconnect_timeout() -> None:
     async def scenario() -> None:
         envoy = await running_envoy()
         async with worker_in("after", "outdated") as worker:
@@ -214,7 +214,7 @@ def test_a_revert_holds_a_proxy_and_a_restart_does_not(is_reverted: bool) -> Non
     run(scenario())
 
 
-def test_the_cache_of_a_starting_proxy_shows_a_revert() -> None:
+def test_a_disk_rollback_is_detected_from_the_cached_config_version_of_a_starting_proxy() -> None:
     async def scenario() -> None:
         former, snapshot, _ = await envoy_and_disks()
         _, watermark = split_watermark(former.versions[CLUSTER]["latest"])

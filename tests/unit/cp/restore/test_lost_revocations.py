@@ -16,7 +16,7 @@ from raftstore.limits import RESTORE_EPOCH_GAP
 from tests.support.cli.running import Cli, cli  # noqa: F401
 
 
-def test_only_the_first_report_of_a_zone_of_the_backup_counts() -> None:
+def test_restored_global_takes_revocations_only_from_the_first_report_of_a_known_zone() -> None:
     after = RESTORE_EPOCH_GAP + 1
     zones = [Resource("Zone", "", name, version=at) for name, at in (("old", 5), ("new", after))]
     known = View.of(zones, after)
@@ -44,7 +44,7 @@ def test_a_token_stays_revoked_if_a_zone_reports_that_after_the_latest_restore()
     ("version", "awaits_operator", "expected"),
     [(RESTORE_EPOCH_GAP, False, ""), (RESTORE_EPOCH_GAP, True, "west"), (5, False, "west")],
 )
-def test_only_a_confirmation_after_the_restore_overrules_the_report(
+def test_only_a_confirmation_made_after_the_restore_discards_zone_reported_revocations(
     version: int, awaits_operator: bool, expected: str
 ) -> None:
     takeover = ZONE_TAKEOVER.resource(Takeover("confirmed", restored=awaits_operator), "east")

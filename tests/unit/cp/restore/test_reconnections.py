@@ -81,7 +81,7 @@ def test_a_proxy_of_the_backup_is_awaited_until_it_reports_or_disconnects(
         ([insight("web", disconnectTime=TIME)], False),
     ],
 )
-def test_an_address_is_confirmed_by_a_proxy_that_agrees_with_the_backup(
+def test_a_restored_endpoint_counts_as_live_once_its_proxy_reconnects_with_matching_config(
     insights: list[Resource], is_confirmed: bool
 ) -> None:
     disconnected = LINK_STATUS.resource(LinkStatus("east"), "east")
@@ -128,7 +128,7 @@ def test_a_backup_is_stale_if_most_services_that_could_compare_it_differ(
     assert bool(tracker.staleness_reason(ResourceKey("Dataplane", "default", "new"))) is is_stale
 
 
-def test_a_proxy_has_not_returned_if_only_the_restored_cluster_has_closed_its_stream() -> None:
+def test_a_proxy_online_in_the_backup_counts_as_missing_until_it_reports_after_the_restore() -> None:
     june_ms = 1_780_272_000_000
     july = "2026-07-01T00:00:00Z"
     view = restored(replace(RESTORE_EPOCH.resource(Epoch("after"), "1"), created_ms=june_ms))

@@ -147,7 +147,7 @@ def test_a_zone_that_has_joined_global_stops_rotating_the_mesh_ca() -> None:
         decide(state, rollout, run_of(state, rollout))
 
 
-def test_the_return_to_a_restored_ca_waits_until_zones_release_theirs() -> None:
+def test_rotation_back_to_a_restored_ca_waits_while_a_zone_still_uses_other_roots() -> None:
     rollout = Rollout(RETURN, Issuer(), Issuer(), "trust", "now", roots="both")
     state = at_step(rollout, zone="")
     run = run_of(state, rollout, held_zones=("east",))
@@ -156,7 +156,7 @@ def test_the_return_to_a_restored_ca_waits_until_zones_release_theirs() -> None:
     assert decide(state, rollout, run) is not None
 
 
-def test_a_step_waits_for_kubernetes_and_is_aborted_from_what_was_applied_there() -> None:
+def test_rollout_waits_for_kubernetes_to_apply_a_step_and_aborts_from_the_applied_state() -> None:
     old, new = (identity(name) | {"labels": {SOURCE_KIND: "MeshIdentity"}} for name in ("main", "main-2"))
     rollout = Rollout("rotate-ca", Issuer(identities=(old,)), Issuer(identities=(new,)), "trust", "now")
     state = at_step(rollout, mesh())

@@ -45,7 +45,7 @@ def test_only_the_domains_of_the_zone_are_shared(domain: str, is_shared: bool, i
     assert bool(list(trust_changes(view, "default"))) == is_shared
 
 
-def test_the_trust_lasts_as_long_as_the_enrollment() -> None:
+def test_global_distributes_the_ca_of_a_zone_only_while_the_zone_is_enrolled() -> None:
     resources = sent_by_east(BROUGHT)
     assert not list(trust_changes(view_of(resources), "default"))
     ((key, shared),) = trust_changes(view_of([ENROLLED, *resources]), "default")
@@ -58,7 +58,7 @@ def test_the_trust_lasts_as_long_as_the_enrollment() -> None:
     ("owner", "labels", "is_shared"),
     [("east", kept_from("former"), True), ("north", kept_from("former"), False), ("east", {}, False)],
 )
-def test_a_copy_from_a_former_global_only_contests_the_claims_of_other_zones(
+def test_a_trust_copied_from_a_former_global_blocks_ca_sharing_only_for_other_zones(
     owner: str, labels: dict[str, str], is_shared: bool
 ) -> None:
     kept = resource(trust(BROUGHT, root().certificate, f"{BROUGHT}-of-{owner}"), "west")

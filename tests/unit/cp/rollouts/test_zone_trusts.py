@@ -35,11 +35,11 @@ def shared(*stored: Any) -> list[dict[str, Any]]:
     return list(missing_trusts(MeshState(view_of([mesh(), *stored]), "default", "")))
 
 
-def test_own_domains_are_shared() -> None:
+def test_global_distributes_the_ca_of_a_trust_domain_that_is_unique_to_its_zone() -> None:
     assert len(shared(*published("east", RANDOM), *published("west", "default.west.mesh.local"))) == 2
 
 
-def test_other_domains_are_not_shared() -> None:
+def test_global_distributes_no_ca_for_a_generic_foreign_or_contested_trust_domain() -> None:
     for domain in ("default", "default.default.mesh.local", "default.west.mesh.local", "example.com"):
         assert not shared(*published("east", domain))
     assert not shared(*published("east", RANDOM), *published("west", RANDOM))

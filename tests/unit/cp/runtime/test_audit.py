@@ -8,7 +8,9 @@ from cp.runtime import audit
 from tests.support.cp.auth.access import audited
 
 
-async def test_a_flood_is_counted_and_hides_no_user(caplog: pytest.LogCaptureFixture) -> None:
+async def test_anonymous_denials_are_rate_limited_without_suppressing_those_of_known_users(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     refusals = audit.RefusalLog()
     for _ in range(200):
         refusals.record("10.0.0.1", "GET /meshes", "no token")
@@ -24,7 +26,7 @@ async def test_a_flood_is_counted_and_hides_no_user(caplog: pytest.LogCaptureFix
     assert audited(caplog, "refused")[-1]["request"] == "GET /later"
 
 
-def test_a_value_stays_one_short_field(caplog: pytest.LogCaptureFixture) -> None:
+def test_audit_log_values_are_escaped_and_truncated(caplog: pytest.LogCaptureFixture) -> None:
     audit.record("refused", request='a"\nb' + "c" * 1000)
     (line,) = caplog.messages
     assert line.startswith('refused request="a\\"\\nbc')

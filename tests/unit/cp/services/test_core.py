@@ -158,7 +158,7 @@ def test_no_mesh_service_where_the_mesh_wants_none_or_the_name_is_no_dns_label()
     assert world.settle() == 0
 
 
-def test_a_mesh_may_want_mesh_services_later() -> None:
+def test_mesh_services_are_generated_when_they_are_enabled_on_an_existing_mesh() -> None:
     world = World({"type": "Mesh", "name": "default"}, dataplane("web-1", 8080))
     assert world.settle() == 0
     world.put(MESH)
@@ -403,7 +403,7 @@ def test_a_service_by_hand_is_available_if_a_proxy_serves_all_its_ports(
     assert (found["state"], found["identities"]) == (state, [{"type": "ServiceTag", "value": "web"}])
 
 
-def test_workloads_follow_the_label() -> None:
+def test_a_workload_is_generated_from_the_dataplane_label_and_deleted_after_its_removal() -> None:
     label = {"kuma.io/workload": "checkout"}
     world = World(MESH, dataplane("web-1", 8080, labels=label), insight("web-1", True))
     world.settle()
@@ -454,7 +454,7 @@ def test_an_ingress_names_the_services_of_its_zone() -> None:
     assert services("own") == []
 
 
-def test_an_ingress_whose_proxy_has_ended_does_not_change() -> None:
+def test_available_services_of_a_zone_ingress_are_not_updated_while_it_is_offline() -> None:
     """Each change would postpone its removal."""
     ingress = {"type": "ZoneIngress", "name": "i", "networking": {"address": "10.0.0.1", "port": 10001}}
     ended = insight("i", False) | {"type": "ZoneIngressInsight"}
@@ -512,7 +512,7 @@ def test_a_service_of_unreachable_proxies_stays_available_and_other_zones_learn_
     assert UNREACHABLE_LABEL not in after(online | {"name": "i"})[1].labels
 
 
-def test_the_successor_of_an_unreachable_proxy_decides_protocols_and_names_but_takes_no_port_away() -> None:
+def test_a_live_proxy_overrides_port_names_and_protocols_of_an_unreachable_one_but_drops_none() -> None:
     old, new = dataplane("web-1", 80, 81), dataplane("web-2", 80, 82)
     old["networking"]["inbound"][1]["name"] = new["networking"]["inbound"][1]["name"] = "admin"
     new["networking"]["inbound"][0]["tags"] = {"kuma.io/service": "web", "kuma.io/protocol": "grpc"}
@@ -628,7 +628,7 @@ def test_twenty_thousand_sets_of_tags_are_merged_except_for_what_routes_select()
 
 
 @pytest.mark.slow
-def test_a_mesh_with_too_many_services_moves_to_parts_and_delays_no_other(
+def test_an_oversized_ingress_service_list_is_sharded_without_affecting_other_meshes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(ingresses, "INLINE_BYTES_MAX", 5_000)

@@ -47,7 +47,7 @@ def resolved(view: View, *addresses: str) -> View:
         (None, [], None),
     ],
 )
-def test_an_address_stays_while_the_name_has_it(
+def test_the_stored_ip_of_a_hostname_is_kept_while_dns_still_returns_it(
     stored: str | None, answer: list[str], primary: str | None
 ) -> None:
     view = resolved(view_of([INGRESS, *([record(stored)] if stored else [])]), *answer)

@@ -41,7 +41,9 @@ def refusal(stored: list[Document], operation: Operation) -> str:
         ([mesh(), WEB, identity(only="web")], PutOp(API)),
     ],
 )
-def test_plain_text_has_to_be_allowed(stored: list[Document], operation: Operation) -> None:
+def test_removing_a_proxy_identity_is_rejected_unless_meshtls_is_permissive(
+    stored: list[Document], operation: Operation
+) -> None:
     assert ": api would have no identity, and would use plaintext" in refusal(stored, operation)
     assert refusal([*stored, PERMISSIVE | {"labels": {"kuma.io/effect": "shadow"}}], operation)
     assert "plain text for api: " in warned(planned(stored, operation, PutOp(PERMISSIVE)))
@@ -67,11 +69,13 @@ def test_plan_lists_the_proxies_that_would_lose_their_identity(
 
 
 @pytest.mark.parametrize(("before", "after"), [(mesh(), mesh(**MTLS)), (mesh(**MTLS), mesh())])
-def test_proxies_with_identities_need_no_steps_through_plain_text(before: Document, after: Document) -> None:
+def test_toggling_mesh_mtls_starts_no_staged_rollout_if_proxies_have_a_mesh_identity(
+    before: Document, after: Document
+) -> None:
     assert not planned([before, API, identity()], PutOp(after)).view.list("Config")
 
 
-def test_only_kuma_2_14_lets_templates_change() -> None:
+def test_editing_a_spiffe_id_template_warns_under_kuma_2_14_and_is_rejected_under_3_0() -> None:
     edit = PutOp(identity(spiffeID={"path": "/other"}))
     assert "spec.spiffeID.path: requests may fail" in warned(planned([mesh(), identity()], edit))
     assert "spec.spiffeID.path: cannot be changed" in refusal([mesh(compatibility="3.0"), identity()], edit)
@@ -92,7 +96,9 @@ def test_writes_warn_of_a_direct_identity_switch_and_an_invalid_ca_bundle() -> N
 
 
 @pytest.mark.parametrize(("name", "is_refused"), [("a-strict", True), ("z-strict", False)])
-def test_only_the_mode_in_force_allows_plain_text(name: str, is_refused: bool) -> None:
+def test_deleting_a_mesh_identity_is_allowed_only_if_the_effective_tls_mode_is_permissive(
+    name: str, is_refused: bool
+) -> None:
     strict = PERMISSIVE | {"name": name, "spec": {"rules": [{"default": {"mode": "Strict"}}]}}
     stored, deletion = [mesh(), API, identity(), PERMISSIVE, strict], DeleteOp(resource(identity()).key)
     assert refusal(stored, deletion) if is_refused else planned(stored, deletion).unidentified
@@ -140,7 +146,7 @@ async def applied_at_once(stored: list[Document], *operations: Operation) -> lis
         ([mesh(**MTLS), WEB, identity(only="web")], PutOp(mesh())),
     ],
 )
-async def test_a_new_proxy_conflicts_with_the_loss_of_its_issuer(
+async def test_creating_a_proxy_conflicts_with_a_concurrent_write_that_removes_its_identity(
     stored: list[Document], narrowing: Operation, order: int
 ) -> None:
     assert await applied_at_once(stored, *[PutOp(API), narrowing][::order]) == [True, False]

@@ -55,7 +55,9 @@ def denial(target: Document = ALL, **tags: str) -> Document:
         ([sidecar("web")], denial(team="a"), ""),
     ],
 )
-def test_a_denial_with_a_gap_is_reported(stored: list[Document], policy: Document, code: str) -> None:
+def test_a_deny_policy_that_lets_some_requests_through_causes_a_warning(
+    stored: list[Document], policy: Document, code: str
+) -> None:
     made = planned([mesh(**MTLS), *stored], PutOp(policy))
     assert [each.code for each in diagnostics_of(made.view, check_enforcement, check_protocols)] == [
         code

@@ -63,7 +63,9 @@ def rules(kind: str, top: Document, config: Document) -> Document:
         (to("MeshFaultInjection", ALL, FAULT), ""),
     ],
 )
-def test_a_setting_that_fits_nothing_is_reported(policy: Document, code: str) -> None:
+def test_a_policy_field_that_applies_to_none_of_the_selected_traffic_causes_a_warning(
+    policy: Document, code: str
+) -> None:
     made = planned([mesh(), SHOP, BANK, sidecar("db"), gateway(), PROXY], PutOp(policy))
     assert [each.code for each in diagnostics_of(made.view, check_enforcement, check_protocols)] == [
         code
@@ -77,7 +79,9 @@ def test_a_policy_for_gateways_is_reported_in_a_mesh_without_any() -> None:
 
 
 @pytest.mark.parametrize(("origin", "is_warned"), [("zone", True), ("global", False)])
-def test_faults_of_a_zone_by_tags_are_reported_if_other_zones_can_call(origin: str, is_warned: bool) -> None:
+def test_zone_local_fault_injection_by_client_tags_warns_if_other_zones_can_call(
+    origin: str, is_warned: bool
+) -> None:
     entry = {"targetRef": {"kind": "MeshSubset", "tags": {"team": "a"}}, "default": FAULT}
     policy = of_mesh(
         "MeshFaultInjection", "f", targetRef=ALL | {"proxyTypes": ["Sidecar"]}, **{"from": [entry]}
@@ -105,7 +109,7 @@ def test_an_idle_timeout_for_the_destinations_of_a_tcp_listener_is_reported() ->
         (ALL, TO_DB | {"name": "other"}, False),
     ],
 )
-def test_settings_for_a_destination_of_a_gateway_are_reported(
+def test_a_per_destination_timeout_warns_if_it_cannot_apply_to_gateway_requests(
     top: Document, target: Document, is_warned: bool
 ) -> None:
     rule = {

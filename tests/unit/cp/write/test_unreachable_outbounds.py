@@ -25,7 +25,7 @@ OTHER_MESH = {"tags": {"kuma.io/service": "edge", "kuma.io/mesh": "other"}}
         ([mesh(**MTLS), identity(only="another")], OTHER_MESH, False),
     ],
 )
-def test_an_outbound_needs_the_right_certificate(
+def test_a_dataplane_write_warns_of_an_outbound_that_its_certificate_cannot_access(
     stored: list[Document], outbound: Document, is_warned: bool
 ) -> None:
     (result,) = planned(stored, PutOp(sidecar("web", {"port": 1001, **outbound}))).results

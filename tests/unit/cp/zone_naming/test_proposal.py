@@ -140,7 +140,7 @@ def test_a_document_with_the_old_zone_name_is_relabelled_on_admission() -> None:
     assert admitted.resource.spec.networking.outbound[0].backend_ref.labels[ZONE] == "east"
 
 
-def test_a_former_denial_still_denies() -> None:
+def test_a_deny_rule_for_the_old_zone_name_is_extended_to_the_new_name() -> None:
     view = named(unnamed())
     admitted = admit_document(denial_of("default"), control_plane_of(Config(), view), view).resource
     assert admitted is not None and admitted.spec == resource(denial_of("default", "east")).spec
@@ -157,7 +157,7 @@ def test_another_zone_may_be_called_default() -> None:
     assert local is not None and local.envoy_zone == "east"
 
 
-def test_a_role_follows_the_name() -> None:
+def test_naming_a_zone_rewrites_the_zone_tag_in_access_roles() -> None:
     def role(zone: str) -> Json:
         when = [{"dpToken": {"tags": [{"name": ZONE, "value": zone}]}}]
         return {
@@ -178,7 +178,7 @@ def test_a_revoked_instance_stays_revoked() -> None:
     }
 
 
-def test_only_earlier_tokens_for_default_are_for_this_zone() -> None:
+def test_default_zone_tokens_map_to_the_new_zone_name_only_if_issued_before_the_naming() -> None:
     def claims(zone: str) -> Json:
         return {"Mesh": "default", "InZone": zone, "Zone": zone, "Tags": {ZONE: [zone]}}
 
@@ -204,24 +204,24 @@ def test_all_blockers_are_named_at_once() -> None:
         assert text in detail
 
 
-def test_clients_must_be_treated_alike_under_both_names() -> None:
+def test_naming_is_rejected_if_a_permission_treats_the_old_and_new_zone_names_differently() -> None:
     assert refusal(unnamed(denial_of("east")))
     assert not refusal(unnamed(denial_of("default", "east")))
 
 
-def test_a_common_trust_domain_needs_permissions_for_its_successor() -> None:
+def test_naming_is_rejected_until_spiffe_id_rules_also_cover_the_new_trust_domain() -> None:
     rules = [{"default": {"deny": [{"spiffeID": {"type": "Exact", "value": OLD_ID}}]}}]
     view = unnamed(identity(), policy("MeshTrafficPermission", "web", rules=rules))
     assert "add spiffe://default.east.mesh.local/workload/backend" in refusal(view)
 
 
-def test_a_name_is_given_once() -> None:
+def test_naming_a_zone_is_idempotent_and_renaming_is_rejected() -> None:
     view = named(unnamed())
     assert propose(Config(), view, "east", "ada", NAMED_S)[1] is None
     assert "already the zone 'east'" in refusal(view, "west")
 
 
-def test_a_setting_must_not_contradict_the_log() -> None:
+def test_startup_fails_if_the_configured_zone_name_contradicts_the_stored_one() -> None:
     def start(view: View, name: str) -> None:
         require_stored_name(load(None, {"KUMA_MULTIZONE_ZONE_NAME": name}).config, view)
 
@@ -242,7 +242,7 @@ def test_clients_accept_both_trust_domains_while_certificates_change() -> None:
     assert announced_ids(issuing.view, proxy, "east") == (OLD_ID, OLD_ID.replace(".default.", ".east."))
 
 
-def test_no_problem_can_be_blamed_on_the_naming() -> None:
+def test_diagnosis_does_not_consider_the_zone_naming_commit_as_an_outage_cause() -> None:
     view = unnamed(denial_of("default"))
     events = [SimpleNamespace(key=key, actor="ada") for key, _ in naming_changes(view, "east", NAMED_S)]
     commit: Any = SimpleNamespace(index=2, events=events)

@@ -55,7 +55,7 @@ def test_proxies_do_not_switch_to_an_identity_of_global_unasked() -> None:
 
 
 @pytest.mark.parametrize("document", [SIGNING_KEY, mesh_timeout("slow"), secret("any", b"x", mesh=""), WEST])
-def test_other_resources_are_refused(document: dict[str, Any]) -> None:
+def test_a_join_token_cannot_copy_unrelated_resources_to_global(document: dict[str, Any]) -> None:
     copies, conflicts = review([], Offer((mesh(), document)))
     assert copies == ["Mesh default"] and "cannot be written with a join token" in conflicts
 
@@ -68,7 +68,7 @@ def test_a_mesh_cannot_bring_the_secrets_of_the_control_plane(name: str) -> None
     assert copies == ["Mesh default", "Secret default/key"] and name in conflicts
 
 
-def test_the_permissions_of_the_zone_apply() -> None:
+def test_a_joining_zone_cannot_copy_a_mesh_that_it_is_not_permitted_to_use() -> None:
     copies, conflicts = review([ZONE_PERMISSIONS.resource(Permissions(meshes=("shop",)), "east")])
     assert not copies and "not allowed in the mesh default" in conflicts
 

@@ -35,7 +35,7 @@ def test_prometheus_backend_settings_are_normalized(conf: Any, expected: Any) ->
     assert stored("metrics", "prometheus", conf) == expected
 
 
-def test_a_key_is_stored_under_the_name_by_which_it_is_hidden() -> None:
+def test_snake_case_ca_key_fields_are_normalized_to_the_camel_case_that_redaction_expects() -> None:
     conf = {"cert": {"inline_string": "c"}, "key": {"inline_string": "k"}}
     expected = {"cert": {"inlineString": "c"}, "key": {"inlineString": "k"}}
     assert stored("mtls", "provided", conf) == expected

@@ -22,7 +22,7 @@ def edited(documents: list[dict[str, Any]], old: str = "", new: str = "") -> lis
     return [decode(json.loads(json.dumps(document).replace(old, new))) for document in documents]
 
 
-def test_kumas_policies_become_those_of_a_new_mesh() -> None:
+def test_unmodified_kuma_default_policies_are_updated_to_the_raftmesh_defaults() -> None:
     updates = updated_defaults(default_mesh(), edited(KUMA, '"1h"', '"1h0m0s"'))
     assert [policy.spec for policy in updates] == [policy.spec for policy in default_policies(default_mesh())]
 
@@ -34,7 +34,7 @@ def test_an_edit_is_kept_and_a_second_update_changes_nothing() -> None:
     assert updated_defaults(default_mesh(), updates) == []
 
 
-def test_the_user_of_a_new_mesh_may_choose_one_of_kumas_values() -> None:
+def test_update_keeps_a_user_edit_that_happens_to_equal_a_kuma_default() -> None:
     policies = edited(default_documents("default", is_3_0=False), '"numRetries": 2', '"numRetries": 5')
     assert updated_defaults(default_mesh(), policies) == []
 

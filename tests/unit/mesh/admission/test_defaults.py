@@ -8,7 +8,7 @@ from mesh.admission.validation import validate
 from mesh.view import View
 
 
-def test_policies_of_a_new_mesh() -> None:
+def test_a_new_mesh_gets_six_valid_default_policies() -> None:
     mesh = default_mesh()
     policies = default_policies(mesh)
     assert [(p.kind, p.name) for p in policies] == [
@@ -34,7 +34,7 @@ def test_policies_can_be_skipped() -> None:
     }
 
 
-def test_hostname_generators() -> None:
+def test_global_and_zone_control_planes_get_valid_default_hostname_generators() -> None:
     on_global, on_zone = hostname_generators("global"), hostname_generators("zone")
     assert [g.name for g in on_zone] == ["local-mesh-external-service", "local-universal-mesh-service"]
     assert len({g.name for g in on_global}) == 5

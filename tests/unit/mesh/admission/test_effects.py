@@ -53,7 +53,9 @@ def timeout(labels: dict[str, str]) -> dict[str, Any]:
         ({"version": "v1"}, {"version": "v1"}, 0),
     ],
 )
-def test_tags_are_not_labels(labels: dict[str, str], stored: dict[str, str] | None, count: int) -> None:
+def test_a_label_selector_that_refers_to_an_inbound_tag_gets_a_warning(
+    labels: dict[str, str], stored: dict[str, str] | None, count: int
+) -> None:
     """stored: the labels of a Dataplane with the tag `version: v1`; None if nothing is stored."""
     view = None
     if stored is not None:
@@ -61,7 +63,7 @@ def test_tags_are_not_labels(labels: dict[str, str], stored: dict[str, str] | No
     assert len(told(timeout(labels), view)) == count
 
 
-def test_selectors_of_services_are_read_alike() -> None:
+def test_a_mesh_service_that_selects_the_service_tag_as_a_label_gets_a_warning() -> None:
     selector = {"dataplaneLabels": {"matchLabels": {"kuma.io/service": "web"}}}
     spec = {"selector": selector, "ports": [{"port": 80, "targetPort": 80}]}
     service = {"type": "MeshService", "mesh": "default", "name": "web", "spec": spec}

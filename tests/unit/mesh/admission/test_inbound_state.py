@@ -34,7 +34,7 @@ def test_an_update_keeps_the_probed_state_of_an_inbound() -> None:
     assert states(written) == [("Ready", True), ("NotReady", False)]
 
 
-def test_a_probe_of_another_port_begins_again() -> None:
+def test_changing_the_probed_port_resets_the_inbound_to_not_ready() -> None:
     stored = dataplane(PROBED | {"health": {"ready": True}})
     assert states(with_probed_states(dataplane(PROBED | {"servicePort": 8080}), stored)) == [
         ("NotReady", False)

@@ -40,7 +40,7 @@ def in_zone(item: Resource, previous: Resource | None = None, *, federated: bool
 
 @pytest.mark.slow
 @pytest.mark.skipif(not _FOLDER.is_dir(), reason=f"no conformance cases: {_FOLDER} is not a folder")
-def test_conformance_cases() -> None:
+def test_label_validation_responses_match_the_kuma_golden_files() -> None:
     """Each resource against the whole HTTP answer that it gets."""
     passed, failed = 0, []
     for golden in sorted(_FOLDER.glob("*.golden.yaml")):
@@ -107,7 +107,7 @@ def test_origin_zone_and_display_name_never_change() -> None:
     ]
 
 
-def test_labels_that_decide_the_names_in_zones_stay_on_global() -> None:
+def test_an_update_on_global_keeps_the_display_name_and_namespace_labels() -> None:
     """As after a takeover from Kuma 3.0 or Kubernetes, whose manifests do not have these labels."""
     kept = {"kuma.io/display-name": "e", "k8s.kuma.io/namespace": "kuma-system"}
     stored = resource(EXTERNAL, {**kept, "team": "a"})
@@ -127,7 +127,7 @@ def test_computed_labels_may_be_added_to_an_unlabelled_resource() -> None:
         ("kuma.io/policy-role", "producer", "kuma.io/policy-role label should have system value"),
     ],
 )
-def test_a_zone_refuses_claims_that_are_not_true(label: str, value: str, reason: str) -> None:
+def test_a_zone_rejects_reserved_labels_with_wrong_values(label: str, value: str, reason: str) -> None:
     policy = {"type": "MeshTimeout", "mesh": "m", "name": "t", "spec": {}}
     _, errors = in_zone(resource(policy, {label: value}))
     assert errors == [FieldError(f'labels["{label}"]', reason)]
@@ -141,7 +141,7 @@ def test_origin_is_required_of_a_federated_zone_unless_switched_off() -> None:
     assert labels.check(resource(EXTERNAL), free) == []
 
 
-def test_only_the_origin_deletes() -> None:
+def test_a_synced_resource_can_be_deleted_only_on_its_origin_control_plane() -> None:
     own, foreign = (resource(EXTERNAL, {"kuma.io/origin": origin}) for origin in ("zone", "global"))
     federated = ControlPlane(mode="zone", zone="z1", federated=True)
     assert labels.check_delete(own, federated) == []

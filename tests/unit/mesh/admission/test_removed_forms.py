@@ -44,7 +44,9 @@ def spec(**fields: Any) -> dict[str, Any]:
     ],
 )  # fmt: skip
 @pytest.mark.parametrize("line", ["2.14", "3.0"])
-def test_removed_forms_are_named(line: str, kind: str, fields: dict[str, Any], named: list[str]) -> None:
+def test_fields_removed_in_kuma_3_0_cause_warnings_only_in_a_3_0_mesh(
+    line: str, kind: str, fields: dict[str, Any], named: list[str]
+) -> None:
     mesh = {"type": "Mesh", "name": "default", "compatibility": line}
     document = {"type": kind, "mesh": "default", "name": "x", **fields}
     warnings = planner_warnings(document, ControlPlane(mode="zone", zone="east"), view_of([mesh]))

@@ -35,7 +35,7 @@ def secret(name: str, mesh: str = "m") -> Resource:
         (secret("a.b-c"), []),
     ],
 )
-def test_names(item: Resource, expected: list[Any]) -> None:
+def test_resource_name_validation_returns_the_expected_errors(item: Resource, expected: list[Any]) -> None:
     assert validate(item) == expected
 
 

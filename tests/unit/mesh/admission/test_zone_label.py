@@ -6,7 +6,7 @@ from mesh.admission.admit import with_zone
 from mesh.documents.codec import decode
 
 
-def test_tags_of_a_dataplane() -> None:
+def test_zone_tag_is_set_on_every_dataplane_inbound() -> None:
     inbound = [{"port": 1, "tags": {"kuma.io/service": "a", "kuma.io/zone": "old"}}, {"port": 2}]
     proxy = decode({"type": "Dataplane", "name": "dp", "networking": {"inbound": inbound}})
     networking = with_zone(proxy, "z").spec.networking
@@ -17,13 +17,13 @@ def test_tags_of_a_dataplane() -> None:
     assert proxy.spec.networking.inbound[1].tags is None
 
 
-def test_tags_of_a_gateway() -> None:
+def test_zone_tag_is_set_on_a_gateway_dataplane() -> None:
     gateway = {"tags": {"kuma.io/service": "a"}}
     proxy = decode({"type": "Dataplane", "name": "dp", "networking": {"gateway": gateway}})
     assert with_zone(proxy, "z").spec.networking.gateway.tags["kuma.io/zone"] == "z"
 
 
-def test_zone_of_a_zone_proxy() -> None:
+def test_zone_field_of_a_zone_ingress_is_left_unchanged() -> None:
     local, other = (decode({"type": "ZoneIngress", "name": "zi", "zone": zone}) for zone in ("", "other"))
     assert with_zone(local, "z").spec.zone == ""
     assert with_zone(other, "z").spec.zone == "other"

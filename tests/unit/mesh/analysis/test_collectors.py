@@ -26,7 +26,7 @@ def is_reported(*documents: Json) -> bool:
         policy("MeshOpenTelemetryBackend", "p", endpoint={"address": "192.168.0.1"}),
     ],
 )
-def test_only_a_strict_inbound_is_reported(sender: Json) -> None:
+def test_a_telemetry_collector_is_reported_as_unreachable_only_behind_strict_mtls(sender: Json) -> None:
     collector = dataplane("collector", 4317)
     permissive = policy("MeshTLS", "open", rules=[{"default": {"mode": "Permissive"}}])
     assert is_reported(mesh(mtls=MTLS), collector, sender)

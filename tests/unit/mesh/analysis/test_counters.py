@@ -24,12 +24,12 @@ def findings(statistics: dict[str, int], clusters: str = "") -> list[str]:
 @pytest.mark.parametrize(
     "listener", [dynamic_config.NAME, dynamic_config.UNIFIED_NAME, naming.admin_name(), probes.NAME]
 )
-def test_a_request_at_an_internal_listener_needs_no_route(listener: str) -> None:
+def test_no_route_counters_of_internal_listeners_are_not_reported(listener: str) -> None:
     assert findings({f"http.{stat_name(listener)}.no_route": 41}) == []
     assert "matched no route" in findings({"http.backend.no_route": 41})[0]
 
 
-def test_the_cluster_that_closes_connections_needs_no_endpoint() -> None:
+def test_blackhole_cluster_is_reported_for_its_connections_but_not_for_having_no_endpoints() -> None:
     prefix = f"cluster.{naming.NO_DESTINATION_INBOUND}"
     assert findings({f"{prefix}.membership_healthy": 0}) == []
     assert (
@@ -50,7 +50,7 @@ def test_a_refused_certificate_and_a_rejected_update_are_named() -> None:
     assert "41 updates of cds were rejected" in findings({"cluster_manager.cds.update_rejected": 41})[0]
 
 
-def test_a_counter_says_whose_calls_fail() -> None:
+def test_failure_counters_are_attributed_to_a_direction_and_cluster() -> None:
     names = ("http.web.rbac.denied", "cluster.localhost_80.upstream_rq_timeout", "cluster.db.upstream_rq_5xx")
     ignored = ("cluster.db.external.upstream_rq_5xx", "cluster.ads_cluster.upstream_cx_connect_fail")
     diagnostics = counters.diagnose_counters(PROXY, dict.fromkeys((*names, *ignored), 1), {})

@@ -67,13 +67,15 @@ def test_a_proxy_that_no_identity_selects_is_a_problem() -> None:
 
 
 @pytest.mark.parametrize(("acknowledged", "codes"), [("", ["configuration-rejected"]), ("1", [])])
-def test_a_proxy_of_kuma_that_has_rejected_every_response(acknowledged: str, codes: list[str]) -> None:
+def test_a_kuma_proxy_is_reported_if_it_has_nacked_every_cds_response(
+    acknowledged: str, codes: list[str]
+) -> None:
     counted = {"cds": {"responsesRejected": "41", "responsesAcknowledged": acknowledged}}
     mesh = topology(proxy("p", a="Ready"), insight("p", status=counted))
     assert [each.code for each in diagnose_topology(mesh, 0)] == codes
 
 
-def test_zones_that_do_not_trust_each_other(tmp_path: Path) -> None:
+def test_a_zone_whose_ca_other_zones_do_not_trust_is_reported(tmp_path: Path) -> None:
     pems = {zone: Path(make_certificate(tmp_path, zone).cert_path).read_text() for zone in ("east", "west")}
 
     def trust(zone: str, origin: str) -> Json:

@@ -67,7 +67,7 @@ def warnings(
         ("identity", None, "need mTLS", "mesh init"),
     ],
 )
-def test_each_obstacle_is_reported_with_its_command(
+def test_each_obstacle_to_cross_zone_failover_is_reported_with_a_command_to_fix_it(
     part: str, document: Json | None, reason: str, command: str
 ) -> None:
     analysis = ViewAnalysis()

@@ -102,7 +102,9 @@ def test_hazards_are_evaluated_on_the_merged_policy(
         ),
     ],
 )
-def test_only_kumas_defaults_are_problems(policies: list[Json], expected: dict[str, str]) -> None:
+def test_risky_retries_and_timeouts_are_listed_as_problems_only_if_they_are_kuma_defaults(
+    policies: list[Json], expected: dict[str, str]
+) -> None:
     view = world(*policies)
     state = ClusterState(Config(), view, context_of(view, ""), Topology(), 0)
     problems = [*matching_problems(view, ""), *check_implicit_timeout(state)]

@@ -159,7 +159,9 @@ def warnings_in(view: View, zone: str = "default") -> str:
         ([gateway("second"), gateway("first"), EDGE], "Overridden", 'MeshGateway "first"'),
     ],
 )
-def test_a_mistake_is_a_warning(documents: list[Json], state: str, words: str) -> None:
+def test_a_misconfigured_policy_gets_the_expected_status_and_one_warning(
+    documents: list[Json], state: str, words: str
+) -> None:
     view = world(*documents)
     assert status_of(view, documents[0]).state == state
     (warning,) = warnings_in(view).splitlines()
@@ -167,7 +169,7 @@ def test_a_mistake_is_a_warning(documents: list[Json], state: str, words: str) -
 
 
 @pytest.mark.parametrize("mode", ["Disabled", "Exclusive"])
-def test_a_policy_for_one_destination_loses_to_the_default_only_if_it_is_called_by_tags(mode: str) -> None:
+def test_mesh_default_overrides_a_per_service_timeout_only_for_tag_based_outbounds(mode: str) -> None:
     own = timeout("web-to-backend", service("backend"), connectionTimeout="2s")
     status = status_of(world(own, mode=mode, outbound=BY_TAG), own)
     assert (status.state, status.selected, status.affected) == ("Overridden", 3, 0)
@@ -266,7 +268,7 @@ def test_an_http_route_overrides_the_tcp_route_of_its_destination(mode: str, out
     assert status.findings[0].message.endswith('by MeshHTTPRoute "split"')
 
 
-def test_a_lifted_request_timeout_that_loses_to_the_equal_default_is_a_mistake() -> None:
+def test_a_zero_request_timeout_warns_if_the_default_policy_takes_precedence_over_it() -> None:
     lifted = {"requestTimeout": "0s"}
     assert "timeouts has no effect" in warnings_in(world(timeout("timeouts", http=lifted)))
     assert not warnings_in(world(timeout("a-timeouts", http=lifted)))
@@ -284,7 +286,7 @@ def test_a_lifted_request_timeout_that_loses_to_the_equal_default_is_a_mistake()
         ({"kuma.io/origin": "global"}, {}, "a zone's policy takes precedence over Global's"),
     ],
 )
-def test_the_remedy_names_the_criterion_that_decides(
+def test_status_of_an_overridden_policy_names_the_deciding_precedence_criterion(
     own_labels: Json, other_labels: Json, reason: str
 ) -> None:
     changes = []
@@ -299,7 +301,9 @@ def test_the_remedy_names_the_criterion_that_decides(
 @pytest.mark.parametrize(
     ("zone", "origin", "is_listed"), [("east", "zone", True), ("", "global", True), ("", "zone", False)]
 )
-def test_global_cannot_miss_the_secret_of_a_zones_gateway(zone: str, origin: str, is_listed: bool) -> None:
+def test_global_does_not_report_a_missing_secret_for_a_zone_owned_gateway(
+    zone: str, origin: str, is_listed: bool
+) -> None:
     tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}
     gateway = resource(mesh_gateway("default", "edge", [{"port": 443, "protocol": "HTTPS", "tls": tls}]))
     gateway = replace(gateway, labels={**gateway.labels, "kuma.io/origin": origin})

@@ -85,7 +85,7 @@ def test_the_policies_of_a_namespace_share_its_budget() -> None:
     applied(view, custom(BALANCING, "platform", SYSTEM, to=ring(400_000)))
 
 
-def test_ports_and_subsets_multiply_a_ring_in_either_order() -> None:
+def test_ring_hash_size_counts_against_the_budget_once_per_service_port_and_subset() -> None:
     strategy = custom(BALANCING, "a", "guest", to=ring(OVER_HALF))
     subset = {"kind": "MeshServiceSubset", "name": "web_guest_svc_80", "tags": {"version": "2"}}
     for other in (
@@ -101,7 +101,7 @@ def test_ports_and_subsets_multiply_a_ring_in_either_order() -> None:
         assert refusal(applied, applied(EMPTY, other), strategy)
 
 
-def test_many_ports_are_charged() -> None:
+def test_a_service_with_too_many_ports_exceeds_the_namespace_budget() -> None:
     ports = [{"port": port} for port in range(1, 300)]
     assert refusal(applied, EMPTY, custom("MeshService", "web", "guest", ports=ports)).startswith(
         "spec.ports: "
@@ -121,7 +121,7 @@ def test_a_service_owner_is_charged_only_for_its_own_policies_in_other_proxies()
     written(view, owner_of("web"), strategy("b"))
 
 
-def test_the_record_of_an_owner_serializes_its_writes_and_ends_with_the_mesh() -> None:
+def test_owner_budget_record_guards_concurrent_writes_and_is_deleted_with_the_mesh() -> None:
     write = written(EMPTY, owner_of("web"), policy(BALANCING, "a", to=ring(1)))
     (record,) = CHARGED_POLICIES.all(write.view)
     assert Absent(Key(*record.key)) in write.preconditions
@@ -152,7 +152,9 @@ def test_a_mesh_owner_is_charged_for_the_shared_egress() -> None:
         ),
     ],
 )
-def test_the_work_of_other_proxies_is_limited(kind: str, config: Json, limit: str) -> None:
+def test_costly_tenant_policies_are_rejected_unless_they_target_only_the_tenants_proxies(
+    kind: str, config: Json, limit: str
+) -> None:
     to = [{"targetRef": WEB, "default": config}]
     assert limit in refusal(applied, EMPTY, custom(kind, "a", "guest", to=to))
     assert limit in refusal(written, EMPTY, owner_of("web"), policy(kind, "a", to=to))

@@ -49,7 +49,9 @@ def test_a_mesh_owner_writes_the_declared_kinds() -> None:
 
 
 @pytest.mark.parametrize("as_producer", [False, True])
-def test_the_kinds_of_a_service_owner_have_no_unchecked_effect(as_producer: bool) -> None:
+def test_every_policy_field_that_a_service_owner_can_write_is_allowed_or_separately_checked(
+    as_producer: bool,
+) -> None:
     """The role grants whole kinds, or their `to`. A forbidden field within them needs a check of its own."""
     for kind in kinds_allowed_for(Owner.SERVICE, as_producer=as_producer):
         for path, field in all_fields(KINDS[kind].spec_type):

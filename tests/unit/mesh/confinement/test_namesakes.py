@@ -47,7 +47,7 @@ def test_a_caller_accepts_only_the_certificates_of_the_service(tag: str, namespa
 
 
 @TAGS
-def test_a_denial_finds_the_other_identities_of_the_service(tag: str, namespace: str) -> None:
+def test_identity_lookup_for_a_denied_service_excludes_other_namespaces(tag: str, namespace: str) -> None:
     assert list(dict(_of_service(Names(VIEW, "east"), "default", "east", tag))) == [spiffe_id(namespace)]
 
 
@@ -64,7 +64,9 @@ def test_an_identifier_finds_the_resource_of_its_namespace() -> None:
         ({"labels": {DISPLAY_NAME: "pay"}}, {"pay", "pay.guest", "pay.shop"}),
     ],
 )
-def test_a_guard_watches_the_services_that_a_policy_means(ref: dict[str, Any], names: set[str]) -> None:
+def test_a_guarded_change_monitors_only_the_services_in_the_targeted_namespace(
+    ref: dict[str, Any], names: set[str]
+) -> None:
     to = [{"targetRef": {"kind": "MeshService", **ref}, "default": {"idleTimeout": "1s"}}]
     timeout = unvalidated(policy("MeshTimeout", "t", to=to))
     after, _ = VIEW.with_changes(1, [(timeout.key, timeout)])
@@ -82,7 +84,9 @@ def test_a_route_of_a_namespace_does_not_attract_the_policies_of_others() -> Non
 
 
 @pytest.mark.parametrize(("tag", "is_remote"), [("pay", False), ("pay_guest_svc_80", True)])
-def test_a_namesake_does_not_place_a_service_in_its_zone(tag: str, is_remote: bool) -> None:
+def test_zone_lookup_of_a_service_ignores_a_same_named_one_in_another_namespace(
+    tag: str, is_remote: bool
+) -> None:
     view = View.of([unvalidated(mesh(meshServices={"mode": "Exclusive"})), pay("guest")])
     outbound = {"port": 9000, "tags": {"kuma.io/service": tag}}
     caller = unvalidated(dataplane("web", networking={"outbound": [outbound]}))

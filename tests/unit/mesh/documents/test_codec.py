@@ -79,7 +79,9 @@ def test_stored_values_round_trip(document: dict[str, Any], version: int, time_m
 @pytest.mark.slow
 @QUICK
 @given(strategies.documents, st.integers(0, 2**44))
-def test_the_text_of_a_resource_is_that_of_its_document(document: dict[str, Any], time_ms: int) -> None:
+def test_json_serialization_of_a_resource_equals_its_document_form(
+    document: dict[str, Any], time_ms: int
+) -> None:
     resource = replace(decode(document), version=1, created_ms=time_ms, modified_ms=time_ms)
     assert json.loads(to_json(resource)) == to_document(resource)
 
@@ -174,7 +176,7 @@ def test_all_faults_are_reported_with_their_paths() -> None:
     )
 
 
-def test_the_url_fills_in_and_must_agree() -> None:
+def test_type_mesh_and_name_default_from_the_url_and_must_match_it() -> None:
     document = {"type": "Secret", "data": "eA=="}
     assert decode(document, kind="Secret", mesh="m", name="s").key == ResourceKey("Secret", "m", "s")
     other = {"type": "Dataplane", "mesh": "other", "name": "x", "networking": {}}
@@ -217,7 +219,7 @@ def test_deeply_nested_documents_are_refused(levels: int) -> None:
         decode({"type": "DataplaneInsight", "name": "m", "metadata": {"a": nested}})
 
 
-def test_wide_documents_are_not_deep() -> None:
+def test_a_long_list_does_not_trigger_the_nesting_depth_limit() -> None:
     inbound = [{"port": n, "tags": {"kuma.io/service": "a"}} for n in range(1, 200)]
     document = {"type": "Dataplane", "name": "a", "networking": {"inbound": inbound}}
     assert len(decode(document).spec.networking.inbound) == 199

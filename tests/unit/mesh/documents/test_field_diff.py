@@ -7,7 +7,7 @@ from typing import Any
 from mesh.documents.field_diff import field_changes
 
 
-def test_fields_that_differ() -> None:
+def test_diff_lists_added_removed_and_changed_fields_but_ignores_computed_metadata() -> None:
     def field_diff(before: Any, after: Any) -> list[str]:
         return [str(change) for change in field_changes(before, after)]
 

@@ -20,7 +20,7 @@ def test_one_component_per_kind() -> None:
         assert ("spec" in schema["properties"]) == KINDS[name].wrapped
 
 
-def test_bounds_defaults_and_descriptions() -> None:
+def test_schema_includes_bounds_defaults_enums_and_descriptions() -> None:
     schema = components()["MeshExternalService"]
     match = schema["properties"]["spec"]["properties"]["match"]
     assert match["required"] == ["port"]
@@ -36,7 +36,7 @@ def test_bounds_defaults_and_descriptions() -> None:
     assert schema["properties"]["status"]["readOnly"] is True
 
 
-def test_durations_and_unions() -> None:
+def test_schema_renders_durations_as_go_duration_and_unions_as_any_of() -> None:
     default = components()["MeshTimeout"]["properties"]["spec"]["properties"]["to"]["items"]["properties"][
         "default"
     ]

@@ -29,7 +29,7 @@ def test_hand_written_manifests_are_decoded() -> None:
     assert decode({**secret, "type": "system.kuma.io/global-secret"}).kind == "GlobalSecret"
 
 
-def test_a_manifest_of_a_policy() -> None:
+def test_a_policy_converts_to_a_manifest_with_its_namespace_and_a_mesh_label() -> None:
     labels = {"k8s.kuma.io/namespace": "ns", "kuma.io/display-name": "t", "team": "a"}
     spec = decode({"type": "MeshTimeout", "name": "t", "spec": {}}).spec
     manifest = to_kubernetes(Resource("MeshTimeout", "m", "t", labels, spec, None, 1, 1_500, 1_500))
@@ -46,7 +46,7 @@ def test_a_manifest_of_a_policy() -> None:
     }
 
 
-def test_the_mesh_of_an_old_kind_stands_beside_its_spec() -> None:
+def test_a_dataplane_manifest_has_mesh_as_a_top_level_field() -> None:
     manifest = to_kubernetes(decode({"type": "Dataplane", "mesh": "m", "name": "dp", "networking": {}}))
     assert (manifest["mesh"], manifest["spec"]) == ("m", {"networking": {}})
     assert manifest["metadata"] == {"name": "dp", "namespace": "kuma-system"}

@@ -22,21 +22,21 @@ from mesh.formats import dns_names
         ("-a", 1),
     ],
 )
-def test_label_keys(key: str, count: int) -> None:
+def test_label_keys_are_validated_by_kubernetes_rules(key: str, count: int) -> None:
     assert len(list(dns_names.label_key_errors(key))) == count
 
 
 @pytest.mark.parametrize(
     ("value", "count"), [("", 0), ("a_B.c-1", 0), ("not valid!!", 1), ("a" * 64, 1), ("-", 1)]
 )
-def test_label_values(value: str, count: int) -> None:
+def test_label_values_are_validated_by_kubernetes_rules(value: str, count: int) -> None:
     assert len(list(dns_names.label_value_errors(value))) == count
 
 
 @pytest.mark.parametrize(
     ("name", "good"), [("a", True), ("a-1", True), ("1a", False), ("a.b", False), ("a\n", False)]
 )
-def test_1035_labels(name: str, good: bool) -> None:
+def test_only_valid_rfc_1035_labels_are_accepted(name: str, good: bool) -> None:
     assert dns_names.is_1035_label(name) is good
     assert (dns_names.label_1035_errors(name) == []) is good
 
@@ -44,6 +44,6 @@ def test_1035_labels(name: str, good: bool) -> None:
 @pytest.mark.parametrize(
     ("name", "good"), [("a.b-c.1", True), ("a..b", False), ("A", False), ("a" * 254, False)]
 )
-def test_1123_subdomains(name: str, good: bool) -> None:
+def test_only_valid_rfc_1123_subdomains_are_accepted(name: str, good: bool) -> None:
     assert dns_names.is_1123_subdomain(name) is good
     assert (dns_names.subdomain_errors(name) == []) is good

@@ -45,7 +45,7 @@ from mesh.formats.durations import (
         ("2562047h47m16.854775807s", 2**63 - 1),
     ],
 )
-def test_go_durations(text: str, ns: int) -> None:
+def test_go_durations_are_parsed_to_nanoseconds(text: str, ns: int) -> None:
     assert parse_ns(text) == ns
 
 
@@ -60,7 +60,7 @@ def test_invalid_go_durations_are_rejected(text: str) -> None:
 @pytest.mark.parametrize(
     "text", ["2562047h47m16.854775808s", "3000000h", "-3000000h", "2000000h2000000h", "9" * 90 + "s"]
 )
-def test_out_of_range(text: str) -> None:
+def test_durations_beyond_the_go_maximum_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="at most 2562047h47m16s"):
         parse_ns(text)
 
@@ -85,7 +85,7 @@ def test_long_texts_are_refused_even_if_they_have_the_form() -> None:
             assert len(str(raised.value)) < 120
 
 
-def test_seconds() -> None:
+def test_durations_convert_to_and_from_seconds_and_must_not_be_negative() -> None:
     assert parse_s("1m0.5s") == 60.5
     assert format_s(0.25) == "250ms"
     with pytest.raises(ValueError, match="must not be negative"):
@@ -111,7 +111,7 @@ def test_seconds() -> None:
         ("1.s", "1s"),
     ],
 )
-def test_canonical_spelling(text: str, shown: str) -> None:
+def test_durations_are_normalized_to_the_canonical_go_spelling(text: str, shown: str) -> None:
     assert canonical(text) == shown
 
 
@@ -126,7 +126,7 @@ def test_formatted_durations_round_trip(total: int) -> None:
     ("text", "ms"),
     [("24h", 86_400_000), ("1d", 86_400_000), ("10y", 315_360_000_000), ("1w2d", 777_600_000), ("5ms", 5)],
 )
-def test_long_durations(text: str, ms: int) -> None:
+def test_durations_with_long_units_are_parsed_to_milliseconds(text: str, ms: int) -> None:
     assert parse_long_ms(text) == ms
 
 

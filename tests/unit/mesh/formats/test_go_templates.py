@@ -43,7 +43,7 @@ LABELS = {"team": "a", "k8s.kuma.io/x": "y"}
         (r'{{ "\x41\u00e9}}" }}', "Aé}}"),
     ],
 )
-def test_rendering(text: str, rendered: str) -> None:
+def test_templates_render_fields_and_labels(text: str, rendered: str) -> None:
     assert parse(text).render(FIELDS, LABELS) == rendered
 
 

@@ -45,7 +45,7 @@ def test_invalid_urls_are_rejected(text: str) -> None:
         parse_request(text)
 
 
-def test_fragments() -> None:
+def test_url_fragment_is_parsed_and_an_invalid_escape_in_it_is_rejected() -> None:
     assert parse("http://x:80#f") == Url("http", host="x", port="80", fragment="f")
     with pytest.raises(ValueError, match="fragment"):
         parse("http://x#%")

@@ -30,13 +30,15 @@ BASES = "a: &a {x: 1, y: 1}\nb: &b {y: 2, z: 2}\n"
         ("[<<]", ["<<"]),
     ],
 )
-def test_merge_keys_give_the_keys_of_all(merging: str, merged: Any) -> None:
+def test_merge_keys_combine_mappings_with_own_keys_and_earlier_merges_winning(
+    merging: str, merged: Any
+) -> None:
     """Own keys win, then earlier merges. Releases of PyYAML disagree on a mapping with two merge keys."""
     document = load(f"{BASES}c: {merging}")
     assert document == {"a": {"x": 1, "y": 1}, "b": {"y": 2, "z": 2}, "c": merged}
 
 
-def test_two_merge_keys_on_lines_of_their_own() -> None:
+def test_two_merge_keys_in_a_block_mapping_are_both_applied() -> None:
     text = "defaults: &d\n  interface: 0.0.0.0\ntls: &t\n  port: 5682\nhttp:\n  <<: *d\n  <<: *t\n  enabled: true\n"
     assert load(text)["http"] == {"interface": "0.0.0.0", "port": 5682, "enabled": True}
 
@@ -72,7 +74,7 @@ def test_two_merge_keys_on_lines_of_their_own() -> None:
         ("9" * 2000, "9" * 2000),
     ],
 )
-def test_scalars(text: str, value: Any) -> None:
+def test_scalars_load_with_the_expected_value_and_type(text: str, value: Any) -> None:
     found = load(f"a: {text}")["a"]
     assert found == value
     assert type(found) is type(value)

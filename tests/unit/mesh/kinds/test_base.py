@@ -34,12 +34,12 @@ def test_models_are_frozen() -> None:
 
 
 @pytest.mark.parametrize("text", ["0", "1s", "1.5h", "1h30m", "100us", "-1s", ".5s"])
-def test_durations(text: str) -> None:
+def test_duration_fields_keep_valid_text_unchanged(text: str) -> None:
     assert msgspec.convert({"maxSize": 1, "wait": text}, Sample).wait == text
 
 
 @pytest.mark.parametrize(("field", "value"), [("wait", "1"), ("wait", "1d"), ("wait", ""), ("count", "1.5")])
-def test_bad_patterns(field: str, value: str) -> None:
+def test_values_that_violate_a_field_pattern_are_rejected(field: str, value: str) -> None:
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert({"maxSize": 1, field: value}, Sample)
 

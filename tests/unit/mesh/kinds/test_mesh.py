@@ -15,7 +15,7 @@ def spec(**fields: Any) -> Mesh:
     return result
 
 
-def test_the_enabled_authority() -> None:
+def test_enabled_ca_is_the_backend_named_by_enabled_backend_or_none() -> None:
     backends = [{"name": "a", "type": "builtin"}]
     enabled = spec(mtls={"enabledBackend": "a", "backends": backends}).enabled_ca
     assert enabled is not None

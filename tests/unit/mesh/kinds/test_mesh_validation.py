@@ -193,6 +193,8 @@ def test_the_authority_does_not_change_while_it_is_in_use() -> None:
         ({"address": "dd", "port": "0"}, "port"),
     ],
 )
-def test_datadog(conf: dict[str, Any], field: str) -> None:
+def test_an_invalid_datadog_tracing_backend_is_rejected_with_its_field(
+    conf: dict[str, Any], field: str
+) -> None:
     edits = (("tracing.backends.0.type", "datadog"), ("tracing.backends.0.conf", conf))
     assert [error.field for error in faults(edited(GOOD, *edits))] == [f"{TRACE}.config.{field}"]

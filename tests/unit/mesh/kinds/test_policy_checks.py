@@ -33,7 +33,7 @@ def _faults(ref: TargetRef, *supported: str, inbound: bool = False) -> list[tupl
         TargetRef(kind="MeshMultiZoneService", name="x", section_name="80"),
     ],
 )
-def test_valid_target_refs(ref: TargetRef) -> None:
+def test_valid_target_refs_are_accepted(ref: TargetRef) -> None:
     assert _faults(ref) == []
 
 
@@ -129,7 +129,7 @@ TAG_VALUE = "tag value must consist of alphanumeric characters, dots, dashes and
         ),
     ],
 )
-def test_invalid_target_refs(ref: TargetRef, faults: list[tuple[str, str]]) -> None:
+def test_invalid_target_refs_yield_the_expected_errors(ref: TargetRef, faults: list[tuple[str, str]]) -> None:
     assert _faults(ref) == faults
 
 
@@ -170,7 +170,7 @@ def test_identities(value: str, kind: str, fault: str) -> None:
         assert error.reason.startswith(f"must be a valid Spiffe ID: {fault}")
 
 
-def test_server_names() -> None:
+def test_an_sni_match_must_be_a_nonempty_lowercase_dns_name() -> None:
     assert list(policy_checks.identity(None, SNIMatch(type="Exact", value="a.example"), "m")) == []
     empty = list(policy_checks.identity(None, SNIMatch(type="Exact", value=""), "m"))
     assert empty == [FieldError("m.sni.value", "must be set")]
@@ -189,7 +189,7 @@ def test_server_names() -> None:
         ("otel:70000", "must be in host:port format"),
     ],
 )
-def test_endpoints_of_collectors(endpoint: str, fault: str) -> None:
+def test_only_well_formed_opentelemetry_endpoints_are_accepted(endpoint: str, fault: str) -> None:
     found = [error.reason for error in policy_checks.otel(OpenTelemetry(endpoint=endpoint), "o")]
     assert found == ([fault] if fault else [])
 
@@ -205,5 +205,7 @@ def test_endpoints_of_collectors(endpoint: str, fault: str) -> None:
         (TargetRef(kind="MeshService", name="s"), False),
     ],
 )
-def test_which_target_refs_may_select_gateways(ref: TargetRef | None, includes: bool) -> None:
+def test_includes_gateways_is_true_only_for_target_refs_that_can_select_a_gateway(
+    ref: TargetRef | None, includes: bool
+) -> None:
     assert policy_checks.includes_gateways(ref) is includes

@@ -11,19 +11,19 @@ def spec(kind: str, body: dict[str, Any]) -> Any:
     return decode({"type": kind, "name": "a", "spec": body}).spec
 
 
-def test_ports_of_a_mesh_service() -> None:
+def test_mesh_service_port_name_and_target_default_to_its_number_and_protocol_to_tcp() -> None:
     ports = spec(
         "MeshService", {"ports": [{"port": 80}, {"port": 81, "name": "x", "targetPort": "main"}]}
     ).ports
     assert [(p.section, p.target, p.app_protocol) for p in ports] == [("80", 80, "tcp"), ("x", "main", "tcp")]
 
 
-def test_ports_of_a_multi_zone_service() -> None:
+def test_multi_zone_service_section_name_defaults_to_the_port_number() -> None:
     body = {"selector": {"meshService": {}}, "ports": [{"port": 80}, {"port": 81, "name": "x"}]}
     assert [p.section for p in spec("MeshMultiZoneService", body).ports] == ["80", "x"]
 
 
-def test_the_status_of_a_new_destination() -> None:
+def test_new_mesh_services_and_workloads_have_an_empty_status() -> None:
     service = decode({"type": "MeshService", "name": "a", "spec": {}})
     assert to_document(service)["status"] == {"tls": {}, "dataplaneProxies": {}}
     workload = decode({"type": "Workload", "name": "a", "spec": {}})
@@ -46,7 +46,7 @@ def test_an_ingress_is_advertised_with_both_address_and_port() -> None:
     assert not decode({"type": "ZoneIngress", "name": "z"}).spec.is_advertised
 
 
-def test_available_services_by_name() -> None:
+def test_available_service_name_is_read_from_the_service_tag() -> None:
     ingress = decode(
         {"type": "ZoneIngress", "name": "z", "availableServices": [{"tags": {"kuma.io/service": "a"}}, {}]}
     )

@@ -157,7 +157,7 @@ PERMISSIONS = st.lists(ENTRIES, min_size=1, max_size=3).map(lambda entries: by_t
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(PERMISSIONS, PERMISSIONS)
-def test_a_client_needs_the_consent_of_the_binding_permissions_and_of_all(
+def test_a_client_must_be_allowed_by_both_the_mandatory_and_the_merged_permissions(
     platform: Document, own: Document
 ) -> None:
     platform = platform | {"name": "platform"}
@@ -223,7 +223,9 @@ def test_only_an_administrator_changes_what_a_binding_policy_relies_on(
         (READERS | {"labels": {BINDING: "yes"}}, 'must be "true" or "false"'),
     ],
 )
-def test_a_label_that_would_not_hold_is_refused(document: Document, reason: str) -> None:
+def test_binding_label_is_rejected_on_a_policy_where_it_cannot_be_enforced(
+    document: Document, reason: str
+) -> None:
     with pytest.raises(Problem) as refused:
         planned([binding(NO_GUEST)], PutOp(document))
     assert reason in refused.value.invalid[-1].reason

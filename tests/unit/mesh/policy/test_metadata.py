@@ -20,7 +20,7 @@ def test_copies_share_the_identity_of_the_original() -> None:
     )
 
 
-def test_the_zone_of_the_identity_need_not_be_the_author() -> None:
+def test_zone_label_of_a_global_resource_means_its_source_zone_only_for_producer_policies() -> None:
     assigned = _meta(origin="global", zone="east")
     assert (assigned.zone, assigned.written_in) == ("east", "")
     assert _meta(origin="global", zone="east", policy_role="producer").written_in == "east"

@@ -21,7 +21,7 @@ def _names(policies: list[Item]) -> list[str]:
     return [item.meta.name for item in policies]
 
 
-def test_whole_policies_from_the_least_to_the_most_important() -> None:
+def test_policies_are_sorted_by_target_kind_then_origin_then_role_then_name() -> None:
     ordered = [
         _named("b"),
         _named("a"),

@@ -17,7 +17,9 @@ from mesh.proxies.callers import server_target
         ({"dataplaneLabels": {"matchLabels": {"app": "backend"}}}, "Dataplane", {90}),
     ],
 )
-def test_the_target_selects_what_the_service_selects(selector: Json, kind: str, ports: set[int]) -> None:
+def test_generated_permission_targets_the_same_inbounds_as_the_service_selector(
+    selector: Json, kind: str, ports: set[int]
+) -> None:
     tagged = dataplane("tagged", 80, service="backend")
     tagged["networking"]["inbound"].append({"port": 81, "tags": {"kuma.io/service": "admin"}})
     labelled = dataplane("labelled", 90, labels={"app": "backend"})

@@ -32,7 +32,7 @@ def chosen(proxy: Resource, *identities: Resource) -> str:
     return found.name if found is not None else ""
 
 
-def test_the_most_labels_win() -> None:
+def test_the_mesh_identity_with_the_most_matching_labels_is_chosen() -> None:
     proxy = dataplane(app="web", team="a")
     everybody, precise = identity("everybody", {}), identity("precise", {"app": "web", "team": "a"})
     assert chosen(proxy, everybody, identity("half", {"app": "web"}), precise) == "precise"
@@ -49,17 +49,17 @@ def test_an_identity_without_a_matching_selector_is_not_chosen() -> None:
     assert chosen(dataplane(app="web"), identity("a", {"app": "db"})) == ""
 
 
-def test_the_defaults_of_the_templates() -> None:
+def test_default_spiffe_id_is_built_from_mesh_zone_and_workload() -> None:
     proxy = dataplane(**{"kuma.io/workload": "web"})
     assert spiffe_id(identity("a", {}), proxy, "east") == "spiffe://default.east.mesh.local/workload/web"
 
 
-def test_the_zone_of_the_identity_counts_before_the_local_one() -> None:
+def test_trust_domain_prefers_the_zone_label_of_the_identity_to_the_local_zone() -> None:
     document = {"type": "MeshIdentity", "name": "a", "labels": {"kuma.io/zone": "west"}, "spec": {}}
     assert trust_domain(resource(document), "east") == "default.west.mesh.local"
 
 
-def test_own_templates() -> None:
+def test_custom_templates_determine_the_spiffe_id() -> None:
     own = {"trustDomain": "{{ .Mesh }}.corp", "path": '/{{ label "app" }}'}
     given = identity("a", {}, spiffeID=own)
     assert spiffe_id(given, dataplane(app="web"), "east") == "spiffe://default.corp/web"
@@ -68,7 +68,9 @@ def test_own_templates() -> None:
 
 
 @pytest.mark.parametrize(("status", "ready"), [("True", True), ("False", False), (None, False)])
-def test_readiness_is_a_condition(status: str | None, ready: bool) -> None:
+def test_a_mesh_identity_is_ready_only_if_its_ready_condition_is_true(
+    status: str | None, ready: bool
+) -> None:
     document: dict[str, Any] = {"type": "MeshIdentity", "name": "a", "spec": {"provider": BUNDLED}}
     if status:
         condition = {"type": "Ready", "status": status, "reason": "r", "message": "m"}

@@ -38,7 +38,7 @@ def outbounds(proxy: Resource, *others: Resource) -> list[str]:
     return [each["kri"] for each in layout(proxy, *others)["outbounds"]]
 
 
-def test_inbounds_by_name_or_port() -> None:
+def test_layout_identifies_an_inbound_by_its_name_or_else_its_port() -> None:
     inbound = [
         {"port": 80, "name": "main", "tags": SERVICE | {"kuma.io/protocol": "http"}},
         {"port": 81, "protocol": "grpc", "tags": SERVICE},
@@ -55,7 +55,7 @@ def test_inbounds_by_name_or_port() -> None:
     ]
 
 
-def test_listeners_of_a_zone_proxy() -> None:
+def test_layout_names_zone_proxy_listeners_by_type_and_name_or_port() -> None:
     listeners = [
         {"type": "ZoneIngress", "address": "10.0.0.1", "port": 10001, "name": "in"},
         {"type": "ZoneEgress", "address": "10.0.0.1", "port": 10002},
@@ -64,7 +64,7 @@ def test_listeners_of_a_zone_proxy() -> None:
     assert names == ["self_zoneingress_dp_in", "self_zoneegress_dp_10002"]
 
 
-def test_an_ingress_lets_in_to_services_of_its_zone_and_an_egress_out() -> None:
+def test_ingress_layout_lists_local_services_and_egress_layout_lists_external_services() -> None:
     listeners = [
         {"type": kind, "address": "10.0.0.1", "port": port}
         for kind, port in (("ZoneIngress", 10001), ("ZoneEgress", 10002))
@@ -120,7 +120,7 @@ def test_reachable_backends_limit_the_destinations_even_if_empty() -> None:
     assert outbounds(reaching(), web) == []
 
 
-def test_the_identity_shows_once_it_is_ready() -> None:
+def test_layout_includes_the_spiffe_id_only_once_the_mesh_identity_is_ready() -> None:
     condition = {"type": "Ready", "status": "True", "reason": "r", "message": "m"}
     document = {
         "type": "MeshIdentity",

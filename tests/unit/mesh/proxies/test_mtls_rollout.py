@@ -31,7 +31,9 @@ def mesh(mode: str) -> Mesh:
         ("PERMISSIVE", "off", [SENDS_PLAIN]),
     ],
 )
-def test_the_steps_between_two_modes(before: str, after: str, steps: list[int]) -> None:
+def test_each_mtls_mode_change_passes_through_the_expected_intermediate_steps(
+    before: str, after: str, steps: list[int]
+) -> None:
     position, found = target(mesh(before)), []
     assert position == MODES[before]
     while (step := next_step(position, mesh(after))) is not None:

@@ -41,7 +41,9 @@ PROXIES = (
         ({"dataplaneLabels": {}}, []),
     ],
 )
-def test_selectors_of_a_service(selector: dict[str, Any], names: list[str]) -> None:
+def test_a_mesh_service_selector_returns_the_matching_dataplanes(
+    selector: dict[str, Any], names: list[str]
+) -> None:
     service = resource({"type": "MeshService", "name": "s", "spec": {"selector": selector}})
     assert [each.name for each in dataplanes_of(View.of([service, *PROXIES]), service)] == names
 

@@ -31,7 +31,7 @@ def paths(declared: inspect.Type, path: str, rows: Collection[str]) -> Iterator[
 
 
 @pytest.mark.parametrize("kind", TYPE_OF_KIND)
-def test_every_field_has_a_row_and_every_row_a_field(kind: str) -> None:
+def test_self_registration_permission_table_lists_exactly_the_proxy_resource_fields(kind: str) -> None:
     common = {"name", "labels"} | ({"mesh"} if KINDS[kind].scope == "mesh" else set())
     declared = paths(inspect.type_info(KINDS[kind].spec_type), "", FIELDS[kind])
     assert common.union(declared) == set(FIELDS[kind])

@@ -57,7 +57,7 @@ def test_two_applications_with_one_port_are_checked_apart() -> None:
         ({"port": 80, "state": "Ignored"}, {}, False, "Ignored"),
     ],
 )
-def test_the_state_of_an_inbound(
+def test_inbound_state_is_derived_from_application_and_envoy_health_results(
     inbound: dict[str, Any], services: Mapping[str, bool], envoy: bool | None, state: str
 ) -> None:
     assert with_results(networking(inbound), services, envoy).inbound[0].state == state

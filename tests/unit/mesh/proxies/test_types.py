@@ -4,5 +4,5 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 
 
-def test_the_insights_are_those_of_the_registry() -> None:
+def test_insight_kind_of_each_proxy_type_matches_the_kind_registry() -> None:
     assert dict(INSIGHT_OF_KIND) == {kind: KINDS[kind].has_insight for kind in INSIGHT_OF_KIND}

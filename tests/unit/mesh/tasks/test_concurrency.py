@@ -38,7 +38,7 @@ def test_a_race_ends_with_its_first_job_once_the_others_have_stopped() -> None:
     run(main())
 
 
-def test_a_future_belongs_to_the_caller() -> None:
+def test_race_does_not_cancel_a_losing_future_passed_by_the_caller() -> None:
     async def main() -> None:
         future = asyncio.get_running_loop().create_future()
         assert await race(future, job(1, "job")) == "job"

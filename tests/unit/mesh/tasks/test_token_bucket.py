@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from mesh.tasks.token_bucket import TokenBucket
 
 
-def test_a_burst_then_the_rate() -> None:
+def test_bucket_allows_a_burst_and_then_refills_at_its_rate() -> None:
     bucket = TokenBucket(rate=10, burst=3)
     assert [bucket.take(0.0) for _ in range(4)] == [True, True, True, False]
     assert bucket.wait(0.0) == 0.1

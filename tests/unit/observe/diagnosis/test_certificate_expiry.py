@@ -86,7 +86,7 @@ def test_each_setting_with_a_file_is_watched_or_has_no_certificate() -> None:
     assert {name for name in names if not CERTIFICATE_SETTING.search(name)} == secrets | watched_otherwise
 
 
-def test_a_file_in_a_list_of_settings(tmp_path: Path) -> None:
+def test_a_ca_file_in_a_list_valued_setting_is_checked_for_expiry(tmp_path: Path) -> None:
     path = tmp_path / "ca.pem"
     path.write_bytes(EXPIRED)
     authority = {"name": "corp", "vault": {"caFile": str(path)}}
@@ -125,7 +125,9 @@ def test_an_expired_intermediate_is_found_in_any_form(document: Json) -> None:
         ([("a", -9, 90), ("b", 1, 900)], []),
     ],
 )
-def test_a_bundle_of_roots(roots: list[tuple[str, int, int]], expected: list[str]) -> None:
+def test_expiry_diagnosis_of_a_trust_bundle_considers_all_its_root_certificates(
+    roots: list[tuple[str, int, int]], expected: list[str]
+) -> None:
     assert codes(trust("other", b"".join(root(*facts) for facts in roots))) == expected
 
 

@@ -22,7 +22,9 @@ from observe.diagnosis.expirations import _of_proxies, _recorded_tokens, diagnos
         (-1e300, 0, True, ["token-expired"]),
     ],
 )
-def test_when_a_token_is_announced(expires: float, renewed_for: int, online: bool, codes: list[str]) -> None:
+def test_proxy_token_expiry_warning_depends_on_time_left_renewal_and_connection_state(
+    expires: float, renewed_for: int, online: bool, codes: list[str]
+) -> None:
     stream = {"connectTime": "2026-01-01T00:00:00Z"} if online else {}
     metadata = {"credential": {"expires": expires, "renewedFor": renewed_for}}
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}

@@ -76,7 +76,7 @@ def test_a_drain_is_announced_with_its_reason(proxy: str, change: Json | Resourc
     assert announced(Zone(connected(proxy)), change) == [expected]
 
 
-def test_instances_and_services_share_one_sentence_with_the_known_callers() -> None:
+def test_one_drain_warning_lists_all_affected_services_and_their_known_callers() -> None:
     zone = Zone(dataplane("db-2", service="db", address="10.0.0.6"), *map(connected, ("api", "db", "db-2")))
     zone.report(web=[load(DB)])
     assert announced(zone, allowing("web")) == [
@@ -96,14 +96,14 @@ def test_offline_and_hidden_proxies_are_not_announced() -> None:
     assert announced(Zone(connected("db")), allowing("web"), visible_mesh="another") == []
 
 
-def test_an_ordinary_policy_is_only_checked_unasked_in_a_mesh_with_inline_filters() -> None:
+def test_a_timeout_change_is_likely_to_drain_listeners_only_if_filters_are_inline() -> None:
     timeout = ResourceKey("MeshTimeout", "default", "idle")
     assert not is_likely_to_drain(Zone().view, timeout)
     assert is_likely_to_drain(Zone(NO_PASSTHROUGH).view, timeout)
     assert is_likely_to_drain(Zone().view, timeout._replace(kind="MeshJWT"))
 
 
-def test_a_route_is_checked_unasked_at_one_connected_ingress() -> None:
+def test_drain_prediction_for_a_route_change_samples_one_connected_zone_ingress() -> None:
     ingresses = [
         {"type": "ZoneIngress", "name": name, "networking": {"address": "10.0.0.9", "port": 10001}}
         for name in "abc"

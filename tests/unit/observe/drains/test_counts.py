@@ -25,14 +25,14 @@ def reasons(zone: Zone, window_s: float) -> dict[str, int]:
     return {failure.reason: round(rate * window_s) for failure, rate in values.failures}
 
 
-def test_a_stream_counts_at_the_proxy_that_has_closed_it() -> None:
+def test_a_drained_stream_is_counted_only_at_the_proxy_that_closed_it() -> None:
     zone = Zone()
     zone.count(web=report_of(closed(3), sent(API, 2, details=DRAINED)), api=drained(3))
     edges = count_drained(zone.summary(600, at=zone.now), zone.now, 600)
     assert {edge.source.name: edge.connections for edge in edges} == {"api": 3, "web": 2}
 
 
-def test_a_drain_explains_a_caller_that_reports_later() -> None:
+def test_closed_connections_reported_late_by_a_caller_are_attributed_to_the_server_drain() -> None:
     zone = Zone()
     zone.count(api=drained(3))
     zone.count(web=closed(3), api=report_of())

@@ -57,7 +57,7 @@ from xds.model.inputs.other_zones import endpoints_for_zone
 
 @dialects
 @pytest.mark.parametrize("protocol", ["http", "tcp"])
-def test_traffic_is_shifted_in_steps_and_the_retreat_leaves_none_to_the_new_version(
+def test_canary_shifts_traffic_in_steps_and_rollback_removes_it_from_the_new_version(
     by_tags: bool, protocol: str
 ) -> None:
     view = world(by_tags, protocol=protocol)
@@ -69,7 +69,7 @@ def test_traffic_is_shifted_in_steps_and_the_retreat_leaves_none_to_the_new_vers
 
 
 @dialects
-def test_another_service_gets_the_traffic_and_the_retreat_leaves_nothing(by_tags: bool) -> None:
+def test_canary_to_another_service_shifts_traffic_and_rollback_deletes_its_resources(by_tags: bool) -> None:
     view = world(by_tags)
     made = planned(view, "other")
     first = written(view, made.steps[0])
@@ -249,7 +249,7 @@ def test_a_global_rate_limit_is_divided_like_the_traffic(by_tags: bool) -> None:
 
 
 @dialects
-def test_a_later_deployment_gets_traffic_and_the_standby_is_the_last_resort(by_tags: bool) -> None:
+def test_after_promotion_newer_versions_get_traffic_and_the_old_one_is_only_a_fallback(by_tags: bool) -> None:
     view = world(by_tags, versions=("", "v2"))
     promoted = written(view, planned(view).steps[-1])
     assert shares(applied(promoted, instance(3, "v3")))[0] == {"2": 50, "3": 50}
@@ -285,7 +285,9 @@ def test_a_service_tag_need_not_be_a_valid_name(service: str) -> None:
 
 
 @pytest.mark.parametrize(("settings", "bias"), [({}, 0), ({"activeRequestBias": 2}, 2)])
-def test_active_requests_only_move_the_share_if_a_policy_asks_for_it(settings: Json, bias: int) -> None:
+def test_canary_sets_the_active_request_bias_to_zero_unless_a_policy_configures_it(
+    settings: Json, bias: int
+) -> None:
     default = {"loadBalancer": {"type": "LeastRequest", "leastRequest": settings}}
     view = world(
         True, policy("MeshLoadBalancingStrategy", "least", to=[{"targetRef": BACKEND, "default": default}])
@@ -310,7 +312,7 @@ def test_a_canary_does_not_mix_versions_that_routes_keep_apart() -> None:
     assert shares(written(reverted, planned(reverted, "version=v3").steps[0]))[0] == {"1": 90, "3": 10}
 
 
-def test_a_split_outlasts_a_restart_and_expires_after_the_last_instance_on_standby() -> None:
+def test_a_traffic_split_expires_only_after_its_fallback_instances_stay_gone() -> None:
     view = world(True)
     (split,) = planned(view).retreat
     failed = written(view, [split])

@@ -66,7 +66,7 @@ def test_calls_are_unknown_while_a_proxy_at_either_end_does_not_count_them(
     assert verdict.is_harmful == (name == "v2")  # that calls have stopped, only their caller can tell
 
 
-def test_the_silence_of_other_proxies_does_not_matter() -> None:
+def test_missing_reports_from_unrelated_proxies_do_not_affect_the_verdict() -> None:
     verdict, gap = judged({OUTBOUND: Values(1, NOW, rate=10)}, db=None)
     assert verdict.is_harmless and not gap
 
@@ -109,12 +109,12 @@ def test_health_checks_alone_do_not_verify_a_version() -> None:
     assert not judged(edges, Canary("backend", "track=v2", (50,)), web=None)[0].evidence
 
 
-def test_a_long_window_begins_at_a_whole_minute_after_the_change() -> None:
+def test_a_long_measurement_window_is_shortened_to_start_on_a_minute_boundary() -> None:
     assert exact_window_s(6_015, 100) == 100
     assert exact_window_s(6_015, 200) == 195
 
 
-def test_only_the_proxies_of_its_calls_set_the_pace_of_a_guard() -> None:
+def test_guard_interval_is_the_longest_report_interval_of_the_affected_proxies() -> None:
     intervals = {"web": 5, "v1": 15, "db": 300}
     reporting = {("Dataplane", "default", name): heard(interval_s=each) for name, each in intervals.items()}
     period = Period(Summary(0, NOW, reporting=reporting), NOW, WINDOW_S, VIEW, GuardPlan(scope=(CALL,)), None)
@@ -217,7 +217,7 @@ STRANGERS = {
 
 
 @pytest.mark.parametrize("case", STRANGERS)
-def test_refusals_count_only_if_they_hit_callers_that_were_served(case: str) -> None:
+def test_rejected_calls_make_a_change_harmful_only_if_their_callers_succeeded_before(case: str) -> None:
     def period(edges: dict[Any, Values], plan: GuardPlan) -> Period:
         reporting = {("Dataplane", "default", name): heard() for name in PROXIES}
         return Period(Summary(0, NOW, edges=edges, reporting=reporting), NOW, WINDOW_S, VIEW, plan, None)

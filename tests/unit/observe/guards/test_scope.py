@@ -73,7 +73,7 @@ def test_only_the_calls_through_changed_resources_are_watched(
     assert affected(change, by_tags) == set(calls)
 
 
-def test_without_derived_configuration_the_policy_decides() -> None:
+def test_affected_calls_are_inferred_from_policy_targets_if_no_envoy_config_is_available() -> None:
     assert affected(timeout(BACKEND), False, is_derived=False) == set(CALLS[:1])
     assert affected(permission("backend"), False, is_derived=False) == set(CALLS)
 

@@ -74,7 +74,7 @@ def test_calls_that_fail_as_often_as_before_are_not_found_worse_by_chance() -> N
         assert compare(counted(300, before).sample, counted(100, after)) != "errors"
 
 
-def test_a_busy_call_does_not_hide_a_rare_one() -> None:
+def test_failures_to_a_low_traffic_service_are_harmful_despite_a_busy_healthy_one() -> None:
     before = {BACKEND: counted(90_000).sample, DB: counted(30).sample}
     verdict = compare_calls(
         before, {BACKEND: counted(90_000), DB: counted(8, 8)._replace(reason="a reason")}, {}
@@ -96,7 +96,7 @@ def test_a_rare_call_is_named_but_does_not_prevent_success_unless_it_fails() -> 
     assert compare_calls(before, {BACKEND: counted(900), DB: counted(2, 2)}, {}).needs_more_calls
 
 
-def test_calls_vanish_only_after_a_pause_in_which_their_caller_reported() -> None:
+def test_traffic_counts_as_vanished_only_after_its_caller_reports_none_for_long_enough() -> None:
     before = {BACKEND: counted(600).sample, DB: counted(60_000).sample}
 
     def findings(seconds: int) -> dict[str, str]:
@@ -118,7 +118,7 @@ def test_calls_that_a_route_moves_are_compared_with_their_former_destination() -
     assert compare_calls(before, {V2: counted(600, ms={300: 600})}, observed).evidence[0].verdict == "latency"
 
 
-def test_the_usual_failures_that_stay_with_the_former_destination_are_no_harm() -> None:
+def test_baseline_failures_that_remain_on_the_old_backend_after_a_reroute_are_harmless() -> None:
     before, observed = {BACKEND: counted(600, 12).sample}, {BACKEND: 60.0}
     assert compare_calls(before, {BACKEND: counted(12, 12), V2: counted(588)}, observed).is_harmless
     assert compare_calls(before, {BACKEND: counted(50, 50), V2: counted(550, 11)}, observed).is_harmful
@@ -153,7 +153,7 @@ def test_a_baseline_does_not_absorb_an_outage_that_has_ended() -> None:
     assert compare(baseline.latest, counted(300, 30)) == "errors"
 
 
-def test_calls_that_stopped_before_the_change_are_not_missed() -> None:
+def test_baseline_rate_is_zero_for_traffic_that_stopped_before_the_change() -> None:
     assert choose_baseline([counted(3_000).sample, Sample()]).latest.rate == 0
 
 
@@ -176,7 +176,7 @@ def test_any_status_that_replaces_successes_is_harm(status: str) -> None:
     ("calls", "rejected", "is_harmful"),
     [(900, 300, False), (600, 300, True), (9_000, 9_000, True), (1_800, 400, True)],
 )
-def test_statuses_on_top_of_the_usual_successes_are_no_harm(
+def test_additional_4xx_responses_are_harmful_only_if_successful_requests_drop(
     calls: int, rejected: int, is_harmful: bool
 ) -> None:
     after = Counted(Sample(calls, rate=calls / 60, statuses={"4xx": rejected}))
@@ -189,7 +189,7 @@ def test_a_crawler_does_not_undo_a_traffic_split() -> None:
     assert compare_calls({BACKEND: Sample(900, rate=15)}, {BACKEND: half, V2: half}, {}).is_harmful
 
 
-def test_the_baseline_of_an_earlier_release_has_only_percentiles() -> None:
+def test_latency_regression_is_detected_against_a_baseline_without_histogram_buckets() -> None:
     before = replace(counted(900).sample, buckets=())
     assert compare(before, counted(300)) == "ok"
     assert compare(before, counted(300, ms={200: 300})) == "latency"

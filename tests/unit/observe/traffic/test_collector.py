@@ -63,7 +63,7 @@ def test_the_last_report_of_a_silent_proxy_does_not_hold_for_ever() -> None:
     assert (only(zone).rate, round(only(zone, 600).rate, 3), zone.summary().proxies.total()) == (0, 4, 0)
 
 
-def test_the_past_shows_when_errors_began() -> None:
+def test_traffic_history_gives_the_error_start_time_and_past_rates() -> None:
     zone = Zone()
     zone.now -= 0.001  # a report belongs to the minute in which it ends
     for failed in (60, 0, 0, 0, 120, 120):
@@ -76,14 +76,14 @@ def test_the_past_shows_when_errors_began() -> None:
     assert rates[:6] + errors[:6] == pytest.approx([2, 1, 1, 1, 3, 3, 1, 0, 0, 0, 2, 2], abs=0.001)
 
 
-def test_errors_that_resume_belong_to_the_same_run() -> None:
+def test_errors_that_resume_after_a_short_pause_keep_their_original_start_time() -> None:
     zone = Zone()
     for failed in (5, 0, 0, 5, 5):
         zone.report(5, web=[load(API, 5, failed)])
     assert (only(zone).errors_by, only(zone).errors_resumed) == (START + 5, START + 20)
 
 
-def test_an_open_connection_is_a_call() -> None:
+def test_an_open_connection_keeps_a_service_edge_active_at_zero_request_rate() -> None:
     zone = Zone()
     zone.report(web=[(DB, "", 3, 0, 0, 3)])
     assert only(zone).rate == pytest.approx(0.1)
@@ -97,7 +97,7 @@ def test_impossible_reports_are_left_out() -> None:
     assert only(zone).rate == pytest.approx(1)
 
 
-def test_published_edges_are_limited_and_stay_the_same() -> None:
+def test_traffic_metrics_cap_the_exported_service_edges_and_keep_the_first_ones() -> None:
     zone = Zone()
     metrics = TrafficMetrics(zone.collector, 1)
     for count, others in ((1, []), (2, [load(DB, 1000)])):

@@ -96,7 +96,7 @@ def test_an_instance_is_compared_with_its_peers() -> None:
     assert compare_with_peers(sample(40, 40), []).result is Result.INCONCLUSIVE
 
 
-def test_the_two_ends_tell_the_network_from_the_application() -> None:
+def test_comparing_client_and_server_stats_separates_network_from_application_slowness() -> None:
     slow = sample(300, latency_ms=900)
     assert compare_sent_with_received(slow, slow).result is Result.NO_WORSE
     assert compare_sent_with_received(slow, sample(300)).latency.is_worse

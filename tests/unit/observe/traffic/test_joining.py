@@ -56,7 +56,7 @@ def test_a_denial_counts_for_its_caller_alone_and_not_the_403_of_the_application
     assert reasons(values) == {"denied": 30}
 
 
-def test_a_destination_only_explains_calls_to_itself_that_the_caller_saw_fail() -> None:
+def test_server_reports_cannot_add_failures_or_explain_calls_to_other_services() -> None:
     zone = Zone()
     lie = received(port(zone, "next"), 10**6, peer=WEB, status=503, flags="UF", details=REFUSED)
     zone.count(web=report_of(sent(API, 15, status=503), sent("default_next___msvc_80", 15)), next=lie)
@@ -77,7 +77,7 @@ def test_a_caller_cannot_blame_an_instance_of_another_service_or_report_for_one(
     assert {source.name for source, _ in zone.summary().edges} == {"web"}
 
 
-def test_a_failed_handshake_explains_the_connections_of_a_caller_who_never_got_in() -> None:
+def test_a_server_tls_failure_is_attributed_only_to_callers_without_an_accepted_connection() -> None:
     zone = Zone()
     at = port(zone, "db")
     rejected = counter(
@@ -95,7 +95,7 @@ def test_a_failed_handshake_explains_the_connections_of_a_caller_who_never_got_i
     }
 
 
-def test_zones_are_joined_with_each_other() -> None:
+def test_client_errors_get_their_reason_from_server_stats_in_another_zone() -> None:
     east, west = Zone(), Zone()
     east.count(web=sent(API, 15, status=503))
     west.count(api=received(port(west, "api"), 15, peer=WEB, status=503, flags="UF", details=REFUSED))
@@ -242,7 +242,9 @@ def test_a_circuit_breaker_that_interrupts_the_handshake_is_no_tls_failure() -> 
 
 
 @pytest.mark.parametrize(("status", "errors"), [(500, {"application-error": 15}), (200, {})])
-def test_the_status_decides_if_the_caller_leaves_before_the_body(status: int, errors: dict[str, int]) -> None:
+def test_a_client_disconnect_after_the_response_headers_is_classified_by_http_status(
+    status: int, errors: dict[str, int]
+) -> None:
     zone = Zone()
     zone.count(web=sent(API, 15, status=status, flags="DC", details="downstream_remote_disconnect"))
     assert reasons(calls(zone)["web api"]) == errors

@@ -73,7 +73,7 @@ class Hosts(Zone):
         return {address for address, _ in paths if not address.startswith(("24", "::"))}
 
 
-def test_only_the_calling_host_gets_direct_access_and_then_allows_strict() -> None:
+def test_only_a_host_seen_calling_in_plaintext_gets_direct_access_and_stops_blocking_strict() -> None:
     hosts = Hosts()
     hosts.call(JOB, OUTSIDER)
     assert hosts.rejected() == {JOB, OUTSIDER}

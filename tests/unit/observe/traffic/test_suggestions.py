@@ -54,7 +54,7 @@ def test_a_service_that_never_reported_is_not_limited() -> None:
     assert zone.ended_by(*found.items) == {"web db unreachable"}
 
 
-def test_the_destination_before_a_route_stays_reachable() -> None:
+def test_suggested_reachable_backends_include_both_the_route_target_and_its_backend() -> None:
     zone = Zone(routed("next"))
     zone.report(web=[load("default_next___msvc_80")])
     (item,), _ = reachable_backends(zone.summary(), zone.reachability(), "default")

@@ -64,7 +64,7 @@ def test_former_callers_make_room_for_new_ones() -> None:
     assert Source("m", "web") in dict(table.respond(Query(), [], [], now).observed)
 
 
-def test_another_failure_after_a_pause_has_its_own_beginning() -> None:
+def test_error_start_time_resets_only_for_a_different_failure_reason_after_a_pause() -> None:
     table, source = Table(), Source("m", "web")
 
     def fail(now: float, reason: Reason) -> float:

@@ -33,7 +33,9 @@ async def on_global(make_api: ApiFactory) -> Api:
     return api
 
 
-async def test_the_state_of_all_links(on_global: Api, cli: Cli) -> None:
+async def test_zone_status_lists_the_sync_state_of_every_zone_as_a_table_or_json(
+    on_global: Api, cli: Cli
+) -> None:
     await write_link(on_global, sent_position=812, received_position=77, lag_events=2, lag_s=0.25, withheld=1)
     await write_link(on_global, zone="west", protocol="kds", sent=9)
     ran = await cli("zone", "status", api=on_global)
@@ -45,7 +47,9 @@ async def test_the_state_of_all_links(on_global: Api, cli: Cli) -> None:
     assert [link["zone"] for link in found] == ["east", "west"]
 
 
-async def test_a_link_that_needs_attention(on_global: Api, cli: Cli) -> None:
+async def test_zone_status_exits_1_on_disconnection_rejected_resources_or_unconfirmed_deletions(
+    on_global: Api, cli: Cli
+) -> None:
     never = await cli("zone", "status", api=on_global)
     assert never.status == 1 and "not connected" in never.out
     await write_link(
@@ -85,7 +89,9 @@ async def test_a_zone_is_removed(on_global: Api, cli: Cli) -> None:
     assert (await cli("zone", "remove", "east", api=on_global)).status == 1
 
 
-async def test_tokens_of_zones(on_global: Api, cli: Cli) -> None:
+async def test_zone_token_issues_a_jwt_with_the_zone_name_and_control_plane_scope(
+    on_global: Api, cli: Cli
+) -> None:
     ran = await cli("zone", "token", "east", api=on_global)
     assert ran.status == 0, ran.err
     claims = jwt.decode(ran.out.strip(), options={"verify_signature": False})
@@ -125,7 +131,9 @@ async def test_a_zone_without_a_global_has_no_links(api: Api, cli: Cli) -> None:
     "command",
     [("token", "east"), ("disable", "east"), ("remove", "east"), ("allow", "east", "--with-token")],
 )
-async def test_commands_for_global_name_it_in_a_zone(api: Api, cli: Cli, command: tuple[str, ...]) -> None:
+async def test_global_only_commands_fail_with_an_explanation_on_a_zone_control_plane(
+    api: Api, cli: Cli, command: tuple[str, ...]
+) -> None:
     ran = await cli("zone", *command, api=api)
     assert ran.status == 1 and "not a global control plane (mode: zone)" in ran.err
 

@@ -39,7 +39,9 @@ async def test_join_plan_lists_the_meshes_and_keys_to_copy_to_global(
     assert (await on_global.get("/meshes/shop")).status == 404
 
 
-async def test_the_operator_decides_about_differences(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+async def test_zone_join_requires_the_prefer_flag_if_resources_differ_on_global(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
     zone = await make_api(**KEYS)
     for api in (zone, on_global):
         await api.mesh("shop")

@@ -16,7 +16,9 @@ from tests.support.cp.worker import Api, ApiFactory
 TIMEOUT = "/meshes/default/meshtimeouts/slow"
 
 
-async def test_a_cluster_is_named_once(make_api: ApiFactory, api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_setting_the_zone_name_is_idempotent_and_renaming_is_rejected(
+    make_api: ApiFactory, api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     assert (await cli("zone", "name", "east", api=api)).status == 1
     assert "the zone default" in (await cli("zone", "name", api=api)).out
@@ -30,7 +32,7 @@ async def test_a_cluster_is_named_once(make_api: ApiFactory, api: Api, cli: Cli,
         await make_api(api.store, KUMA_MULTIZONE_ZONE_NAME="west")
 
 
-async def test_earlier_changes_can_be_undone_but_not_the_name(api: Api, cli: Cli) -> None:
+async def test_naming_a_zone_cannot_be_undone_but_earlier_policy_changes_can(api: Api, cli: Cli) -> None:
     await api.mesh()
     first = await api.put(TIMEOUT, mesh_timeout("slow", "1s"))
     await api.put(TIMEOUT, mesh_timeout("slow", "2s"))

@@ -48,7 +48,9 @@ async def write_list(api: Api, mesh: str, text: str, headers: Headers) -> Answer
     return await apply(api, secret, headers=headers)
 
 
-async def test_an_expiry_in_the_list_of_a_mesh_ends_no_revocation(api: Api) -> None:
+async def test_a_forged_expiry_in_a_mesh_revocation_list_does_not_reactivate_a_revoked_token(
+    api: Api,
+) -> None:
     eve = await user(api, "eve", *OWNER_OF_BOTH)
     token_id = await issue(api, "shop", eve)
     assert (await write_list(api, "shop", f"{token_id},expires:{token_id}:1", {})).status == 200
@@ -57,7 +59,7 @@ async def test_an_expiry_in_the_list_of_a_mesh_ends_no_revocation(api: Api) -> N
     assert await status_of(api, token_id) == "revoked"
 
 
-async def test_a_full_list_saves_no_token_of_another_mesh(api: Api) -> None:
+async def test_a_full_revocation_list_in_one_mesh_does_not_block_revocation_in_another(api: Api) -> None:
     eve = await user(api, "eve", *OWNER_OF_BOTH)
     token_ids = {mesh: await issue(api, mesh, eve) for mesh in MESHES}
     assert (await write_list(api, "bank", "x" * LIST_BYTES_MAX, {})).status == 200
@@ -72,7 +74,7 @@ async def test_the_limit_of_instances_holds_for_a_list_that_is_written_by_hand(a
     assert "revoked instances" in (await write_list(api, "shop", ",".join(entries), {})).text
 
 
-async def test_an_id_of_another_list_causes_a_warning_and_discloses_nothing(api: Api) -> None:
+async def test_revoking_a_token_id_in_the_wrong_mesh_warns_only_users_who_may_see_the_token(api: Api) -> None:
     token_id = await issue(api, "bank", await user(api, "bob", *OWNER_OF_BOTH))
     assert "did not revoke it" in (await revoke(api, type="dataplane", mesh="shop", id=token_id)).text
     eve = await user(api, "eve", *OWNER_OF_BOTH, ONLY_MESH + "shop")
@@ -121,7 +123,9 @@ async def test_an_owner_cannot_take_back_the_revocations_of_an_administrator(api
     assert (await api.delete(f"{path}/{instance_id}")).status == 200
 
 
-async def test_an_owner_cannot_use_up_the_room_of_an_administrator(api: Api) -> None:
+async def test_administrators_can_still_revoke_after_a_mesh_owner_exhausts_its_revocation_quota(
+    api: Api,
+) -> None:
     eve = await user(api, "eve", *OWNER_OF_BOTH)
     entries = [f"instance:east:web-{number}::keep:owner" for number in range(OF_OWNERS_MAX)]
     assert (await write_list(api, "shop", ",".join(entries), {})).status == 200

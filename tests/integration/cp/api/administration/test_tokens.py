@@ -137,7 +137,7 @@ async def test_localhost_need_not_be_the_administrator(make_api: ApiFactory) -> 
 
 
 @pytest.mark.parametrize("body", ["", "{", "[]", "null"])
-async def test_a_request_that_cannot_be_read(make_api: ApiFactory, body: str) -> None:
+async def test_a_malformed_token_request_returns_400(make_api: ApiFactory, body: str) -> None:
     api = await make_api(**ISSUER)
     answer = await api.call("POST", "/tokens/user", body)
     assert (answer.status, answer.json["title"]) == (400, "Invalid request")

@@ -33,7 +33,9 @@ async def filled(api: Api, **mesh: Any) -> None:
 EXCLUSIVE = {"meshServices": {"mode": "Exclusive"}}
 
 
-async def test_rules_and_layout_of_a_proxy(api: Api) -> None:
+async def test_inspection_returns_the_policy_rules_outbounds_and_outbound_policies_of_a_proxy(
+    api: Api,
+) -> None:
     await filled(api, **EXCLUSIVE)
     rules = (await api.get(f"{BASE}/dataplanes/web-1/_rules")).json
     assert [rule["type"] for rule in rules["rules"]] == ["MeshTimeout"]
@@ -65,7 +67,7 @@ async def test_legacy_inspect_endpoints_are_served(api: Api) -> None:
     assert (await api.get(f"{BASE}/meshservices/web/dataplanes")).status == 404
 
 
-async def test_affected_proxies_in_pages(api: Api) -> None:
+async def test_list_of_proxies_affected_by_a_policy_supports_pagination_and_name_filters(api: Api) -> None:
     await filled(api)
     path = f"{BASE}/meshtimeouts/slow/_resources/dataplanes"
     everything = (await api.get(path)).json
@@ -78,7 +80,7 @@ async def test_affected_proxies_in_pages(api: Api) -> None:
     assert (await api.get(f"{path}?name=db")).json["total"] == 1
 
 
-async def test_proxies_of_a_service(api: Api) -> None:
+async def test_mesh_service_dataplanes_endpoint_lists_the_selected_proxies(api: Api) -> None:
     await filled(api)
     for suffix in ("_dataplanes", "_resources/dataplanes"):
         found = (await api.get(f"{BASE}/meshservices/web/{suffix}")).json

@@ -54,7 +54,7 @@ async def test_a_shadow_policy_appears_only_in_the_shadow_configuration(api: Api
     assert [each["value"] for each in added] == ["77s"]
 
 
-async def test_the_configuration_of_the_past(api: Api) -> None:
+async def test_at_parameter_returns_the_envoy_configuration_at_a_past_log_index(api: Api) -> None:
     await with_proxy(api)
     index = await put_timeout(api)
     assert "77s" in (await api.get(PATH)).text

@@ -116,7 +116,7 @@ async def test_a_status_is_never_the_clients_to_set(api: Api) -> None:
     assert (await api.get(path)).json["status"] == {"vip": {}}
 
 
-async def test_as_a_kubernetes_manifest(api: Api) -> None:
+async def test_get_with_format_k8s_returns_a_kubernetes_manifest(api: Api) -> None:
     await api.mesh()
     await api.put(T1, TIMEOUT)
     manifest = (await api.get(T1 + "?format=k8s")).json
@@ -215,7 +215,9 @@ LAUGHS = b"l0: &l0 [x, x]\n" + b"".join(
         (b"type: Mesh\n---\ntype: Mesh\n", "application/yaml", 400),
     ],
 )  # fmt: skip
-async def test_hostile_bodies(api: Api, body: bytes, content_type: str, status: int) -> None:
+async def test_malicious_request_bodies_are_rejected_without_a_write(
+    api: Api, body: bytes, content_type: str, status: int
+) -> None:
     answer = await api.put("/meshes/m1", body, headers={"Content-Type": content_type})
     assert answer.status == status, answer.text[:300]
     assert answer.json["type"] == "/std-errors"
@@ -257,7 +259,7 @@ async def test_a_federated_zone_rejects_writes_of_global_only_kinds(make_api: Ap
     assert "only from the GLOBAL control plane and not from a ZONE" in refused.json["detail"]
 
 
-async def test_a_read_only_api(make_api: ApiFactory) -> None:
+async def test_read_only_mode_rejects_put_and_delete_with_405(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_API_SERVER_READ_ONLY="true")
     refused = await api.put("/meshes/m1", {"type": "Mesh", "name": "m1"})
     assert (refused.status, refused.json["title"]) == (405, "Method not Allowed")

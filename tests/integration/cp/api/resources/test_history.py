@@ -193,7 +193,7 @@ async def test_invalid_history_queries_return_400(timed: Api, query: str) -> Non
     assert (await timed.get(f"/history?{query}")).status == 400
 
 
-async def test_a_token_user_is_named_with_reason_and_request(make_api: ApiFactory) -> None:
+async def test_history_records_the_token_user_reason_and_request_id_of_a_write(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
     while api.worker.live.view.get("GlobalSecret", "", "user-token-signing-key-1") is None:
         assert await api.worker.live.wait_for(api.worker.live.index + 1, 60.0)  # made in the background

@@ -10,7 +10,7 @@ RETRY = {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"tcp": {"maxConnectA
 MESH = {"type": "Mesh", "name": "default"}
 
 
-async def test_a_new_mesh_gets_the_line_of_the_settings_and_only_users_change_it(
+async def test_mesh_compatibility_version_defaults_from_settings_and_is_kept_if_an_update_omits_it(
     make_api: ApiFactory,
 ) -> None:
     for version in ("2.14", "3.0"):
@@ -100,7 +100,7 @@ async def test_a_domain_needs_a_port_only_in_kuma_3(api: Api, version: str, stat
 
 
 @pytest.mark.parametrize(("version", "warnings"), [("2.14", 1), ("3.0", 0)])
-async def test_certificates_without_effect_on_metrics_are_named(
+async def test_meshmetric_mtls_mode_warns_only_under_the_kuma_version_that_ignores_it(
     api: Api, version: str, warnings: int
 ) -> None:
     await api.put("/meshes/default", MESH | {"compatibility": version})

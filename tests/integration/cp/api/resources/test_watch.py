@@ -13,7 +13,7 @@ from tests.support.cp.api.resources.watch import watching
 from tests.support.cp.worker import Api
 
 
-async def test_a_snapshot_then_each_commit(api: Api) -> None:
+async def test_watch_sends_an_initial_snapshot_and_then_one_event_per_commit(api: Api) -> None:
     await api.mesh()
     await api.put(T1, TIMEOUT)
     async with watching(api, "/meshes/default/meshtimeouts?watch=true") as stream:

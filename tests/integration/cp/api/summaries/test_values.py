@@ -14,7 +14,9 @@ CLUSTER = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
 @pytest.mark.parametrize(
     ("mode", "winner", "loser"), [("Disabled", "all", "one"), ("Exclusive", "one", "all")]
 )
-async def test_a_value_is_the_one_that_envoy_gets(api: Api, mode: str, winner: str, loser: str) -> None:
+async def test_reported_effective_policy_value_matches_the_generated_envoy_configuration(
+    api: Api, mode: str, winner: str, loser: str
+) -> None:
     """By tags, the name of a policy decides; among MeshServices, the more precise destination."""
     web, by_tag = proxy("web", web="Ready"), mode == "Disabled"
     reference = {"backendRef": {"kind": "MeshService", "name": "db", "port": 80}}

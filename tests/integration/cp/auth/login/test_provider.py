@@ -124,7 +124,7 @@ async def test_a_code_gives_one_token_once_it_is_confirmed_at_any_replica(
         assert refused.status == 403, refused.text
 
 
-async def test_a_public_client_and_a_provider_without_groups(
+async def test_oidc_login_works_without_a_client_secret_or_a_groups_claim(
     make_api: ApiFactory, provider: Glewlwyd
 ) -> None:
     """The claim is looked for in the user info, too."""

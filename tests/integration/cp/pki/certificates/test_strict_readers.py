@@ -34,7 +34,7 @@ def leaf_of(identity: Identity, key: KeyType = "ecdsa") -> Pair:
 
 
 @pytest.mark.parametrize("domain", ["default", DOMAIN])
-def test_the_ca_of_a_mesh_or_a_mesh_identity(domain: str) -> None:
+def test_a_mesh_ca_passes_pkilint_and_parses_as_a_spiffe_bundle(domain: str) -> None:
     ca = new_ca(domain, time.time(), DAY_S, uri=f"spiffe://{domain}")
     assert pkilint_findings(ca.certificate) == []
     assert X509Bundle.parse(TrustDomain(domain), ca.certificate).x509_authorities
@@ -56,7 +56,7 @@ def test_a_certificate_with_kumas_tags_is_valid_but_no_svid() -> None:
         spiffe_id_of(leaf)
 
 
-def test_the_certificates_of_a_cluster(tmp_path: Path) -> None:
+def test_cluster_ca_and_replica_certificates_pass_pkilint(tmp_path: Path) -> None:
     create_ca(tmp_path)
     replica = issue(tmp_path, "cp-1", ["cp.example.com", "192.0.2.1"])
     assert pkilint_findings((tmp_path / "ca.pem").read_bytes()) == []
@@ -70,7 +70,7 @@ def test_a_self_signed_certificate_passes_pkilint(key: KeyType, is_client: bool)
     assert pkilint_findings(pair.certificate) == []
 
 
-def test_the_certificates_for_envoys_admin_interface() -> None:
+def test_envoy_admin_ca_server_and_client_certificates_pass_pkilint() -> None:
     bundle = admin_bundle(time.time())
     view = view_of([{"type": "GlobalSecret", "name": ADMIN_CA, "data": base64.b64encode(bundle).decode()}])
     server = Engine(view).get(admin_tls, ResourceKey("Dataplane", "default", "web"))

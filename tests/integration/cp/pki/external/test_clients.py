@@ -31,7 +31,9 @@ async def doctor_says(api: Api, text: str) -> None:
     await eventually(says, text)
 
 
-async def test_a_mesh_only_chooses_among_the_settings(make_api: ApiFactory) -> None:
+async def test_a_mesh_can_reference_a_configured_external_ca_but_cannot_define_or_override_one(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(**environ_with(corp=FALSE))
     for mesh, message in (
         (mesh_with("command", conf={"authority": "corp", "command": ["/bin/id"]}), "conf.command"),

@@ -148,7 +148,9 @@ def authority_of_guide(directory: Path) -> dict[str, Any]:
 
 
 @needs_vault
-async def test_the_guide_for_vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_documented_vault_setup_fails_no_request_during_a_seal_or_ca_rotation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     page = GUIDE.read_text()
     (mesh_block,) = (block for block in page.split("\n\n") if block.startswith("    type: Mesh"))
     document = yaml.safe_load(mesh_block.replace("expiration: 24h", "expiration: 40s"))
@@ -168,7 +170,7 @@ async def test_the_guide_for_vault(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 @needs_vault
-async def test_an_intermediate_of_vault_is_announced_until_it_is_renewed(tmp_path: Path) -> None:
+async def test_an_expiring_vault_intermediate_ca_causes_a_warning_until_it_is_renewed(tmp_path: Path) -> None:
     async def use_intermediate(ttl: str) -> None:
         mount = authority["vault"].get("mount", "pki")
         request = await vault.write(f"{mount}/intermediate/generate/internal", common_name=ttl, key_type="ec")
@@ -197,7 +199,9 @@ async def test_an_intermediate_of_vault_is_announced_until_it_is_renewed(tmp_pat
 
 @needs_vault
 @pytest.mark.parametrize("key_type", ["ecdsa", "rsa"])
-async def test_strict_readers_accept_the_leaves_of_the_guides_role(tmp_path: Path, key_type: KeyType) -> None:
+async def test_certificates_from_the_documented_vault_role_pass_pkilint_and_spiffe_validation(
+    tmp_path: Path, key_type: KeyType
+) -> None:
     key = new_key(key_type)
     async with real_vault(tmp_path):
         authority = VaultCa(msgspec.convert(authority_of_guide(tmp_path)["vault"], VaultPki))

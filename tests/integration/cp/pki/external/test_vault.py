@@ -110,7 +110,7 @@ async def test_client_works_against_a_real_vault(tmp_path: Path) -> None:
 @pytest.mark.slow
 @needs_vault
 @pytest.mark.process
-async def test_the_roots_are_those_of_the_role(tmp_path: Path) -> None:
+async def test_trusted_roots_come_from_the_issuer_that_the_vault_role_references(tmp_path: Path) -> None:
     async with real_vault(tmp_path) as vault:
         await vault.write(
             "pki/issuers/generate/root/internal", common_name="other", issuer_name="other", ttl="24h"

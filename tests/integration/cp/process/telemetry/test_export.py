@@ -134,7 +134,7 @@ async def test_otlp_export_is_enabled_by_kuma_environment_variables(
 @pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.skipif("OTELCOL" not in os.environ, reason="OTELCOL, the path of a real collector, is not set")
-async def test_through_a_collector_with_the_installed_file(
+async def test_telemetry_reaches_the_backend_through_an_otel_collector_with_the_generated_config(
     backend: Backend, make_api: ApiFactory, tmp_path: Path
 ) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"

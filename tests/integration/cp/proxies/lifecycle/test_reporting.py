@@ -199,7 +199,7 @@ async def test_status_flush_is_one_commit_and_writes_nothing_if_unchanged(rig: R
         await client.close()
 
 
-async def test_no_refusal_is_lost_while_nothing_can_be_written(rig: Rig) -> None:
+async def test_nacks_received_during_a_store_outage_are_recorded_after_it(rig: Rig) -> None:
     rig.source.put(cluster("bad"))
     names = [f"p{number}" for number in range(120)]
     clients = [rig.connect(proxy(name, refuses="bad")) for name in names]
@@ -214,7 +214,7 @@ async def test_no_refusal_is_lost_while_nothing_can_be_written(rig: Rig) -> None
         await client.close()
 
 
-async def test_a_refusal_does_not_wait_for_the_interval(rig: Rig) -> None:
+async def test_a_nack_is_recorded_without_waiting_for_the_flush_interval(rig: Rig) -> None:
     rig.tasks.append(asyncio.create_task(rig.reporter.run()))
     rig.source.put(cluster("bad"))
     started = time.monotonic()

@@ -124,7 +124,9 @@ async def test_reported_versions_are_copied_to_the_node_metadata(settings: Setti
     assert answer["node"]["metadata"]["version"] == version
 
 
-async def test_the_runner_knows_the_applications_whose_metrics_it_adds(settings: Settings) -> None:
+async def test_bootstrap_merges_metrics_aggregation_targets_of_the_mesh_and_the_dataplane(
+    settings: Settings,
+) -> None:
     """Those of the Mesh, unless the Dataplane has another of the same name; without those that are switched off."""
     conf = {
         "aggregate": [
@@ -185,7 +187,7 @@ async def test_envoy_knows_all_control_planes_that_the_runner_knows(settings: Se
     assert trusted == {"localhost", "10.0.0.1", "10.0.0.3"}
 
 
-async def test_a_runner_without_a_list_gets_the_one_it_reached(settings: Settings) -> None:
+async def test_xds_endpoint_defaults_to_the_address_of_the_bootstrap_request(settings: Settings) -> None:
     assert endpoints(await config(settings)) == [("localhost", 5678)]
 
 

@@ -171,7 +171,9 @@ async def test_an_endless_admin_response_times_out(api: Api, monkeypatch: pytest
                 await api.get(f"{PATH}/stats")
 
 
-async def test_the_envoy_of_another_proxy_is_not_asked_without_tls_either(api: Api) -> None:
+async def test_plaintext_admin_request_returns_502_if_envoy_has_the_node_id_of_another_proxy(
+    api: Api,
+) -> None:
     async with Envoy(node="other.web") as envoy:
         await with_proxy(api, envoy.port)
         answer = await api.get(f"{PATH}/xds")

@@ -414,7 +414,7 @@ async def play(certificate: Certificate) -> None:
 
 @pytest.mark.slow
 @pytest.mark.process
-def test_uvloop_hands_connections_over_alike(certificate: Certificate) -> None:
+def test_grpc_and_http_share_the_tls_port_under_uvloop_too(certificate: Certificate) -> None:
     """TLS transports are the loop's own, and in production it is uvloop.
 
     In a process of its own: gRPC binds itself to the first kind of loop that it meets.

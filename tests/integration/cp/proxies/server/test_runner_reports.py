@@ -174,7 +174,7 @@ async def test_a_cache_that_cannot_be_written_is_reported(make_api: ApiFactory, 
         watching.cancel()
 
 
-async def test_a_replica_that_is_cut_off_is_not_ready_and_blames_no_renewed_token(
+async def test_a_replica_without_a_quorum_is_unready_and_reports_no_renewable_token_as_expired(
     make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cp.runtime.view.catch_up.CUT_OFF_S", 0.0)

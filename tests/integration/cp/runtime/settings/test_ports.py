@@ -20,7 +20,7 @@ def test_a_port_in_use_is_named_with_its_setting() -> None:
             check_free([Listener("127.0.0.1", port, "apiServer.http.port")])
 
 
-def test_two_settings_with_one_port() -> None:
+def test_two_listeners_on_the_same_port_fail_with_both_setting_names() -> None:
     with pytest.raises(Unusable, match=r"dpServer\.port: .*54321.*apiServer\.http\.port"):
         check_free(
             [

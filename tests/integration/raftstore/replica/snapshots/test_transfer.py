@@ -220,7 +220,7 @@ async def test_chunks_that_do_not_fit_cut_the_link(three: Replicas) -> None:
     assert len(records) == 81
 
 
-async def test_more_than_was_asked_for_cuts_the_link(tmp_path: Path) -> None:
+async def test_snapshot_chunks_beyond_the_flow_control_window_are_rejected(tmp_path: Path) -> None:
     """A peer must not fill the memory of a replica whose disk is slow."""
     store = await EmbeddedStore.open(StoreConfig(node_id="n1", data_dir=str(tmp_path / "data")))
     receiver = store.replica.core.transfers.receiver
@@ -246,7 +246,9 @@ async def test_a_snapshot_older_than_the_applied_index_is_declined(three: Replic
     assert follower.core.transfers.receiver._current is None
 
 
-async def test_the_log_behind_a_transfer_is_kept(three: Replicas) -> None:
+async def test_compaction_keeps_the_log_entries_that_follow_a_snapshot_being_transferred(
+    three: Replicas,
+) -> None:
     """Or who gets the snapshot would at once need the next one."""
     leader, away, _ = await behind(three)
     index = leader.core.compactor.index

@@ -107,7 +107,7 @@ def test_every_method_of_the_client_that_writes_takes_a_guard() -> None:
     assert all({"guard_s", "undo_security"} <= set(method.parameters) for method in writing)
 
 
-def test_a_script_needs_yes_only_if_calls_are_known_to_end() -> None:
+def test_a_noninteractive_write_needs_the_yes_flag_only_if_it_would_break_observed_calls() -> None:
     harmful = Plan(1, (), ended_calls_total=1)
     for confirm in (confirm_ended_calls, confirm_plan):
         with pytest.raises(HarmfulWrite, match="--yes"):

@@ -41,7 +41,7 @@ INVALID = {
 
 
 @pytest.mark.parametrize("name", INVALID)
-def test_invalid_id_tokens(name: str) -> None:
+def test_invalid_id_tokens_are_rejected_with_the_reason(name: str) -> None:
     assert verified_claims(SETTINGS, signed(), KEYS, NOW) == CLAIMS
     with pytest.raises(LoginRefused, match=INVALID[name][1]):
         verified_claims(SETTINGS, INVALID[name][0], KEYS, NOW)
@@ -59,7 +59,7 @@ def test_invalid_id_tokens(name: str) -> None:
         {"email": ""},
     ],
 )
-def test_claims_that_give_no_user(changed: dict[str, Any]) -> None:
+def test_login_is_rejected_if_the_claims_map_to_no_user(changed: dict[str, Any]) -> None:
     assert mapped_user(SETTINGS, JANE) == User("oidc:jane@example.com", ("a",))
     with pytest.raises(LoginRefused):
         mapped_user(SETTINGS, JANE | changed)

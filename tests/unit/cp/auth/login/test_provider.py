@@ -59,7 +59,7 @@ async def test_the_user_info_completes_the_id_token() -> None:
         ("userinfo_endpoint", {"email": "another@example.com"}, LoginRefused),
     ],
 )
-async def test_responses_that_give_no_login(
+async def test_login_fails_on_invalid_oidc_provider_responses(
     responses: dict[str, dict[str, Any]], endpoint: str, fields: dict[str, str], error: type[Exception]
 ) -> None:
     responses[endpoint] |= fields

@@ -66,7 +66,7 @@ def test_scrape_targets_are_selected_by_prometheus_client_id() -> None:
     }
 
 
-def test_metrics_of_a_mesh_come_with_all_tags() -> None:
+def test_scrape_target_from_mesh_metrics_has_all_inbound_tags_as_labels() -> None:
     web = dataplane("web", tags={"version": "v1", "kuma.io/protocol": "http"})
     second = {"port": 81, "tags": {"kuma.io/service": "admin", "version": "v2"}}
     web["networking"]["inbound"].append(second)

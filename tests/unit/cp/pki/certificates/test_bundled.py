@@ -40,7 +40,7 @@ def test_ca_is_loaded_from_each_type_of_data_source(kind: str, monkeypatch: pyte
 @pytest.mark.parametrize(
     ("name", "text"), [("PATH", "must begin with MESH_CA_"), ("MESH_CA_X", "is not set")]
 )
-def test_other_variables_are_not_read(name: str, text: str) -> None:
+def test_a_ca_cannot_be_loaded_from_a_disallowed_environment_variable(name: str, text: str) -> None:
     with pytest.raises(InvalidCa, match=text):
         backend({"ca": {part: {"type": "EnvVar", "envVar": {"name": name}} for part in PARTS}})
 
@@ -48,5 +48,7 @@ def test_other_variables_are_not_read(name: str, text: str) -> None:
 @pytest.mark.parametrize(
     ("given", "lifetime_s"), [({}, 86_400), ({"expiry": "1h"}, 3600), ({"expiry": "0s"}, 10)]
 )
-def test_the_lifetime_of_certificates(given: Document, lifetime_s: float) -> None:
+def test_leaf_certificate_lifetime_follows_the_mesh_identity_parameters(
+    given: Document, lifetime_s: float
+) -> None:
     assert backend(inline(ROOT) | {"certificateParameters": given}).leaf_lifetime_s == lifetime_s

@@ -88,7 +88,7 @@ def test_a_ca_change_makes_all_certificates_of_the_mesh_due(signer: Signer) -> N
     assert due(schedule, 1) == [one, two]
 
 
-def test_an_authority_that_changes_while_a_certificate_is_made_asks_for_another(signer: Signer) -> None:
+def test_a_ca_change_during_issuance_schedules_another_certificate(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     entry = schedule.open(identity("a"))
@@ -125,9 +125,7 @@ def test_failed_issuance_is_retried_with_backoff(signer: Signer) -> None:
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
-def test_an_authority_that_changes_around_a_failure_brings_the_next_attempt_forward(
-    signer: Signer, when: str
-) -> None:
+def test_a_ca_change_resets_the_retry_backoff_of_a_failed_issuance(signer: Signer, when: str) -> None:
     """A proxy could be left without a certificate for ever."""
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)

@@ -22,7 +22,7 @@ def test_a_value_of_the_first_release_can_be_read() -> None:
     assert encrypt(KEY, b"value", KEY_ID, DATA_KEY) != encrypt(KEY, b"value", KEY_ID, DATA_KEY)
 
 
-def test_a_value_can_be_neither_changed_nor_moved() -> None:
+def test_decryption_fails_for_a_tampered_value_or_under_another_record_key() -> None:
     stored = encrypt(KEY, b"value", KEY_ID, DATA_KEY)
     wrong = [(KEY._replace(mesh="other"), stored)]
     for at in range(len(stored)):

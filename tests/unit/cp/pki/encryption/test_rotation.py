@@ -15,7 +15,9 @@ from tests.support.cp.pki.encryption.workers import DATA, NEW, OLD, Follower, ha
 
 @pytest.mark.slow
 @pytest.mark.parametrize("before", [(), (OLD,)], ids=["from plain text", "from another key"])
-def test_after_each_step_the_new_key_alone_reads_everything_and_continues(before: tuple[str, ...]) -> None:
+def test_key_rotation_resumes_after_a_restart_at_any_step_with_only_the_new_master_key(
+    before: tuple[str, ...],
+) -> None:
     async def scenario() -> None:
         log, stored = MemoryStore(), {f"s{n}": DATA for n in range(250)}
         await Follower(log, *before).put(*map(secret, stored))

@@ -20,7 +20,7 @@ from tests.support.cp.pki.encryption.workers import DATA, NEW, OLD, Follower, ha
 A = Key("GlobalSecret", "", "a")
 
 
-def test_a_new_store_is_encrypted_from_the_first_write_and_looks_as_ever() -> None:
+def test_a_new_store_encrypts_secrets_from_the_first_write_transparently_to_readers() -> None:
     async def scenario() -> None:
         log = MemoryStore()
         one, other = Follower(log, OLD), Follower(log, OLD)
@@ -56,7 +56,7 @@ def test_without_the_key_there_is_no_view_and_no_write(keys: tuple[str, ...], me
     run(scenario())
 
 
-def test_a_damaged_record_locks_and_is_not_taken_for_deleted() -> None:
+def test_a_corrupt_encrypted_record_locks_the_store_instead_of_appearing_deleted() -> None:
     async def scenario() -> None:
         log = MemoryStore()
         one = Follower(log, OLD)

@@ -26,6 +26,6 @@ VAULT = {"address": "https://vault.test", "tokenFile": "/token", "role": "r"}
         ({"acmpca": {"arn": "x"}}, "arn: must be"),
     ],
 )
-def test_invalid_settings(entry: dict[str, Any], message: str) -> None:
+def test_invalid_external_ca_settings_are_rejected(entry: dict[str, Any], message: str) -> None:
     with pytest.raises(SettingsError, match=message):
         load(None, environ_with(corp=entry))

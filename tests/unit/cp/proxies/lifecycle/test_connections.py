@@ -16,7 +16,7 @@ from xds.protocol.status import Rejection
 from xds.types import CLUSTER, SECRET
 
 
-async def test_counts_of_one_stream() -> None:
+async def test_connection_counts_xds_responses_and_sent_and_removed_resources() -> None:
     connections = Connections()
     (web,) = opened(connections, "web")
     connections.stream_effect(web, Send(CLUSTER, "1", ("a", "b"), ("c",), b""))
@@ -60,7 +60,7 @@ async def test_changed_streams_are_returned_once_with_nacks_first() -> None:
 
 
 @pytest.mark.slow
-def test_urgent_reports_take_no_others_along_and_do_not_postpone_them() -> None:
+def test_urgent_status_reports_neither_trigger_nor_delay_the_periodic_ones_of_other_proxies() -> None:
     """With a new proxy every second, the counters of all others were written every second."""
 
     async def story() -> None:
@@ -80,7 +80,7 @@ def test_urgent_reports_take_no_others_along_and_do_not_postpone_them() -> None:
     run(story())
 
 
-async def test_a_certificate_is_urgent_only_after_clusters_in_the_order_of_the_acknowledgements() -> None:
+async def test_a_secret_ack_triggers_an_immediate_status_report_only_after_a_cluster_ack() -> None:
     connections = Connections()
     (web,) = opened(connections, "web")
     web.status.of(CLUSTER).acked = 1  # both arrived together, so the status is ahead
@@ -92,7 +92,7 @@ async def test_a_certificate_is_urgent_only_after_clusters_in_the_order_of_the_a
     assert connections.urgent.is_set()
 
 
-async def test_refusals_that_are_left_over_stay_urgent() -> None:
+async def test_nacks_beyond_the_batch_limit_still_trigger_an_immediate_report() -> None:
     connections = Connections()
     for stream in opened(connections, "first", "second"):
         stream.status.of(CLUSTER).rejections["a"] = Rejection("v", "bad")
@@ -103,7 +103,7 @@ async def test_refusals_that_are_left_over_stay_urgent() -> None:
     assert not connections.urgent.is_set()
 
 
-async def test_a_refusal_that_ends_is_urgent_and_one_that_stays_is_not() -> None:
+async def test_a_cleared_nack_triggers_an_immediate_report_but_an_unchanged_one_does_not() -> None:
     connections = Connections()
     (web,) = opened(connections, "web")
     rejections = web.status.of(CLUSTER).rejections

@@ -112,7 +112,7 @@ def test_clock_skew_of_the_serving_replica_does_not_cause_early_deletion() -> No
     assert rig.next()[0] == DELAYS.dataplane_age_s
 
 
-def test_a_restart_does_not_begin_the_age_anew() -> None:
+def test_control_plane_restart_does_not_reset_the_cleanup_timer_of_an_offline_proxy() -> None:
     since_ms = NOON_MS - 2 * DAY_MS
     old = insight(ended_ms=since_ms, modified_ms=since_ms)
     other = Resource("ZoneEgressInsight", "", "e", version=9, modified_ms=NOON_MS)
@@ -195,7 +195,7 @@ def unreachable_among(
 
 
 @pytest.mark.parametrize(("registered", "kept_s"), [(5, HOUR_S), (None, 72 * HOUR_S)])
-def test_an_unreachable_proxy_with_a_stand_in_is_deleted_much_later(
+def test_an_unreachable_proxy_is_deleted_after_a_long_delay_if_another_instance_is_connected(
     registered: int | None, kept_s: float
 ) -> None:
     at, attempt = unreachable_among(1, registered=registered).next()
@@ -205,14 +205,16 @@ def test_an_unreachable_proxy_with_a_stand_in_is_deleted_much_later(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("registered", [None, 5])
-def test_the_last_instance_outlives_the_clean_up_age(registered: int | None) -> None:
+def test_the_last_unreachable_instance_of_a_service_is_kept_beyond_the_cleanup_age(
+    registered: int | None,
+) -> None:
     rig = unreachable_among(0, registered=registered)
     assert rig.next(until=80 * HOUR_S)[1] is None
     assert rig.core.unreachable(rig.view, 81 * HOUR_S) == {"default": {proxy(name="web-0").key: "last"}}
 
 
 @pytest.mark.slow
-def test_many_unreachable_proxies_are_held_until_the_clean_up_age() -> None:
+def test_deletion_of_many_unreachable_proxies_is_deferred_until_the_cleanup_age() -> None:
     assert unreachable_among(1, 9).next()[0] == DELAYS.dataplane_age_s
 
 
@@ -247,7 +249,9 @@ def test_a_new_leader_lets_proxies_return_before_it_deletes_any() -> None:
 @pytest.mark.parametrize(
     ("entry", "is_revoked"), [("t-1", True), ("name:web:101", True), ("name:web:99", False), ("t-2", False)]
 )
-def test_an_unreachable_proxy_whose_token_is_revoked_is_no_last_resort(entry: str, is_revoked: bool) -> None:
+def test_the_last_unreachable_instance_is_deleted_once_its_token_is_revoked(
+    entry: str, is_revoked: bool
+) -> None:
     state = insight(registered=5, ended_ms=NOON_MS, unreachable=True)
     token = {"credential": {"id": "t-1", "name": "web", "issued": 100}}
     resources = proxy(), replace(state, spec=structs.replace(state.spec, metadata=token))

@@ -30,7 +30,7 @@ def test_the_last_ready_instance_is_drained_only_by_force(other: dict[str, Any])
     assert plan_drain(view, FIRST, DrainRequest(True, force=True), "ada") is not None
 
 
-def test_a_drain_depends_on_the_instance_that_takes_over() -> None:
+def test_drain_transaction_has_a_precondition_on_the_remaining_ready_instance() -> None:
     view = view_of([mesh(), *instance_documents(1), *instance_documents(2)])
     txn = plan_drain(view, FIRST, DrainRequest(True), "ada")
     assert txn is not None and "api-2" in repr(txn.preconditions)

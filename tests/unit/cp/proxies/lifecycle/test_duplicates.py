@@ -122,7 +122,7 @@ def test_an_original_that_was_only_unreachable_gets_its_place_back(fixed_address
 
 
 @pytest.mark.parametrize("at", [0, 1])
-def test_the_dataplane_of_a_stream_that_is_the_newest_again_is_written_again(at: int) -> None:
+def test_dataplane_reverts_to_that_of_the_older_stream_when_the_newer_stream_closes(at: int) -> None:
     async def story() -> None:
         async with World(2) as world:
             await connect(world, machine(1))

@@ -49,7 +49,7 @@ def test_a_replaced_envoy_reconnects_and_leaves_without_a_write(at: int) -> None
 
 
 @pytest.mark.parametrize("at", [0, 1])
-def test_the_old_envoy_is_recorded_again_if_the_new_one_is_given_up(at: int) -> None:
+def test_dataplane_reverts_to_the_old_envoy_if_its_replacement_disconnects(at: int) -> None:
     async def story() -> None:
         async with World(2) as world:
             new = await connect(world, NEW)
@@ -73,7 +73,7 @@ def test_the_proxy_keeps_its_traffic_while_the_old_envoy_has_no_stream() -> None
     run(story())
 
 
-def test_ports_that_the_new_envoy_refuses_count_only_if_it_stays() -> None:
+def test_ports_nacked_by_a_replacement_envoy_are_marked_closed_only_after_the_handover() -> None:
     async def story() -> None:
         async with World() as world:
             await connect(world, OLD)

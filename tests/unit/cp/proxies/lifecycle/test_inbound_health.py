@@ -71,7 +71,7 @@ def test_a_healthy_envoy_does_not_make_an_unready_pod_ready() -> None:
     assert states(Rig(replace(unready, labels={POD_UID: "uid"})).report(GOOD, 5)) == []
 
 
-def test_a_first_check_may_take_its_time() -> None:
+def test_a_failing_health_check_marks_an_inbound_unready_only_after_the_grace_period() -> None:
     assert states(Rig().report(BAD, 2)) == []
     assert states(Rig().report(BAD, 5)) == ["NotReady"]
 
@@ -100,7 +100,7 @@ def test_an_old_result_is_not_written() -> None:
     assert rig.core.reconciler.step(rig.view, 5 + 4 * INTERVAL_S) == []
 
 
-def test_a_dataplane_still_belongs_to_its_proxy() -> None:
+def test_a_health_update_preserves_the_ownership_of_a_self_registered_dataplane() -> None:
     proxy = dataplane()
     own = Resource(
         "DataplaneInsight", "default", "web", spec=DataplaneInsight(registered_version=5), version=7
@@ -114,7 +114,7 @@ def test_a_dataplane_still_belongs_to_its_proxy() -> None:
     assert attempt is not None and len(attempt.txn.writes) == 1
 
 
-def test_the_first_report_of_a_draining_envoy_counts_but_not_against_the_next_envoy() -> None:
+def test_a_draining_report_marks_only_the_subscription_of_the_envoy_that_sent_it() -> None:
     def insight(stream_id: str) -> Resource:
         spec = DataplaneInsight(subscriptions=(DiscoverySubscription(id=stream_id),))
         return Resource("DataplaneInsight", "default", "web", spec=spec, version=6)

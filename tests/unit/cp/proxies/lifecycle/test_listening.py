@@ -118,7 +118,9 @@ def test_a_state_of_the_world_client_keeps_the_listener_whose_update_it_rejected
         ({"run_id": "a"}, "b", False, None),  # the earlier one may still serve
     ],
 )
-def test_the_state_of_a_new_stream(last: Any, run_id: str, may_listen: bool, state: str | None) -> None:
+def test_a_new_subscription_derives_its_readiness_state_from_the_previous_one(
+    last: Any, run_id: str, may_listen: bool, state: str | None
+) -> None:
     before = last and DiscoverySubscription(id="1", **last)
     stream = continue_subscription(
         DiscoverySubscription(id="2", run_id=run_id), before, may_listen=may_listen

@@ -53,7 +53,7 @@ def test_a_resumed_subscription_clears_its_disconnect_time() -> None:
         ("", ("", 0)),
     ],
 )
-def test_the_id_of_a_subscription_names_its_slot(text: str, slot: tuple[str, int]) -> None:
+def test_the_serving_worker_is_parsed_from_the_subscription_id(text: str, slot: tuple[str, int]) -> None:
     assert slot_of(DiscoverySubscription(id=text)) == slot
 
 

@@ -140,7 +140,7 @@ def test_a_proxy_that_comes_back_stays(at: int) -> None:
     run(story())
 
 
-def test_the_end_of_an_old_stream_says_nothing_of_the_new_one() -> None:
+def test_closing_an_old_stream_does_not_deregister_a_proxy_with_a_newer_stream() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
             first, second = await served(world), await served(world)

@@ -55,7 +55,7 @@ def is_admitted(document: Json, source: str, setting: str = "fromLoopback") -> b
 
 @pytest.mark.slow
 @pytest.mark.parametrize("address", LOCAL)
-def test_no_field_takes_a_local_address_from_another_machine(address: str) -> None:
+def test_a_remote_proxy_cannot_register_a_host_local_address_in_any_field(address: str) -> None:
     assert [each for each in with_address(address) if is_admitted(each, OWN)] == []
 
 

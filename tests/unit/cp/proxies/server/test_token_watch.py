@@ -95,7 +95,7 @@ def test_a_revoked_token_ends_its_stream_and_no_other_before_anything_more_is_se
     run(work())
 
 
-def test_a_token_that_is_revoked_while_its_proxy_is_admitted() -> None:
+def test_a_token_revoked_during_admission_closes_the_stream_before_any_config_is_sent() -> None:
     async def work() -> None:
         world, given = World(), token()
 
@@ -125,7 +125,7 @@ def test_deleting_a_signing_key_closes_its_streams_in_batches() -> None:
     run(work())
 
 
-def test_the_list_of_a_mesh_may_be_a_global_secret() -> None:
+def test_a_mesh_revocation_list_stored_as_a_global_secret_also_closes_streams() -> None:
     async def work() -> None:
         world, given = World(), token()
         wire = await world.connect(given)
@@ -249,7 +249,7 @@ def test_token_expiry_racing_with_other_events_closes_the_stream_once(event: str
 
 
 @pytest.mark.slow
-def test_whether_a_token_is_valid_for_any_proxy() -> None:
+def test_token_id_is_returned_only_for_a_validly_signed_proxy_token() -> None:
     async def work() -> None:
         world, foreign = World(), sign(new_key(), "1", dataplane_claims("dp-1", "default", {}, ""), NOW, 60)
         for given, expected in ((token(), True), ("", False), ("x.y.z", False), (foreign, False)):

@@ -138,7 +138,7 @@ def test_a_leader_without_a_quorum_or_a_store_stops_and_later_starts_from_scratc
     in_world(scenario)
 
 
-def test_other_placements_do_not_depend_on_the_leadership() -> None:
+def test_a_first_worker_controller_runs_without_leadership_or_a_quorum() -> None:
     async def scenario(world: World) -> None:
         world.store.has_quorum = False
         world.start(runs_on=Placement.FIRST_WORKER)

@@ -187,7 +187,7 @@ def test_a_delayed_key_is_not_starved_by_a_stream_of_events() -> None:
     assert written == [["delayed"]]
 
 
-def test_beyond_its_pace_later_keys_share_one_transaction() -> None:
+def test_writes_beyond_the_rate_limit_are_batched_into_one_later_transaction() -> None:
     rig = Rig(TokenBucket(rate=4, burst=2))
     written = []
     for name in "abcde":

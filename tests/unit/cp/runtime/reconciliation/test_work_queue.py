@@ -138,7 +138,7 @@ STEPS = st.one_of(
 
 @pytest.mark.slow
 @given(st.lists(STEPS, max_size=60))
-def test_nothing_is_forgotten_doubled_or_repeated_without_a_pause(
+def test_random_queue_operations_never_lose_or_duplicate_an_item_or_skip_its_backoff(
     steps: list[tuple[str, int, float]],
 ) -> None:
     played = Played()

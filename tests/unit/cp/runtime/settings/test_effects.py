@@ -82,7 +82,7 @@ def test_variables_of_kuma_have_an_effect_or_are_named() -> None:
     assert set(VARIABLES.values()) <= set(SCHEMA.settings)
 
 
-def test_versions_and_ciphers_of_tls(tmp_path: Path) -> None:
+def test_tls_version_and_cipher_suite_settings_configure_the_server_context(tmp_path: Path) -> None:
     def context(**environ: str) -> ssl.SSLContext:
         found = {"RAFTMESH_GENERAL_WORK_DIR": str(tmp_path)} | {f"KUMA_{k}": v for k, v in environ.items()}
         config = load(None, found).config
@@ -107,6 +107,6 @@ def test_versions_and_ciphers_of_tls(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cidr", ["x", "10.0.0.0/30", "242.0.0.0/8"])
-def test_networks_of_virtual_addresses(cidr: str) -> None:
+def test_an_invalid_virtual_ip_cidr_is_rejected(cidr: str) -> None:
     with pytest.raises(SettingsError, match=r"ipam\.meshService\.cidr"):
         load(None, {"KUMA_IPAM_MESH_SERVICE_CIDR": cidr})

@@ -28,7 +28,7 @@ def test_defaults_are_kumas() -> None:
     assert config.embedded
 
 
-def test_file_then_kuma_environment_then_ours(tmp_path: Path) -> None:
+def test_raftmesh_variables_override_kuma_variables_which_override_the_config_file(tmp_path: Path) -> None:
     file = tmp_path / "cp.yaml"
     file.write_text("mode: global\napiServer: {http: {port: 1}}\ndpServer: {port: 1}\nworkers: 3\n")
     environ = {
@@ -62,7 +62,9 @@ def test_every_setting_can_be_given_by_environment() -> None:
     assert config.config.dp_server.authn.dp_proxy.dp_token.validator.public_keys[0].kid == "1"
 
 
-def test_all_problems_at_once_each_with_path_value_and_remedy(tmp_path: Path) -> None:
+def test_all_invalid_settings_are_reported_together_with_their_source_and_allowed_values(
+    tmp_path: Path,
+) -> None:
     text = "mode: zne\nworkers: many\nraft: {electionTimeout: 5 parsecs}\napiServer: {http: {port: 99999}}\n"
     assert problems(tmp_path, text, {"KUMA_DP_SERVER_PORT": "x"}) == [
         "mode: 'zne' is not allowed; allowed: zone, global (from FILE)",
@@ -139,7 +141,7 @@ def test_no_credential_may_be_among_the_files_for_meshes(tmp_path: Path, variabl
         load(None, environ)
 
 
-def test_a_file_that_cannot_be_read(tmp_path: Path) -> None:
+def test_a_missing_config_file_raises_a_settings_error_with_its_path(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match=r"absent\.yaml: No such file or directory"):
         load(tmp_path / "absent.yaml", {})
 

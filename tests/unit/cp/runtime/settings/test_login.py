@@ -21,6 +21,6 @@ VALID = {"OIDC_ISSUER": "https://id.example", "OIDC_CLIENT_ID": "mesh", "OIDC_MA
         ({"TOKENS_ENABLE_ISSUER": "false"}, "enableIssuer"),
     ],
 )
-def test_refused_settings(changed: dict[str, str], named: str) -> None:
+def test_incomplete_or_unsafe_oidc_settings_are_rejected(changed: dict[str, str], named: str) -> None:
     with pytest.raises(SettingsError, match=named):
         load(None, {f"RAFTMESH_API_SERVER_AUTHN_{name}": value for name, value in (VALID | changed).items()})

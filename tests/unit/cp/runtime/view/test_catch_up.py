@@ -150,7 +150,7 @@ def test_one_late_check_cuts_no_worker_off_but_a_lasting_lag_does() -> None:
     run(work())
 
 
-def test_only_a_quorum_confirms_the_view_for_a_health_stream() -> None:
+def test_freshness_check_for_an_hds_stream_fails_after_a_timeout_without_a_quorum() -> None:
     async def work() -> None:
         store, clock = Quorum(), asyncio.get_running_loop().time
         async with catching_up(store) as (catch_up, _):

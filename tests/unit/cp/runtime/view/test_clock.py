@@ -61,7 +61,7 @@ def test_a_tie_is_decided_by_a_replica_that_has_seen_a_majority(offset_s: float)
 
 
 @OFFSETS
-def test_a_single_replica_doubts_a_jump_for_a_day(offset_s: float) -> None:
+def test_a_single_replica_treats_its_clock_as_uncertain_for_a_day_after_a_jump(offset_s: float) -> None:
     replica = Replica()
     replica.hears()
     replica.offset_s = offset_s

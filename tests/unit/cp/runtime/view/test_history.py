@@ -39,7 +39,7 @@ def test_the_state_at_an_index_is_after_the_last_commit_not_later() -> None:
     assert [history.at(index).index for index in (0, 2, 3, 6, 7, 8, 9, 100)] == [0, 0, 3, 3, 7, 7, 9, 9]
 
 
-def test_commits_after_an_index() -> None:
+def test_history_returns_only_commits_after_the_given_index() -> None:
     history = filled(3, 7, 9)
     assert [c.index for c in history.after(3)] == [7, 9]
     assert [c.index for c in history.after(0)] == [3, 7, 9]
@@ -68,7 +68,7 @@ def test_bytes_are_bounded_too_but_the_last_commit_stays() -> None:
 
 
 @pytest.mark.slow
-def test_the_limit_in_bytes_is_one_of_memory_also_if_each_view_is_listed() -> None:
+def test_history_memory_stays_near_its_byte_limit_even_if_every_version_is_listed() -> None:
     limit, stored = 1_000_000, [resource(dataplane(number, 1_000)) for number in range(1_000)]
     live = LiveView(MemoryStore())
     live.view, live.ready = View.of(stored), True

@@ -181,7 +181,7 @@ async def test_changes_are_redelivered_to_a_subscriber_that_failed(live: LiveVie
     assert len(told.calls) == 3, "the others are not"
 
 
-async def test_following_a_store_over_a_break_of_the_feed() -> None:
+async def test_view_resumes_without_losing_commits_after_the_store_feed_disconnects() -> None:
     store = MemoryStore()
     live = LiveView(store)
     task = asyncio.create_task(live.run())
@@ -239,7 +239,7 @@ def test_a_commit_racing_with_a_feed_timer_is_applied(timer: str, offset_s: floa
     run(main())
 
 
-async def test_commits_after_an_index_then_live() -> None:
+async def test_commit_stream_replays_history_then_sends_a_bookmark_and_new_commits() -> None:
     live = LiveView(MemoryStore())
     snapshot(live, 0)
     live.fold(Commit(1, (put(1, "a"),)))

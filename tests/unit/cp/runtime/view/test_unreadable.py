@@ -84,7 +84,7 @@ class Cluster:
 
 
 @in_virtual_time
-async def test_an_older_build_withdraws_without_showing_half_a_transaction(
+async def test_an_older_replica_stops_serving_instead_of_applying_a_partly_undecodable_transaction(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = Cluster(monkeypatch)
@@ -114,7 +114,9 @@ async def test_an_older_build_that_starts_later_never_becomes_ready(monkeypatch:
 
 
 @in_virtual_time
-async def test_an_unreadable_record_of_the_past_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_undecodable_record_that_was_since_deleted_does_not_stop_an_older_replica(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     cluster = Cluster(monkeypatch)
     await cluster.put("a", "new")
     await cluster.log.submit(Txn((Delete(NEW),)))
@@ -123,7 +125,9 @@ async def test_an_unreadable_record_of_the_past_does_not_count(monkeypatch: pyte
 
 
 @in_virtual_time
-async def test_equal_builds_serve_on_with_a_damaged_record(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replicas_keep_serving_if_none_of_them_can_decode_a_corrupt_record(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     cluster = Cluster(monkeypatch)
     await cluster.start("a", "b")
     await cluster.log.submit(Txn((Put(NEW, b"damaged"),)))
@@ -136,7 +140,9 @@ async def test_equal_builds_serve_on_with_a_damaged_record(monkeypatch: pytest.M
 
 
 @in_virtual_time
-async def test_an_older_build_withdraws_when_a_newer_one_appears(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_replica_stops_serving_once_a_newer_peer_can_decode_a_record_that_it_cannot(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     cluster = Cluster(monkeypatch)
     await cluster.put("a", "new")
     await cluster.start("old")

@@ -52,7 +52,7 @@ ABORT = "{http: [{abort: {httpStatus: 500, percentage: '2.5'}}]}"
         ),
     ],
 )
-def test_valid(kind: str, spec: str) -> None:
+def test_valid_inbound_policies_are_accepted(kind: str, spec: str) -> None:
     assert faults(kind, spec) == []
 
 
@@ -131,7 +131,9 @@ def test_valid(kind: str, spec: str) -> None:
         ),
     ],
 )
-def test_invalid(kind: str, spec: str, field: str, reason: str) -> None:
+def test_an_invalid_inbound_policy_is_rejected_with_field_and_reason(
+    kind: str, spec: str, field: str, reason: str
+) -> None:
     assert faults(kind, spec) == [(f"spec.{field}", reason)]
 
 
@@ -163,18 +165,20 @@ def test_invalid(kind: str, spec: str, field: str, reason: str) -> None:
         ),
     ],
 )
-def test_rates(local: str, field: str, reason: str) -> None:
+def test_an_invalid_local_rate_limit_is_rejected_with_field_and_reason(
+    local: str, field: str, reason: str
+) -> None:
     found = faults("MeshRateLimit", f"{{{PROXIES}, rules: [{{default: {{local: {local}}}}}]}}")
     assert found == [(f"spec.rules[0].default.{field}", reason)]
 
 
-def test_a_rate_limit_without_local_limits_nothing() -> None:
+def test_a_rate_limit_rule_without_the_local_field_is_rejected() -> None:
     assert faults("MeshRateLimit", f"{{{PROXIES}, rules: [{{}}]}}") == [
         ("spec.rules[0].default.local", "must be defined")
     ]
 
 
-def test_connections_are_not_limited_by_client() -> None:
+def test_a_tcp_rate_limit_with_a_spiffe_id_match_is_rejected() -> None:
     spec = """
     targetRef: {kind: Dataplane}
     rules:
@@ -218,7 +222,7 @@ def test_invalid_fault_injection_fields_are_rejected(fault: str, field: str, rea
     assert found == [(f"spec.rules[0].default.http.{field}", reason)]
 
 
-def test_ciphers() -> None:
+def test_meshtls_rejects_an_unsupported_cipher() -> None:
     ((field, reason),) = faults("MeshTLS", "{rules: [{default: {tlsCiphers: [RC4]}}]}")
     assert field == "spec.rules[0].default.tlsCiphers[0]"
     assert reason.startswith('tls cipher must be one of ["ECDHE-ECDSA-AES128-GCM-SHA256", ')

@@ -7,7 +7,7 @@ import pytest
 from tests.support.mesh.kinds.policies.faults import faults
 
 
-def test_tcp_routes() -> None:
+def test_meshtcproute_rejects_invalid_backend_refs_and_unsupported_target_kinds() -> None:
     def route(ref: str, destination: str = "{kind: MeshService, name: s}", top: str = "") -> str:
         return f"{{{top} to: [{{targetRef: {destination}, rules: [{{default: {{backendRefs: [{ref}]}}}}]}}]}}"
 
@@ -45,7 +45,7 @@ def _passthrough(*matches: str) -> list[tuple[str, str]]:
         "{type: CIDR, value: 10.0.0.0/8, protocol: tcp}",
     ],
 )
-def test_valid_passthrough(match: str) -> None:
+def test_valid_meshpassthrough_matches_are_accepted(match: str) -> None:
     assert _passthrough(match) == []
 
 
@@ -62,11 +62,11 @@ def test_valid_passthrough(match: str) -> None:
         ("{type: IP, value: 10.0.0.1, protocol: mysql}", "[0].port"),
     ],
 )
-def test_invalid_passthrough(match: str, field: str) -> None:
+def test_an_invalid_meshpassthrough_match_is_rejected_with_its_field(match: str, field: str) -> None:
     assert [found for found, _ in _passthrough(match)] == [field]
 
 
-def test_one_port_speaks_one_http_dialect() -> None:
+def test_meshpassthrough_rejects_http_and_http2_on_the_same_port() -> None:
     first = "{type: Domain, value: a.example, protocol: http, port: 80}"
     other = "{type: Domain, value: b.example, protocol: http2, port: 80}"
     elsewhere = "{type: Domain, value: b.example, protocol: http2, port: 81}"
@@ -93,7 +93,7 @@ def _patch(change: str) -> list[tuple[str, str]]:
         "{cluster: {operation: Patch, jsonPatches: [{op: move, path: /a, from: /b}]}}",
     ],
 )
-def test_valid_patches(change: str) -> None:
+def test_valid_meshproxypatch_modifications_are_accepted(change: str) -> None:
     assert _patch(change) == []
 
 
@@ -141,7 +141,9 @@ AFTER = "must be defined. You need to pick a filter after which this one will be
         ),
     ],
 )
-def test_invalid_patches(change: str, field: str, reason: str) -> None:
+def test_an_invalid_meshproxypatch_modification_is_rejected_with_field_and_reason(
+    change: str, field: str, reason: str
+) -> None:
     assert _patch(change) == [(field, reason)]
 
 
@@ -158,12 +160,14 @@ ADDS, MOVES = '"op" is one of ["add", "replace"]', '"op" is one of ["move", "cop
         ("[{op: remove, path: /}]", "[0].path", "root path cannot be removed"),
     ],
 )
-def test_json_patches(patches: str, field: str, reason: str) -> None:
+def test_an_invalid_json_patch_is_rejected_with_field_and_reason(
+    patches: str, field: str, reason: str
+) -> None:
     found = _patch(f"{{cluster: {{operation: Patch, jsonPatches: {patches}}}}}")
     assert found == [(f".cluster.jsonPatches{field}", reason)]
 
 
-def test_a_patch_changes_something() -> None:
+def test_a_meshproxypatch_without_modifications_is_rejected() -> None:
     assert faults("MeshProxyPatch", "{default: {}}") == [
         ("spec.default.appendModifications", "must not be empty")
     ]

@@ -30,7 +30,7 @@ def _log(backend: str) -> list[tuple[str, str]]:
         f"{{type: OpenTelemetry, openTelemetry: {{backendRef: {REF}}}}}",
     ],
 )
-def test_valid_logs(backend: str) -> None:
+def test_valid_access_log_backends_are_accepted(backend: str) -> None:
     assert _log(backend) == []
 
 
@@ -40,7 +40,7 @@ def _attribute(key: str) -> list[tuple[str, str]]:
 
 
 @pytest.mark.parametrize("key", ["mesh", "start_time", "http.response.status_code", "v2"])
-def test_names_of_attributes_of_logs(key: str) -> None:
+def test_valid_log_attribute_keys_are_accepted(key: str) -> None:
     assert _attribute(key) == []
 
 
@@ -106,17 +106,19 @@ def test_invalid_log_attribute_keys_are_rejected(key: str) -> None:
         ),
     ],
 )
-def test_invalid_logs(backend: str, field: str, reason: str) -> None:
+def test_an_invalid_access_log_backend_is_rejected_with_field_and_reason(
+    backend: str, field: str, reason: str
+) -> None:
     assert _log(backend) == [(field, reason)]
 
 
-def test_logs_need_backends_but_an_empty_list_is_one() -> None:
+def test_access_log_backends_are_required_but_may_be_empty() -> None:
     to = "{{to: [{{targetRef: {{kind: Mesh}}, default: {}}}]}}"
     assert faults("MeshAccessLog", to.format("{}")) == [("spec.to[0].default.backends", "must be defined")]
     assert faults("MeshAccessLog", to.format("{backends: []}")) == []
 
 
-def test_logs_of_gateways() -> None:
+def test_a_gateway_access_log_cannot_target_a_mesh_service() -> None:
     spec = (
         "{targetRef: {kind: MeshGateway, name: g}, "
         "to: [{targetRef: {kind: MeshService, name: s}, default: {backends: []}}]}"
@@ -144,7 +146,7 @@ def _span(backend: str) -> list[tuple[str, str]]:
         f"{{type: OpenTelemetry, openTelemetry: {{backendRef: {REF}}}}}",
     ],
 )
-def test_valid_traces(backend: str) -> None:
+def test_valid_tracing_backends_are_accepted(backend: str) -> None:
     assert _span(backend) == []
 
 
@@ -173,7 +175,9 @@ def test_valid_traces(backend: str) -> None:
         ),
     ],
 )
-def test_invalid_traces(backend: str, field: str, reason: str) -> None:
+def test_an_invalid_tracing_backend_is_rejected_with_field_and_reason(
+    backend: str, field: str, reason: str
+) -> None:
     assert _span(backend) == [(f"backends[0].{field}", reason)]
 
 
@@ -192,11 +196,13 @@ def test_invalid_traces(backend: str, field: str, reason: str) -> None:
         ("{backends: [], sampling: {random: ''}}", "sampling.random", "string is not a number"),
     ],
 )
-def test_invalid_tracing(default: str, field: str, reason: str) -> None:
+def test_an_invalid_meshtrace_conf_is_rejected_with_field_and_reason(
+    default: str, field: str, reason: str
+) -> None:
     assert _trace(default) == [(field, reason)]
 
 
-def test_traces_are_for_whole_gateways() -> None:
+def test_meshtrace_cannot_select_gateway_listeners_by_tags() -> None:
     spec = "{targetRef: {kind: MeshGateway, name: g, tags: {a: b}}, default: {backends: []}}"
     assert faults("MeshTrace", spec) == [("spec.targetRef.tags", "must not be set with kind MeshGateway")]
 
@@ -206,7 +212,7 @@ def _metric(default: str) -> list[tuple[str, str]]:
     return [(field.removeprefix("spec.default."), reason) for field, reason in found]
 
 
-def test_valid_metrics() -> None:
+def test_a_valid_meshmetric_is_accepted() -> None:
     default = """
       {sidecar: {profiles: {appendProfiles: [{name: Basic}], exclude: [{type: Regex, match: a.*}]}},
        applications: [{port: 80}],
@@ -248,5 +254,7 @@ def test_valid_metrics() -> None:
         ),
     ],
 )
-def test_invalid_metrics(default: str, field: str, reason: str) -> None:
+def test_an_invalid_meshmetric_is_rejected_with_field_and_reason(
+    default: str, field: str, reason: str
+) -> None:
     assert _metric(default) == [(field, reason)]

@@ -32,14 +32,14 @@ def test_delegated_and_builtin_gateways_are_distinguished() -> None:
     assert builtin.tag_sets == ({},)
 
 
-def test_a_dataplane_without_networking() -> None:
+def test_a_dataplane_without_networking_has_no_tags_and_is_no_gateway() -> None:
     empty: Dataplane = decode({"type": "Dataplane", "name": "dp"}).spec
     assert empty.tag_sets == ()
     assert not empty.is_builtin_gateway
     assert not empty.is_delegated_gateway
 
 
-def test_readiness_and_section_of_an_inbound() -> None:
+def test_inbound_readiness_follows_state_and_health_and_section_name_defaults_to_the_port() -> None:
     networking = spec(
         inbound=[
             inbound("a"),

@@ -47,7 +47,7 @@ def test_a_proxy_that_meets_the_mesh_constraints_is_accepted(
 @pytest.mark.parametrize(
     "requirements", [[{"v": "2"}], [{"team": "*"}], [{"kuma.io/service": "web", "v": "2"}]]
 )
-def test_requirements(requirements: list[dict[str, str]]) -> None:
+def test_a_proxy_that_meets_no_mesh_requirement_is_rejected(requirements: list[dict[str, str]]) -> None:
     assert faults(PROXY, mesh(requirements, [])) == [UNFULFILLED]
 
 

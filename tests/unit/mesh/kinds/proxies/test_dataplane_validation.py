@@ -133,7 +133,7 @@ def test_an_invalid_field_yields_one_error(edit: Edit, field: str, reason: str) 
 
 
 @pytest.mark.parametrize("protocol", ["", "not-yet-supported-protocol"])
-def test_unknown_protocols(protocol: str) -> None:
+def test_an_unknown_protocol_tag_is_rejected(protocol: str) -> None:
     document = edited(GOOD)
     document["networking"]["inbound"][0]["tags"]["kuma.io/protocol"] = protocol
     found = faults(document)
@@ -164,7 +164,9 @@ def test_unknown_protocols(protocol: str) -> None:
          'networking.gateway.tags["kuma.io/protocol"]', 'other values than tcp are not allowed, provided value "http"'),
     ],
 )  # fmt: skip
-def test_faults_of_gateways(document: dict[str, Any], edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_gateway_dataplane_is_rejected_with_field_and_reason(
+    document: dict[str, Any], edit: Edit, field: str, reason: str
+) -> None:
     assert (field, reason) in faults(edited(document, edit))
 
 
@@ -180,7 +182,7 @@ def test_faults_of_gateways(document: dict[str, Any], edit: Edit, field: str, re
         ({"kind": "MeshService", "name": "a"}, f"{OUT}.backendRef.port", PORT),
     ],
 )
-def test_backend_refs(ref: dict[str, Any], field: str, reason: str) -> None:
+def test_an_invalid_outbound_backend_ref_is_rejected(ref: dict[str, Any], field: str, reason: str) -> None:
     document = edited(GOOD, ("networking.outbound.0", {"port": 1, "backendRef": ref}))
     assert faults(document) == only(field, reason)
 
@@ -214,7 +216,7 @@ def test_a_backend_ref_excludes_tags() -> None:
         ),
     ],
 )
-def test_reachable_backends(ref: dict[str, Any], field: str, reason: str) -> None:
+def test_an_invalid_reachable_backend_ref_is_rejected(ref: dict[str, Any], field: str, reason: str) -> None:
     proxying = {"redirectPortInbound": 15006, "reachableBackends": {"refs": [ref]}}
     assert faults(edited(GOOD, ("networking.transparentProxying", proxying))) == only(field, reason)
 
@@ -251,7 +253,9 @@ L0, L1 = "networking.listeners[0]", "networking.listeners[1]"
         ([listener(port=8080)], L0, "address:port 192.168.0.1:8080 collides with an inbound listener"),
     ],
 )
-def test_listeners(listeners: list[dict[str, Any]], field: str, reason: str) -> None:
+def test_an_invalid_dataplane_listener_is_rejected(
+    listeners: list[dict[str, Any]], field: str, reason: str
+) -> None:
     document = edited(GOOD, ("networking.inbound.0.name", "http"), ("networking.listeners", listeners))
     assert faults(document) == only(field, reason)
 
@@ -262,7 +266,7 @@ def test_aggregated_applications_have_names_of_their_own() -> None:
     assert found == only("metrics.conf.aggregate[1].name", "duplicate entry: app, values have to be unique")
 
 
-def test_probe_endpoints() -> None:
+def test_invalid_probe_ports_and_paths_are_rejected() -> None:
     endpoint = {"inboundPort": 0, "inboundPath": "not a path", "path": ""}
     found = faults(edited(GOOD, ("probes", {"port": 1, "endpoints": [endpoint]})))
     at = "probes.endpoints[0]"

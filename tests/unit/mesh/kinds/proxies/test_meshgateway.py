@@ -100,7 +100,7 @@ def test_an_invalid_field_yields_one_error(edit: Edit, field: str, reason: str) 
     assert faults(edited(GOOD, edit)) == only(field, reason)
 
 
-def test_listeners_of_a_port_agree() -> None:
+def test_listeners_on_one_port_need_the_same_protocol_and_distinct_hostnames() -> None:
     found = faults(edited(GOOD, ("conf.listeners.1", {"port": 443, "protocol": "HTTP"})))
     message = "protocol conflicts with other listeners on this port"
     assert found == [(FIRST, message), ("conf.listeners[1]", message)]

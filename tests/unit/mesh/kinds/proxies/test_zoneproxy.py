@@ -71,12 +71,14 @@ def test_valid_zone_proxies_are_accepted(document: dict[str, Any]) -> None:
         (("availableServices.0.tags.version", ""), f'{TAGS}["version"]', "tag value must be non-empty"),
     ],
 )
-def test_faults_of_an_ingress(edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_zone_ingress_is_rejected_with_field_and_reason(
+    edit: Edit, field: str, reason: str
+) -> None:
     assert faults(edited(INGRESS, edit)) == only(field, reason)
 
 
 @pytest.mark.parametrize("document", [INGRESS, EGRESS])
-def test_the_admin_port_of_a_local_address_is_its_own(document: dict[str, Any]) -> None:
+def test_a_loopback_zone_proxy_cannot_listen_on_its_admin_port(document: dict[str, Any]) -> None:
     local = edited(document, ("networking.address", "127.0.0.1"), ("networking.port", 9901))
     assert faults(local) == only("networking.admin.port", "must differ from port")
 
@@ -88,5 +90,7 @@ def test_the_admin_port_of_a_local_address_is_its_own(document: dict[str, Any]) 
         (("networking.port", 0), "networking.port", PORT),
     ],
 )
-def test_faults_of_an_egress(edit: Edit, field: str, reason: str) -> None:
+def test_an_invalid_zone_egress_is_rejected_with_field_and_reason(
+    edit: Edit, field: str, reason: str
+) -> None:
     assert faults(edited(EGRESS, edit)) == only(field, reason)

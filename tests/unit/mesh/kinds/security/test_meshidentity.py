@@ -108,7 +108,7 @@ def test_an_invalid_field_yields_one_error(
     assert error.reason.startswith(reason)
 
 
-def test_long_workload_names() -> None:
+def test_a_workload_name_over_253_characters_is_rejected() -> None:
     found = faults({"type": "Workload", "mesh": "m", "name": "a" * 254, "spec": {}})
     assert ("name", "must not be longer than 253 characters") in found
 

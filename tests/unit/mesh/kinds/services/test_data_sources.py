@@ -32,19 +32,21 @@ def external(**sources: Any) -> dict[str, Any]:
         ({"insecureInline": {"value": "text"}}, ".type"),
     ],
 )
-def test_a_source_has_one_form(source: dict[str, Any], field: str | None) -> None:
+def test_a_certificate_data_source_must_use_exactly_one_form(
+    source: dict[str, Any], field: str | None
+) -> None:
     found = [fault.field for fault in faults(external(caCert=source))]
     assert found == ([] if field is None else [f"spec.tls.verification.caCert{field}"])
 
 
-def test_bytes_are_base64_whatever_they_mean() -> None:
+def test_inline_data_must_be_base64_even_if_an_extension_is_set() -> None:
     """Kuma cannot decode others: a zone would end its connection with Global."""
     document = external(caCert={"inline": "no base64!"})
     document["spec"]["extension"] = {"type": "custom"}
     assert [fault.field for fault in faults(document)] == ["spec.tls.verification.caCert.inline"]
 
 
-def test_keys_are_hidden_and_secrets_are_known() -> None:
+def test_inline_tls_keys_are_redacted_and_secret_references_are_listed() -> None:
     service = decode(external(caCert=SECRET, clientCert=INLINE, clientKey=INLINE))
     assert secret_references(service) == [("spec.tls.verification.caCert.secretRef.name", "ca")]
     shown = to_document(redact_resource(service))["spec"]["tls"]["verification"]

@@ -35,14 +35,14 @@ def invalid(rendered: str) -> str:
         ("{{ .Name }}_svc.mesh", invalid("name_svc.mesh")),
     ],
 )
-def test_templates(edit: str, reason: str) -> None:
+def test_an_invalid_hostname_template_is_rejected_with_the_reason(edit: str, reason: str) -> None:
     assert faults(edited(GOOD, ("spec.template", edit))) == only("spec.template", reason)
 
 
 @pytest.mark.parametrize(
     "template", ["{{ .Name }}.{{ .Zone }}.{{.Mesh}}.{{ .Namespace }}.local", "static.local"]
 )
-def test_good_templates(template: str) -> None:
+def test_valid_hostname_templates_are_accepted(template: str) -> None:
     assert faults(edited(GOOD, ("spec.template", template))) == []
 
 

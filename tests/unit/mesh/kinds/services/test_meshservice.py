@@ -72,7 +72,7 @@ def test_an_invalid_field_yields_one_error(
 
 
 @pytest.mark.parametrize("address", ["1.2.3.4", "::1", "a.b"])
-def test_addresses_of_external_services(address: str) -> None:
+def test_valid_external_service_endpoint_addresses_are_accepted(address: str) -> None:
     assert faults(edited(EXTERNAL, ("spec.endpoints.0.address", address))) == []
 
 

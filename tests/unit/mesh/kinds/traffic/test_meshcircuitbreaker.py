@@ -22,7 +22,7 @@ POSITIVE, PERCENT = "must be greater than 0", "must be in inclusive range [0, 10
         "{outlierDetection: {maxEjectionPercent: 0, detectors: {failurePercentage: {threshold: 100}}}}",
     ],
 )
-def test_valid(default: str) -> None:
+def test_valid_circuit_breakers_are_accepted(default: str) -> None:
     assert to_faults(KIND, default) == []
 
 
@@ -97,7 +97,9 @@ def test_limits_are_positive(name: str) -> None:
         ),
     ],
 )
-def test_invalid_detection(outliers: str, field: str, reason: str) -> None:
+def test_invalid_outlier_detection_is_rejected_with_field_and_reason(
+    outliers: str, field: str, reason: str
+) -> None:
     found = to_faults(KIND, f"{{outlierDetection: {outliers}}}")
     assert found == [(f"default.outlierDetection.{field}", reason)]
 

@@ -19,7 +19,7 @@ POSITIVE = "must be greater than zero when defined"
         "{grpc: {serviceName: a, authority: b}, eventLogPath: /tmp/log, healthyPanicThreshold: '62.9'}",
     ],
 )
-def test_valid(default: str) -> None:
+def test_valid_health_checks_are_accepted(default: str) -> None:
     assert to_faults(KIND, default) == []
 
 
@@ -39,11 +39,13 @@ def test_valid(default: str) -> None:
         ("eventLogPath", "log", "must be a valid path when defined"),
     ],
 )
-def test_invalid(field: str, value: str, reason: str) -> None:
+def test_an_invalid_health_check_is_rejected_with_field_and_reason(
+    field: str, value: str, reason: str
+) -> None:
     assert to_faults(KIND, f"{{{field}: {value}, tcp: {{}}}}") == [(f"default.{field}", reason)]
 
 
-def test_statuses() -> None:
+def test_an_expected_status_outside_the_http_range_is_rejected() -> None:
     assert to_faults(KIND, "{http: {expectedStatuses: [200, 99]}}") == [
         ("default.http.expectedStatuses[1]", "must be in inclusive range [100, 599]")
     ]
@@ -53,7 +55,7 @@ def test_a_protocol_is_needed() -> None:
     assert to_faults(KIND, "{}") == [("default", "must have at least one defined: http, tcp, grpc")]
 
 
-def test_routes_are_no_destination() -> None:
+def test_a_health_check_cannot_target_a_meshhttproute() -> None:
     assert to_faults(KIND, "{tcp: {}}", "{kind: MeshHTTPRoute, name: r}") == [
         ("targetRef.kind", "value 'MeshHTTPRoute' is not supported")
     ]

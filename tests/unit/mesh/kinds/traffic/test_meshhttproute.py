@@ -46,7 +46,7 @@ def _rule(matches: str = PREFIX, filters: str = "", refs: str = "") -> str:
         ),
     ],
 )
-def test_valid(rule: str) -> None:
+def test_valid_route_rules_are_accepted(rule: str) -> None:
     assert faults(KIND, _spec(rule)) == []
 
 
@@ -135,7 +135,7 @@ EXACT = "{path: {type: Exact, value: /a}}"
         (_rule(filters="{type: URLRewrite}"), "default.filters[0].urlRewrite", "must be defined"),
     ],
 )
-def test_invalid(rule: str, field: str, reason: str) -> None:
+def test_an_invalid_route_rule_is_rejected_with_field_and_reason(rule: str, field: str, reason: str) -> None:
     assert faults(KIND, _spec(rule)) == [(f"spec.to[0].rules[0].{field}", reason)]
 
 

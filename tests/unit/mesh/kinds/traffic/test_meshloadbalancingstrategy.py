@@ -23,7 +23,7 @@ KIND = "MeshLoadBalancingStrategy"
         "{localityAwareness: {crossZone: {failoverThreshold: {percentage: '60.5'}}}}",
     ],
 )
-def test_valid(default: str) -> None:
+def test_valid_load_balancing_strategies_are_accepted(default: str) -> None:
     assert to_faults(KIND, default) == []
 
 
@@ -112,7 +112,9 @@ LOCAL, CROSS = "localityAwareness.localZone.affinityTags", "localityAwareness.cr
         ),
     ],
 )
-def test_invalid(default: str, field: str, reason: str) -> None:
+def test_an_invalid_load_balancing_strategy_is_rejected_with_field_and_reason(
+    default: str, field: str, reason: str
+) -> None:
     assert to_faults(KIND, default) == [(f"default.{field}", reason)]
 
 
@@ -134,7 +136,7 @@ def test_traffic_to_one_meshservice_stays_in_its_zone() -> None:
     assert to_faults(KIND, crossing, "{kind: MeshMultiZoneService, name: s}") == []
 
 
-def test_gateways_have_one_algorithm_for_all() -> None:
+def test_a_gateway_policy_cannot_set_the_load_balancer_per_service() -> None:
     found = to_faults(
         KIND, "{loadBalancer: {type: Random}}", "{kind: MeshService, name: s}", "{kind: MeshGateway, name: g}"
     )
@@ -142,7 +144,7 @@ def test_gateways_have_one_algorithm_for_all() -> None:
     assert found == [("targetRef.kind", text)]
 
 
-def test_an_unknown_destination() -> None:
+def test_unsupported_target_kinds_are_rejected() -> None:
     assert to_faults(KIND, "{}", "{kind: MeshServiceSubset, name: s}") == [
         ("targetRef.kind", "value 'MeshServiceSubset' is not supported")
     ]

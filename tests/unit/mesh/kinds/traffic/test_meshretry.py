@@ -21,7 +21,7 @@ KIND = "MeshRetry"
         "{http: {hostSelection: [{predicate: OmitPreviousPriorities, updateFrequency: 3}]}}",
     ],
 )
-def test_valid(default: str) -> None:
+def test_valid_retry_policies_are_accepted(default: str) -> None:
     assert to_faults(KIND, default) == []
 
 
@@ -67,17 +67,19 @@ def test_valid(default: str) -> None:
         ("{http: {perTryTimeout: -1s}}", ".http.perTryTimeout", "must not be negative when defined"),
     ],
 )
-def test_invalid(default: str, field: str, reason: str) -> None:
+def test_an_invalid_retry_policy_is_rejected_with_field_and_reason(
+    default: str, field: str, reason: str
+) -> None:
     assert to_faults(KIND, default) == [(f"default.conf{field}", reason)]
 
 
 @pytest.mark.parametrize("kind", ["MeshSubset", "MeshServiceSubset"])
-def test_destinations(kind: str) -> None:
+def test_unsupported_destination_kinds_are_rejected(kind: str) -> None:
     found = to_faults(KIND, "{tcp: {maxConnectAttempt: 1}}", f"{{kind: {kind}, name: x}}")
     assert found == [("targetRef.kind", f"value '{kind}' is not supported")]
 
 
-def test_destinations_of_gateways_and_routes() -> None:
+def test_retries_for_gateways_and_routes_must_have_the_mesh_as_destination() -> None:
     for top in ("{kind: MeshGateway, name: g}", "{kind: MeshHTTPRoute, name: r}"):
         found = to_faults(KIND, "{tcp: {maxConnectAttempt: 1}}", "{kind: MeshService, name: s}", top)
         assert found == [("targetRef.kind", "value 'MeshService' is not supported")]

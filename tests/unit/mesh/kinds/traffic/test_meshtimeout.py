@@ -37,7 +37,7 @@ BY_IDENTITY = (
         """,
     ],
 )
-def test_valid(spec: str) -> None:
+def test_valid_timeout_policies_are_accepted(spec: str) -> None:
     assert faults(KIND, spec) == []
 
 
@@ -95,7 +95,9 @@ def test_valid(spec: str) -> None:
         ),
     ],
 )
-def test_invalid(spec: str, field: str, reason: str) -> None:
+def test_an_invalid_timeout_policy_is_rejected_with_field_and_reason(
+    spec: str, field: str, reason: str
+) -> None:
     assert faults(KIND, spec) == [(field, reason)]
 
 
@@ -113,7 +115,9 @@ def test_invalid(spec: str, field: str, reason: str) -> None:
         ("{http: {}}", "default.http", "at least one timeout in this section should be configured"),
     ],
 )
-def test_invalid_confs(default: str, field: str, reason: str) -> None:
+def test_invalid_timeout_values_are_rejected_with_field_and_reason(
+    default: str, field: str, reason: str
+) -> None:
     assert to_faults(KIND, default) == [(field, reason)]
 
 

@@ -57,7 +57,7 @@ def names(matched: dict[str, list[Any]]) -> dict[str, list[str]]:
     return {kind: [policy["name"] for policy in policies] for kind, policies in matched.items()}
 
 
-def test_policies_of_a_proxy() -> None:
+def test_matched_policies_of_a_sidecar_are_listed_by_kind_without_their_specs() -> None:
     """As answered by a Kuma 2.14.3: all attach to the whole proxy, without their contents."""
     found = attached_policies(VIEW, stored("Dataplane", "web"))
     assert (found["kind"], found["total"]) == ("SidecarDataplane", 1)
@@ -102,7 +102,7 @@ def _of(view: View, kind: str, name: str) -> Resource:
     return found
 
 
-def test_rules_in_one_list() -> None:
+def test_flat_rule_list_has_the_rules_of_all_policies_that_match_the_proxy() -> None:
     items = flat_rules(VIEW, stored("Dataplane", "web"))["items"]
     forms = {(item["type"], item["policyType"]) for item in items}
     assert {("SingleItem", "MeshProxyPatch"), ("DestinationSubset", "MeshTimeout")} <= forms
@@ -115,7 +115,7 @@ def test_rules_in_one_list() -> None:
     ]
 
 
-def test_the_proxies_of_a_policy() -> None:
+def test_attached_dataplanes_are_those_that_the_policy_selects() -> None:
     limited = attached_dataplanes(VIEW, stored("MeshRateLimit", "few"))
     assert [item["dataplane"]["name"] for item in limited["items"]] == ["web"]
     assert limited["items"][0]["attachments"] == [{"type": "dataplane"}]

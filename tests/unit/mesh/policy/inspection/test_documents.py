@@ -28,7 +28,7 @@ def _rules(reader: Recorder, **options: Any) -> list[dict[str, Any]]:
     return rules
 
 
-def test_rules_by_tags_do_not_exist_where_only_real_services_do() -> None:
+def test_tag_based_rules_are_omitted_in_exclusive_mesh_services_mode() -> None:
     timeout = policy("MeshTimeout", "t", TO_MESH)
     (everywhere,) = _rules(_reader("Everywhere", timeout))
     (exclusive,) = _rules(_reader("Exclusive", timeout))

@@ -33,12 +33,12 @@ def _names(policy: Meta, **target: Any) -> list[tuple[str, str]]:
     return [(d.meta.name, d.section) for d in resolve(Recorder(WORLD), policy, target)]
 
 
-def test_a_name_means_the_service_of_the_authors_zone() -> None:
+def test_a_target_name_resolves_only_to_the_service_in_the_zone_of_the_policy() -> None:
     assert _names(EAST, kind="MeshService", name="db") == [("db-hash-east", "")]
     assert _names(GLOBAL, kind="MeshService", name="db") == []
 
 
-def test_labels_mean_services_of_all_zones() -> None:
+def test_target_labels_select_matching_services_in_all_zones() -> None:
     both = [("db-hash-east", ""), ("db-hash-west", "")]
     assert _names(GLOBAL, kind="MeshService", labels={"tier": "data"}) == both
     assert _names(GLOBAL, kind="MeshService", labels={"tier": "data", "env": "dev"}) == both[1:]
@@ -56,13 +56,13 @@ def test_section_name_selects_a_service_port(section: str, found: list[tuple[str
     assert _names(GLOBAL, kind="MeshService", labels={"tier": "data"}, sectionName=section) == found
 
 
-def test_the_mesh_is_a_destination_and_old_kinds_are_not() -> None:
+def test_a_mesh_target_resolves_to_the_mesh_and_a_service_subset_to_nothing() -> None:
     assert _names(GLOBAL, kind="Mesh") == [("default", "")]
     assert resolve(Recorder(), GLOBAL, {"kind": "Mesh"}) == []
     assert _names(GLOBAL, kind="MeshServiceSubset", name="db") == []
 
 
-def test_identifiers() -> None:
+def test_a_resolved_destination_has_a_kri_with_its_zone_and_section_name() -> None:
     (found,) = resolve(Recorder(WORLD), EAST, {"kind": "MeshService", "name": "db", "sectionName": "pg"})
     assert found.kri == "kri_msvc_default_east__db_pg"
     assert found == Destination(found.meta, "pg")

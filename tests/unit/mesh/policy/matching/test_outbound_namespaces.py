@@ -32,7 +32,7 @@ GLOBAL = {ORIGIN: "global"}
         ({"name": "till"}, "till", "kuma-system", GLOBAL, True),
     ],
 )
-def test_a_name_stays_in_its_namespace(
+def test_an_outbound_name_never_resolves_to_a_service_in_another_namespace(
     ref: dict[str, str], name: str, namespace: str, origin: dict[str, str], resolves: bool
 ) -> None:
     labels = origin | {DISPLAY_NAME: name} | ({K8S_NAMESPACE: namespace} if namespace else {})

@@ -10,7 +10,7 @@ from mesh.resource import Resource
 from tests.support.mesh.policy.resources import Recorder, one, parse
 
 
-def test_endpoints_are_inbounds_and_listeners() -> None:
+def test_policy_attachment_points_include_inbounds_and_zone_proxy_listeners() -> None:
     dataplane = one(
         """
         type: Dataplane
@@ -33,7 +33,7 @@ def test_endpoints_are_inbounds_and_listeners() -> None:
     assert proxy.proxy_type == "Sidecar"
 
 
-def test_sections_are_names_or_ports() -> None:
+def test_a_section_name_matches_an_inbound_by_name_or_port_number() -> None:
     endpoint = Endpoint("10.0.0.1", 80, "http")
     assert endpoint.named("http")
     assert endpoint.named("80")

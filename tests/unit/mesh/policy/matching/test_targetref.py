@@ -57,7 +57,7 @@ def _match(dataplane: Resource, *resources: Resource, shadow: bool = False) -> M
         ({"kind": "MeshServiceSubset", "name": "web", "tags": {"version": "v1"}}, ["http"]),
     ],
 )
-def test_selected_inbounds(top: dict[str, Any] | None, sections: list[str]) -> None:
+def test_a_target_ref_selects_the_expected_inbounds(top: dict[str, Any] | None, sections: list[str]) -> None:
     found = _match(WEB, _timeout(top))
     assert found.key == ("t",)
     assert [endpoint.section for endpoint in found.by_endpoint] == sections
@@ -89,24 +89,26 @@ def test_selected_inbounds(top: dict[str, Any] | None, sections: list[str]) -> N
         (None, {"origin": "zone", "zone": "west"}, "belongs to zone 'west', the proxy is in 'east'"),
     ],
 )
-def test_why_a_policy_is_passed_over(top: dict[str, Any] | None, labels: dict[str, str], reason: str) -> None:
+def test_a_policy_that_does_not_select_the_proxy_is_listed_with_the_reason(
+    top: dict[str, Any] | None, labels: dict[str, str], reason: str
+) -> None:
     found = _match(WEB, _timeout(top, **labels))
     assert found.policies == ()
     assert [text for _, text in found.not_selected] == [reason]
 
 
-def test_a_name_means_the_proxy_of_the_authors_zone() -> None:
+def test_a_dataplane_name_matches_only_in_the_zone_where_the_policy_was_created() -> None:
     top = {"kind": "Dataplane", "name": "web-1"}
     assert _match(WEB, _timeout(top, origin="zone", zone="east")).key == ("t",)
     assert _match(WEB, _timeout(top, origin="global")).key == ()
 
 
-def test_producers_reach_into_other_zones() -> None:
+def test_a_producer_policy_applies_to_proxies_in_other_zones() -> None:
     found = _match(WEB, _timeout(None, origin="zone", zone="west", policy_role="producer"))
     assert found.key == ("t",)
 
 
-def test_consumers_stay_in_their_namespace() -> None:
+def test_a_consumer_policy_applies_only_in_its_own_namespace() -> None:
     consumer = policy("MeshTimeout", "c", {"to": TO}, policy_role="consumer")
     consumer = Resource(
         consumer.kind,
@@ -193,7 +195,7 @@ def test_a_gateway_that_nothing_defines_has_no_listener() -> None:
     assert found.by_endpoint == {}
 
 
-def test_equal_proxies_share_their_key() -> None:
+def test_proxies_matched_by_the_same_policies_get_the_same_cache_key() -> None:
     other = Resource("Dataplane", "default", "web-2", WEB.labels, WEB.spec)
     policies = [_timeout({"kind": "MeshService", "name": "web"}, "a"), _timeout(None, "b")]
     assert _match(WEB, *policies).key == _match(other, *policies).key == ("b", "a")

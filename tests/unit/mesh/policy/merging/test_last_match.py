@@ -64,7 +64,9 @@ def test_compiled_conditions_agree_with_the_last_matching_selector(
 
 @settings(max_examples=150, deadline=None)
 @given(ELEMENTS.map(lambda elements: elements[:6]))
-def test_combinations_are_only_used_where_they_agree(elements: list[tuple[Subset, bool]]) -> None:
+def test_tag_combinations_marked_exact_match_the_same_clients_as_last_match_conditions(
+    elements: list[tuple[Subset, bool]],
+) -> None:
     selectors, is_chosen = zip(*elements, strict=True)
     listed = alternatives(selectors, Steps())
     if are_exact(listed, selectors, is_chosen):
@@ -78,7 +80,9 @@ def test_combinations_are_only_used_where_they_agree(elements: list[tuple[Subset
 
 @settings(max_examples=60, deadline=None)
 @given(ELEMENTS)
-def test_shared_exceptions_never_admit_more(elements: list[tuple[Subset, bool]]) -> None:
+def test_sharing_exclusion_conditions_matches_no_more_clients_than_copying_them(
+    elements: list[tuple[Subset, bool]],
+) -> None:
     selectors, is_chosen = zip(*elements, strict=True)
     with patch.object(last_match, "EXCEPTION_COPIES_MAX", 0):
         shared = chosen_clients(selectors, is_chosen)

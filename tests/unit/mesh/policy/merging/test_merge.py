@@ -38,7 +38,7 @@ OBJECTS = st.dictionaries(st.sampled_from("abcd"), JSON, max_size=4)
         ({}, {"a": {"bb": {"ccc": None}}}, {"a": {"bb": {}}}),
     ],
 )
-def test_rfc_7396(target: Any, patch: Any, result: Any) -> None:
+def test_merge_patch_follows_rfc_7396(target: Any, patch: Any, result: Any) -> None:
     assert merge_patch(target, patch) == result
 
 
@@ -71,7 +71,7 @@ def test_lists_are_replaced_except_append_fields_which_are_concatenated() -> Non
     assert merge_configs("MeshPassthrough", configs) == [{"backends": [2], "appendMatch": [1, 2]}]
 
 
-def test_a_field_that_only_begins_like_a_collecting_one_is_replaced() -> None:
+def test_a_list_named_appendix_is_replaced_and_not_treated_as_an_append_field() -> None:
     assert merge_configs("X", [{"appendix": [1]}, {"appendix": [2]}]) == [{"appendix": [2]}]
 
 
@@ -90,7 +90,7 @@ def test_routes_of_more_important_policies_stand_first() -> None:
     assert merged["rules"] == [_route("/c", x=2), _route("/b", x=1, y=2), _route("/a", x=1)]
 
 
-def test_routes_of_different_hostnames_do_not_meet() -> None:
+def test_routes_with_different_hostnames_are_not_merged() -> None:
     everywhere = {"rules": [_route("/a", x=1)]}
     shop = {"hostnames": ["shop.example"], "rules": [_route("/a", x=2)]}
     assert merge_configs("MeshHTTPRoute", [everywhere, shop]) == [everywhere, shop]
@@ -102,7 +102,7 @@ def test_a_hash_of_matches_does_not_depend_on_the_order_of_fields() -> None:
     assert hash_matches(one) == hash_matches(other)
 
 
-def test_a_hash_of_matches_is_the_one_that_others_compute() -> None:
+def test_route_match_hash_equals_the_known_reference_value() -> None:
     assert (
         hash_matches([{"path": {"type": "Exact", "value": "/"}}])
         == "JNNc6//C3P17nUsOJm5f4kqG+U3v8pXhS0od9C3+oss="

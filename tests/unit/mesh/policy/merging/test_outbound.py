@@ -104,7 +104,7 @@ def test_old_service_names_mean_a_namespace_and_a_port() -> None:
     assert list(_rules(old).rules) == []
 
 
-def test_routes_have_rules_of_their_own_over_those_of_the_mesh() -> None:
+def test_a_route_conf_merges_over_the_mesh_conf_and_other_routes_use_the_service_conf() -> None:
     rules = _rules(
         _timeout(
             "t",
@@ -166,7 +166,7 @@ def test_merged_route_rules_record_their_source_policy() -> None:
     assert sorted(source.meta.name for source in rule.by_matches.values()) == ["a", "b"]
 
 
-def test_the_connection_rule_of_a_tcp_route_is_its_conf() -> None:
+def test_merged_tcp_route_conf_has_its_backend_refs_with_default_weights() -> None:
     spec = {
         "to": [
             {

@@ -7,7 +7,7 @@ from mesh.policy.precedence import sort_policies
 from tests.support.mesh.policy.resources import items, policy
 
 
-def test_defaults_are_merged_and_known_by_their_policies() -> None:
+def test_default_confs_merge_by_precedence_and_record_their_source_policies() -> None:
     policies = items(
         policy("MeshTrace", "a", {"default": {"sampling": {"overall": 10}}}),
         policy("MeshTrace", "b", {"default": {"sampling": {"overall": 20, "client": 30}}}),
@@ -18,5 +18,5 @@ def test_defaults_are_merged_and_known_by_their_policies() -> None:
     assert [source.meta.name for source in rule.origins] == ["b", "a"]
 
 
-def test_no_policy_is_no_rule() -> None:
+def test_merging_no_policies_returns_none() -> None:
     assert single_rule("MeshTrace", []) is None

@@ -107,7 +107,7 @@ def test_the_work_for_overlapping_selectors_is_limited(keys: int, values: int) -
         from_subset_rules("MeshTrafficPermission", _entries(_permission(*selectors)))
 
 
-def test_no_element_makes_no_rule() -> None:
+def test_merging_no_entries_returns_no_subset_rules() -> None:
     assert from_subset_rules("MeshTrafficPermission", []) == []
     assert to_subset_rules("MeshTimeout", []) == []
 
@@ -149,7 +149,9 @@ def test_a_policy_for_a_route_has_rules_by_the_hash_of_its_matches() -> None:
 
 
 @pytest.mark.parametrize(("name", "expected"), [("a", "2s"), ("z", "1s")])
-def test_the_name_of_a_policy_decides_even_against_one_for_the_mesh(name: str, expected: str) -> None:
+def test_policy_name_order_outranks_destination_specificity_in_tag_based_rules(
+    name: str, expected: str
+) -> None:
     db = {"kind": "MeshService", "name": "db"}
     of_mesh = policy("MeshTimeout", "m", {"to": [_timeout({"kind": "Mesh"}, "1s")]})
     of_db = policy("MeshTimeout", name, {"to": [_timeout(db, "2s")]})
@@ -160,14 +162,14 @@ def test_the_name_of_a_policy_decides_even_against_one_for_the_mesh(name: str, e
     ]
 
 
-def test_the_last_element_of_a_policy_decides() -> None:
+def test_the_last_matching_to_entry_of_a_policy_wins() -> None:
     elements = [_timeout({"kind": "MeshService", "name": "db"}, "2s"), _timeout({"kind": "Mesh"}, "1s")]
     for order, expected in ((elements, "1s"), (elements[::-1], "2s")):
         found = list(outbound_entries(items(policy("MeshTimeout", "a", {"to": order}))))
         assert to_subset_rules("MeshTimeout", found)[0].config == {"idleTimeout": expected}
 
 
-def test_the_role_of_an_author_beats_a_service() -> None:
+def test_a_mesh_wide_consumer_policy_overrides_a_service_specific_system_policy() -> None:
     below = policy("MeshTimeout", "a", {"to": [_timeout({"kind": "MeshService", "name": "db"}, "2s")]})
     above = policy("MeshTimeout", "b", {"to": [_timeout({"kind": "Mesh"}, "1s")]}, policy_role="consumer")
     rules = to_subset_rules("MeshTimeout", list(outbound_entries(sort_policies(items(below, above)))))

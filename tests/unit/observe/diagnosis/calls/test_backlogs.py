@@ -36,7 +36,9 @@ def problems(zone: Zone) -> list[tuple[str, str]]:
         pytest.param(API, RISING, False, id="HTTP streams"),
     ],
 )
-def test_connections_that_pile_up(cluster: str, levels: Iterable[int], is_listed: bool) -> None:
+def test_steadily_growing_open_connections_are_diagnosed_as_an_unresponsive_server(
+    cluster: str, levels: Iterable[int], is_listed: bool
+) -> None:
     zone = Zone(*map(insight, ("web", "api", "db")))
     for level in levels:
         zone.count(5, web=report_of(still_open(cluster, level)), api=report_of(), db=report_of())
@@ -47,7 +49,9 @@ def test_connections_that_pile_up(cluster: str, levels: Iterable[int], is_listed
 
 
 @pytest.mark.parametrize(("reports_per_end", "is_listed"), [(8, True), (100, False)])
-def test_rare_connections_pile_up_if_they_used_to_end(reports_per_end: int, is_listed: bool) -> None:
+def test_slowly_accumulating_connections_are_reported_only_if_they_normally_close(
+    reports_per_end: int, is_listed: bool
+) -> None:
     zone = Zone(*map(insight, ("web", "api", "db")))
     ended = Report([(f"raftmesh.cx.k.out;{DB};{DB};,,default;;0;-;-;1;-".encode(), 1)])
     for number in range(301):

@@ -16,7 +16,9 @@ def always(status: int = 200, ms: float = 5.0) -> Behavior:
     [(130, 1.5, ["client-errors"]), (130, 5, []), (20, 0.3, [])],
     ids=["an outage in the morning", "a crawler in the morning", "a crawler after a burst"],
 )
-def test_a_sustained_rate_is_the_usual_one(busy_s: int, successes: float, codes: list[str]) -> None:
+def test_a_sustained_higher_request_rate_becomes_the_baseline_for_detecting_404_outages(
+    busy_s: int, successes: float, codes: list[str]
+) -> None:
     site = Site(1)
     site.run(900, (0.2, always()))
     site.run(busy_s, (5, always()))

@@ -111,7 +111,7 @@ def test_rare_empty_connections_stay_a_problem_until_they_cease() -> None:
     assert rare_calls(zone, 6, web=report_of())[-1] == []
 
 
-def test_the_rare_clients_of_a_gateway_are_judged_together_but_a_scan_lapses() -> None:
+def test_repeated_sparse_gateway_handshake_failures_are_reported_but_a_single_scan_expires() -> None:
     zone = Zone(GATEWAY)
     empty = f"tls.k.443;{CLIENTS['empty']}"
     served = counter(f"tls.k.443;{CLIENTS['served']}", 10)
@@ -131,7 +131,9 @@ def test_a_rare_client_without_a_certificate_stays_a_problem_but_a_port_scan_doe
 
 
 @pytest.mark.parametrize("has_caller", [True, False])
-def test_empty_connections_at_an_inbound_need_a_caller_that_waits(has_caller: bool) -> None:
+def test_requestless_connections_indicate_a_wrong_protocol_only_if_a_caller_awaits_a_reply(
+    has_caller: bool,
+) -> None:
     zone = Zone()
     waiting = counter(f"cx.k.out;{API};{API};,,default;;0;-;-;1;- unanswered:true", 15 * has_caller)
     for _ in range(3):
@@ -156,7 +158,7 @@ def test_a_failed_probe_is_a_failed_call_to_its_instance() -> None:
     ("refused", "not_found", "expected"),
     [(30, 0, {"application-refused": 30}), (0, 30, {}), (0, 3, {"unknown": 27})],
 )
-def test_the_destination_explains_the_errors_of_a_load_report(
+def test_errors_in_a_client_load_report_get_their_reasons_from_server_side_stats(
     refused: int, not_found: int, expected: dict[str, int]
 ) -> None:
     zone = Zone()
@@ -173,7 +175,9 @@ def test_the_destination_explains_the_errors_of_a_load_report(
 
 
 @pytest.mark.parametrize("has_ingress", [False, True])
-def test_a_service_that_only_runs_in_another_zone(has_ingress: bool) -> None:
+def test_failures_to_a_remote_only_service_are_diagnosed_as_no_ingress_if_its_zone_has_none(
+    has_ingress: bool,
+) -> None:
     labels = {"kuma.io/zone": "west", "kuma.io/origin": "zone", "kuma.io/display-name": "far"}
     remote = mesh_service("far") | {"name": "far-1", "labels": labels}
     remote["spec"]["state"] = "Available"
@@ -196,7 +200,7 @@ def test_a_service_that_only_runs_in_another_zone(has_ingress: bool) -> None:
     assert (problem == "error no-ingress") != has_ingress
 
 
-def test_the_503_of_an_external_service_is_its_own() -> None:
+def test_a_503_from_an_external_service_is_diagnosed_as_an_application_error() -> None:
     endpoints = [{"address": "192.0.2.1", "port": 80}]
     zone = Zone(
         policy("MeshExternalService", "bank", match={"port": 80, "protocol": "http"}, endpoints=endpoints)

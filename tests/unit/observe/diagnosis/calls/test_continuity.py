@@ -199,7 +199,9 @@ def test_a_slowdown_is_normal_after_a_day_but_the_loss_of_all_calls_is_not(
 @pytest.mark.slow
 @pytest.mark.parametrize("per_report", [2, 10, 60])
 @pytest.mark.parametrize("seed", range(3))
-def test_noise_is_learned_without_bias(cluster: Cluster, per_report: int, seed: int) -> None:
+def test_baseline_learns_the_true_share_of_background_4xx_without_reporting_a_problem(
+    cluster: Cluster, per_report: int, seed: int
+) -> None:
     draw = random.Random(seed)
     kinds = [answered(1), answered(1, 404), answered(1, 401), answered(1, ms=20_000)]
     for _ in range(200):
@@ -241,7 +243,7 @@ def test_successes_just_before_an_outage_do_not_hide_it_from_a_rare_caller(
     assert cluster.brief() == []
 
 
-def test_a_lucky_run_does_not_end_the_failures_of_a_quiet_service(cluster: Cluster) -> None:
+def test_a_short_success_streak_does_not_clear_the_error_of_a_low_traffic_service(cluster: Cluster) -> None:
     cluster.run(60, answered(3))
     cluster.run(45, answered(1), answered(1, 500))
     cluster.run(60, answered(2))
@@ -262,7 +264,9 @@ def test_a_dead_application_stays_a_problem_if_only_its_own_proxy_reports_it(clu
     assert cluster.minute(answered(1, caller="outsider")) == [[]] * 4
 
 
-def test_copies_of_both_ends_are_joined_before_their_proxies_report_again(cluster: Cluster) -> None:
+def test_restarted_workers_restore_the_diagnosis_from_replicated_client_and_server_stats(
+    cluster: Cluster,
+) -> None:
     cluster.run(30, answered(60))
     cluster.run(30, denied(60))
     expected = cluster.brief()
@@ -278,7 +282,7 @@ def test_a_problem_ends_when_a_route_has_moved_its_calls(cluster: Cluster) -> No
     assert cluster.brief() == []
 
 
-def test_a_much_later_outage_has_its_own_beginning(cluster: Cluster) -> None:
+def test_a_second_outage_after_a_long_recovery_gets_a_new_start_time(cluster: Cluster) -> None:
     cluster.run(30, refused(60))
     cluster.run(600, answered(60))
     cluster.run(30, refused(60))
@@ -408,7 +412,7 @@ def test_an_outage_that_comes_and_goes_is_one_steady_problem(cluster: Cluster, p
     assert cluster.brief() == []
 
 
-def test_a_delay_between_the_proxies_outlasts_a_lucky_window(cluster: Cluster) -> None:
+def test_a_slow_network_problem_stays_listed_through_a_brief_improvement(cluster: Cluster) -> None:
     def with_delayed(count: int) -> tuple[Calls, Calls]:
         caller, _, inbound = answered(count)
         return answered(20 - count), (caller, sent(API, count, ms=900), inbound)
@@ -423,7 +427,7 @@ def test_a_delay_between_the_proxies_outlasts_a_lucky_window(cluster: Cluster) -
     assert not cluster.brief()
 
 
-def test_one_failed_call_is_counted_and_soon_no_error(cluster: Cluster) -> None:
+def test_a_single_old_failed_call_is_listed_as_a_warning_with_its_count_and_time(cluster: Cluster) -> None:
     cluster.run(15, denied(1))
     called_at = cluster.now
     cluster.run(13 * 60)

@@ -72,7 +72,7 @@ def test_retries_are_named_with_their_policy(zone: Zone) -> None:
 
 
 @pytest.mark.parametrize(("usual", "is_named"), [(2, True), (18, False)])
-def test_connections_to_a_dependency_are_named_unless_they_are_usual(
+def test_diagnosis_mentions_open_connections_to_a_dependency_only_if_above_the_baseline(
     zone: Zone, usual: int, is_named: bool
 ) -> None:
     run(zone, 3, still_open(DB, usual))

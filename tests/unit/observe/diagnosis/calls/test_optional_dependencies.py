@@ -63,7 +63,7 @@ def test_an_unused_outbound_does_not_hide_a_later_outage() -> None:
 
 
 @pytest.mark.parametrize("idle_s", [0, 300])
-def test_a_dependency_explains_failures_from_the_next_call_on(idle_s: int) -> None:
+def test_a_dependency_that_failed_while_its_caller_was_idle_is_blamed_once_calls_resume(idle_s: int) -> None:
     zone = zone_with(TRANSPARENT)
     run(zone, 120, 200, 200)
     run(zone, idle_s, 0, 500)
@@ -72,7 +72,7 @@ def test_a_dependency_explains_failures_from_the_next_call_on(idle_s: int) -> No
         assert errors(zone) == {"application-errors next"}
 
 
-def test_failures_that_pause_by_chance_are_still_those_of_the_dependency() -> None:
+def test_intermittent_failures_remain_attributed_to_the_failing_dependency() -> None:
     zone = zone_with(TRANSPARENT)
     run(zone, 120, 200, 200)
     for _ in range(5):

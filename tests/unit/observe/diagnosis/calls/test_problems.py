@@ -151,7 +151,7 @@ def test_callers_up_the_chain_are_not_blamed() -> None:
     )
 
 
-def test_a_few_failures_further_on_do_not_excuse_a_service() -> None:
+def test_a_failing_service_is_still_blamed_if_its_dependency_fails_only_rarely() -> None:
     assert {each.name for each in problems(call("ab") | call("bc", REFUSED, 1))} == {"b", "c"}
 
 
@@ -163,14 +163,16 @@ def test_a_few_failures_further_on_do_not_excuse_a_service() -> None:
         (9, "error application-errors b"),
     ],
 )
-def test_a_few_cancelled_calls_count_if_their_caller_fails_as_often(failed: float, expected: str) -> None:
+def test_cancelled_dependency_calls_explain_caller_errors_only_at_a_similar_rate(
+    failed: float, expected: str
+) -> None:
     served = Values(0, NOW, 10, failed, last_error=NOW, failures=[(ERROR, failed)])
     inbound = {(Source("default", "b"), Target(INBOUND, "default", "b")): served}
     edges = call("ab", ERROR, failed) | inbound | call("bc", Failure(Reason.CANCELLED), 1.5)
     assert brief(problems(edges)) == [expected]
 
 
-def test_failures_in_a_circle_do_not_excuse_each_other() -> None:
+def test_two_failing_services_that_call_each_other_are_both_reported() -> None:
     assert {each.name for each in problems(call("ab") | call("ba"))} == {"a", "b"}
 
 
@@ -182,7 +184,9 @@ def test_an_application_is_not_blamed_before_its_proxy_confirms_it() -> None:
 
 
 @pytest.mark.parametrize("times", [{"errors_resumed": NOW - 1}, {"last_error": NOW - 5}])
-def test_failures_that_resume_or_cease_need_the_report_of_the_destination(times: dict[str, float]) -> None:
+def test_resumed_or_ceased_failures_are_diagnosed_only_after_the_destination_reports(
+    times: dict[str, float],
+) -> None:
     unconfirmed = Failure(Reason.APPLICATION_ERROR, 503)
     assert not problems(call("ab", unconfirmed, **times))
     assert brief(problems(call("ab", unconfirmed, errors_resumed=NOW - 12))) == ["error calls-failing b"]
@@ -231,7 +235,9 @@ def test_a_burst_of_clients_without_a_certificate_is_no_error() -> None:
     ("age_s", "name", "is_named"),
     [(1, "c-1", True), (1, "b-1", False), (60, "c-1", False), (-20, "c-1", False)],
 )
-def test_only_a_change_that_fits_is_named(age_s: float, name: str, *, is_named: bool) -> None:
+def test_a_change_is_named_as_the_cause_only_if_its_time_and_resource_match_the_failure(
+    age_s: float, name: str, *, is_named: bool
+) -> None:
     (problem,) = problems(call("bc", REFUSED), changes=((BEGAN - age_s, "Dataplane", name),))
     assert (problem.change is not None) == is_named
 
@@ -341,7 +347,7 @@ def test_a_restarted_proxy_has_time_for_its_first_report(age_s: float, expected:
     assert brief(problems({}, restarted, silent="b-1")) == expected
 
 
-def test_a_retired_service_is_no_problem_unless_it_is_wanted() -> None:
+def test_a_generated_service_without_proxies_is_reported_only_if_an_outbound_references_it() -> None:
     retired, caller = mesh_service("x") | {"labels": {MANAGED_BY: MANAGER}}, proxy("a-1", a="Ready")
     assert problems({}, retired) == problems({}, retired | {"labels": {CANARY: "x"}}) == []
     assert brief(problems({}, mesh_service("x"))) == ["warning no-proxies x"]
@@ -434,7 +440,9 @@ def test_4xx_are_a_problem_if_they_replace_successes(now: float, usually: float,
 
 
 @pytest.mark.parametrize("others", [(), (proxy("b-2", b="Ready"), insight("b-2"))])
-def test_a_proxy_has_not_frozen_because_it_once_joined(others: tuple[Json, ...]) -> None:
+def test_an_old_proxy_registration_is_not_named_as_the_cause_of_its_disconnection(
+    others: tuple[Json, ...],
+) -> None:
     edges, gone = (
         call("ab", Failure(Reason.CONNECTION_FAILED, instance="b-1")),
         insight("b-1", disconnectTime=ago(20)),
@@ -515,7 +523,9 @@ def test_a_gateway_whose_calls_cease_with_a_listener_is_an_error(
 
 
 @pytest.mark.parametrize(("pause_s", "severity"), [(100, "unknown"), (400, "error")])
-def test_a_gateway_with_another_listener_may_only_be_quiet(pause_s: float, severity: str) -> None:
+def test_severity_of_a_removed_gateway_listener_depends_on_how_long_traffic_has_paused(
+    pause_s: float, severity: str
+) -> None:
     former = https_gateway()
     former["conf"]["listeners"].append({"port": 80, "protocol": "HTTP"})
     found = after_gateway_change(https_gateway(), former, NOW - pause_s, NOW - pause_s)
@@ -544,7 +554,7 @@ def test_a_gateway_that_loses_its_listeners_while_it_is_used_is_an_error() -> No
         ("tcp", "tcp", 0, ""),
     ],
 )
-def test_a_route_whose_backends_exist_can_lead_nowhere(
+def test_a_route_is_reported_if_weight_or_protocol_makes_its_existing_backends_unusable(
     called: str, backend: str, weight: int, detail: str
 ) -> None:
     b, c = ({"kind": "MeshService", "name": name} for name in "bc")
@@ -880,7 +890,7 @@ def test_an_ejected_instance_is_named_until_it_serves_again() -> None:
 
 
 @pytest.mark.parametrize(("age_s", "severity"), [(5, "warning"), (300, "info")])
-def test_a_drain_is_no_error_and_names_the_change_of_one_drain_time_earlier(
+def test_drained_connections_are_attributed_to_the_policy_change_one_drain_time_earlier(
     age_s: float, severity: str
 ) -> None:
     policies = [
@@ -917,7 +927,9 @@ def test_no_permission_is_advised_for_a_revoked_caller() -> None:
     ("label", "is_down"),
     [("example.com/redirects", True), ("direct.raftmesh.io/b", True), ("direct.raftmesh.io/a", False)],
 )
-def test_only_the_callers_own_direct_access_makes_the_egress_needless(label: str, is_down: bool) -> None:
+def test_a_down_egress_is_reported_unless_the_caller_reaches_the_external_service_directly(
+    label: str, is_down: bool
+) -> None:
     spec = {
         "match": {"type": "HostnameGenerator", "port": 80},
         "endpoints": [{"address": "192.0.2.1", "port": 80}],
@@ -938,7 +950,7 @@ def test_a_denial_is_no_outage_if_the_caller_has_never_succeeded(first_seen: flo
 
 
 @pytest.mark.parametrize(("rate", "expected"), [(0, ("error", ("b-2",))), (10, ("info", ()))])
-def test_retried_connections_are_put_down_to_the_instance_that_gets_none(
+def test_tcp_connect_retries_are_attributed_to_the_instance_that_receives_no_connections(
     rate: float, expected: object
 ) -> None:
     (((source, target), values),) = call("ab", Failure(Reason.UNKNOWN), 0, 5).items()
@@ -973,7 +985,9 @@ def ailing(name: str, condition: str, **stream: Any) -> Json:
         ("LocalPortsExhausted", Reason.APPLICATION_UNREACHABLE, "instance-unreachable"),
     ],
 )
-def test_a_host_condition_outranks_what_the_counts_suggest(condition: str, reason: str, code: str) -> None:
+def test_a_reported_host_condition_takes_precedence_over_a_cause_inferred_from_traffic(
+    condition: str, reason: str, code: str
+) -> None:
     edges = call("ab") | call("bc", REFUSED._replace(reason=reason))
     found = problems(edges, ailing("c-1", condition))
     assert brief(found) == [f"error {code} c-1"]
@@ -1000,12 +1014,12 @@ def test_a_crash_loop_stays_listed_between_two_envoys() -> None:
     assert problems({}, killed) == []
 
 
-def test_conditions_of_earlier_and_later_releases() -> None:
+def test_unknown_host_conditions_are_ignored_and_the_legacy_redirection_error_is_reported() -> None:
     found = problems({}, ailing("a-1", "NotKnownYet", redirectionError="details"))
     assert brief(found) == ["error redirection-broken a-1"]
 
 
-def test_a_service_whose_calls_go_on_is_cut_off_and_not_dead() -> None:
+def test_a_service_that_lost_the_control_plane_is_only_a_warning_while_its_calls_succeed() -> None:
     lost = insight("c-1", disconnectTime=NOON)
     (problem,) = problems(call("ac", failed=0), lost)
     assert (problem.severity, problem.message) == ("warning", "is cut off from the control plane")
@@ -1024,7 +1038,7 @@ def test_a_failing_resolver_does_not_explain_an_unknown_name_of_the_mesh() -> No
     assert any("typo.mesh" in problem.detail for problem in problems({}, both))
 
 
-def test_a_proxyless_client_need_not_have_dialled_anything() -> None:
+def test_a_proxyless_client_in_the_starting_state_is_not_reported() -> None:
     client = proxy("d-1") | {"labels": {PROXYLESS: "true"}}
     assert problems({}, client, insight("d-1", state="starting")) == []
 

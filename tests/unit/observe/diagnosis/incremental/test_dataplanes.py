@@ -46,7 +46,7 @@ def random_document(chance: random.Random) -> Json:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_the_results_equal_those_from_scratch(seed: int) -> None:
+def test_incremental_analysis_equals_a_full_analysis_after_random_writes(seed: int) -> None:
     chance = random.Random(seed)
     view = view_of([MESH], "east")
     analysis = DataplaneAnalysis()

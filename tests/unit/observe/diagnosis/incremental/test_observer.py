@@ -93,7 +93,7 @@ class World:
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_the_list_equals_one_from_scratch(seed: int) -> None:
+async def test_incremental_problem_list_equals_a_full_recomputation_under_random_faults(seed: int) -> None:
     chance = random.Random(seed)
     world = World()
     await world.report(20)
@@ -137,7 +137,7 @@ async def test_a_wide_outage_is_listed_in_bounded_rounds(monkeypatch: pytest.Mon
     assert not world.kept()
 
 
-async def test_a_replica_that_misses_a_survey_causes_no_examination() -> None:
+async def test_a_missing_replica_response_does_not_trigger_rediagnosis_of_a_service() -> None:
     kept = examinations.Examinations(WINDOW_S)
     world = World()
     now = world.zone.now
@@ -151,7 +151,7 @@ async def test_a_replica_that_misses_a_survey_causes_no_examination() -> None:
     assert kept.due(now) == {"s0"}
 
 
-async def test_throttling_is_listed_although_the_baseline_has_it() -> None:
+async def test_throttled_requests_are_reported_even_if_they_are_part_of_the_baseline() -> None:
     world = World()
     world.faults["s0"] = "throttled"
     await world.report(6)
@@ -168,7 +168,7 @@ async def test_a_slow_drift_is_noticed() -> None:
         assert exact.calls[0].error_rate < 1.6 * kept.calls[0].error_rate
 
 
-async def test_a_proxy_that_stops_reporting_is_listed_although_nothing_shifts() -> None:
+async def test_a_proxy_that_stops_sending_stats_is_reported_as_traffic_unknown() -> None:
     world = World()
     await world.report(5)
     world.silent.add("s1")

@@ -72,7 +72,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_fault_is_named_until_it_is_repaired(name: str) -> None:
+def test_each_injected_fault_is_diagnosed_and_cleared_after_recovery(name: str) -> None:
     fault, expected = FAULTS[name]
     site = Site(1)
     assert after_fault(site, fault) == [expected]
@@ -82,7 +82,7 @@ def test_a_fault_is_named_until_it_is_repaired(name: str) -> None:
 
 @pytest.mark.parametrize("rate", [0.2, 0.02])
 @pytest.mark.parametrize("name", ["429", "redirects", "all tokens", "denied", "404 at one", "one is slow"])
-def test_a_fault_is_named_with_few_calls(name: str, rate: float) -> None:
+def test_faults_are_diagnosed_at_low_request_rates(name: str, rate: float) -> None:
     fault, expected = FAULTS[name]
     site = Site(1)
     site.run(int(20 / rate), (rate, always(OK)))
@@ -93,7 +93,7 @@ def test_a_fault_is_named_with_few_calls(name: str, rate: float) -> None:
 @pytest.mark.parametrize(
     "burst", [UNROUTED, EXPIRED_TOKEN, responds(404), responds(302), responds(ms=20_000)]
 )
-def test_noise_is_no_problem_even_if_it_outnumbers_the_users(burst: Call) -> None:
+def test_bursts_of_stray_requests_are_not_reported_even_if_they_exceed_user_traffic(burst: Call) -> None:
     site = Site(1)
     site.run(60, (USERS, always(OK)), *NOISE)
     for users, others in ((USERS, 2 * USERS), (USERS, 0.01), (USERS / 10, 0.01)):
@@ -103,7 +103,7 @@ def test_noise_is_no_problem_even_if_it_outnumbers_the_users(burst: Call) -> Non
 
 
 @pytest.mark.parametrize(("seed", "users"), [(1, 0.1), (2, 0.1), (3, 0.1), (1, 0.01), (2, 0.01), (3, 0.01)])
-def test_noise_is_no_error_after_the_users_have_left(seed: int, users: float) -> None:
+def test_stray_requests_are_not_reported_as_an_error_when_user_traffic_drops(seed: int, users: float) -> None:
     site = Site(seed)
     site.run(400, (2, always(OK)), *NOISE)
     for _ in range(90):
@@ -112,7 +112,7 @@ def test_noise_is_no_error_after_the_users_have_left(seed: int, users: float) ->
 
 
 @pytest.mark.parametrize("bad", [ABANDONED, responds(404)])
-def test_the_loss_of_a_third_of_few_calls_is_at_least_inconclusive(bad: Call) -> None:
+def test_a_third_of_calls_failing_at_a_low_rate_is_reported_at_least_as_inconclusive(bad: Call) -> None:
     site = Site(1)
     for _ in range(60):
         site.call(always(OK), SERVERS[:1])
@@ -124,14 +124,14 @@ def test_the_loss_of_a_third_of_few_calls_is_at_least_inconclusive(bad: Call) ->
         assert round_ < 12 or site.problems(("warning", "unknown"))
 
 
-def test_stray_requests_do_not_make_the_loss_of_all_routes_usual() -> None:
+def test_loss_of_all_routes_is_reported_despite_unrouted_requests_in_the_baseline() -> None:
     site = Site(1)
     site.run(100, (3, always(OK)), *NOISE)
     site.run(400, (3, always(UNROUTED)), *NOISE)
     assert brief(site) == ["error no-route"]
 
 
-def test_the_last_calls_to_a_slow_backend_do_not_hide_the_loss_of_its_route() -> None:
+def test_a_lost_route_is_reported_instead_of_the_earlier_slowness_of_its_backend() -> None:
     site = Site(1)
     site.run(200, (0.5, always(OK)))
     site.run(60, (0.5, always(SLOW)))
@@ -201,7 +201,7 @@ def test_a_version_that_has_never_worked_is_named() -> None:
     assert problem.detail == "only version v2 is affected"
 
 
-def test_a_version_without_calls_is_not_said_to_be_spared() -> None:
+def test_errors_are_not_attributed_to_one_version_if_the_others_receive_no_traffic() -> None:
     site = Site(1)
     site.ejected.update(("shop-1", "shop-2"))
     site.run(45, (USERS, always(responds(500))))
