@@ -215,6 +215,7 @@ class IdentityStatus(Model, frozen=True):
 
     Attributes:
         permissive: Whether a MeshTLS allows plaintext in the whole mesh.
+        permissive_policies: The MeshTLS policies that allow plaintext for the proxies that they select.
         proxies_by_issuer: The number of connected proxies with a certificate from each issuer.
         rollout: The unfinished rollout.
         awaited_by_switch: The proxies that switching mTLS on or off waits for, each with the reason.
@@ -231,6 +232,7 @@ class IdentityStatus(Model, frozen=True):
     rollout: RolloutStatus | None
     awaited_by_switch: dict[str, str]
     issuer: str = "unknown"
+    permissive_policies: tuple[str, ...] = ()
 
 
 class MissingTrusts(Model, frozen=True):

@@ -23,7 +23,7 @@ from cp.rollouts.waiting import (
 from kds.rules.held_changes import RETURN
 from mesh.documents.codec import rfc3339
 from mesh.kinds.security.rollout import Rollout, rollout_of
-from mesh.proxies.coverage import allows_plain_text, gap_of, mtls_issuer
+from mesh.proxies.coverage import allows_plain_text, gap_of, mtls_issuer, permissive_policies
 from mesh.proxies.identity import is_ready
 from mesh.records.rollouts import RolloutOutline, RolloutRun
 from mesh.redaction import redact_resource
@@ -205,6 +205,7 @@ def describe_identities(state: MeshState, now_s: float, sees_mesh: SeesMesh) -> 
         mtls=MtlsBackend(backend.type, backend.name, backend.mode) if backend else None,
         issuer=mtls_issuer(state.view, state.mesh),
         permissive=allows_plain_text(state.view, state.mesh),
+        permissive_policies=tuple(permissive_policies(state.view, state.mesh)),
         identities=tuple(identities),
         trusts=tuple(
             TrustedDomain(trust.display_name, trust.spec.trust_domain) for trust in state.all("MeshTrust")

@@ -104,6 +104,14 @@ def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
     return rule is not None and rule.config.get("mode") == "Permissive"
 
 
+def permissive_policies(reader: Reader, mesh: str) -> Iterator[str]:
+    """Yield the names of the MeshTLS policies with the mode Permissive, except for shadow policies."""
+    for policy in MESH_TLS.list(reader, mesh):
+        is_permissive = any(config.mode == "Permissive" for config in policy.spec.configs)
+        if is_permissive and policy.labels.get("kuma.io/effect") != "shadow":
+            yield policy.display_name
+
+
 # --- pods without a sidecar --------------------------------------------------------------------------
 
 

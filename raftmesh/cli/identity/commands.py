@@ -195,6 +195,9 @@ def _status_lines(status: IdentityStatus) -> Iterator[str]:
         yield f'Mesh.mtls: {backend.type} backend "{backend.name}", {backend.mode}'
     if status.permissive:
         yield "MeshTLS: Permissive; plaintext is also accepted"
+    elif status.permissive_policies:
+        names = ", ".join(status.permissive_policies)
+        yield f"MeshTLS: Permissive for some ports ({names}), which are not protected; see `raftmesh mesh tls`"
     for identity in status.identities:
         where = f" in zone {identity.zone}" if identity.zone else ""
         yield f'MeshIdentity "{identity.name}"{where}: {identity.status}'

@@ -9,6 +9,7 @@ import pytest
 from chaos.builders import dataplane, policy
 from cp.runtime.settings.schema import Config
 from mesh.features import NEWEST
+from mesh.proxies.coverage import permissive_policies
 from mesh.proxies.types import PORT_PROBES_FEATURE
 from mesh.records import CLUSTER_VERSION
 from mesh.view import View
@@ -147,3 +148,9 @@ def test_an_open_direct_connection_is_a_call_to_its_service() -> None:
     hosts = Hosts()
     hosts.send("job", f"{STAT_SCOPE}.open.k.direct_access_{DB}:80")
     assert hosts.ended_by(allowing("web")) == {"job db denied"}
+
+
+def test_only_a_permissive_policy_is_named_in_the_status_of_the_mesh() -> None:
+    hosts = Hosts()
+    assert list(permissive_policies(hosts.view, "default")) == ["tls"]
+    assert list(permissive_policies(hosts.changed(tls("Strict")), "default")) == []
