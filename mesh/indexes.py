@@ -94,8 +94,9 @@ def inbound_addresses(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
 
 
 def _by_host(dataplane: Resource) -> Iterable[Parts]:
-    if dataplane.spec.networking is not None and not is_pod(dataplane):
-        yield dataplane.mesh, dataplane.spec.networking.address
+    networking = dataplane.spec.networking
+    if networking is not None and networking.address and not is_pod(dataplane):
+        yield dataplane.mesh, networking.address
 
 
 def _by_workload(dataplane: Resource) -> Iterable[Parts]:

@@ -183,9 +183,8 @@ def _failing_call(evidence: Evidence, cause: ProbableCause, call: Call) -> Faili
     past = cause.past_calls.get(call)
     window_s = evidence.window_s
     factor = window_s / max(past.period_s, window_s) if past else 1.0
-    failing = FailingCall(
-        *call, *(round(rate * factor, 4) for rate in (rates.total, rates.failed, rates.retried))
-    )
+    total, failed, retried = (round(rate * factor, 4) for rate in (rates.total, rates.failed, rates.retried))
+    failing = FailingCall(*call, total, failed, retried)
     if past is None or round(rates.total * window_s) >= FEW_CALLS:
         return failing
     return replace(
