@@ -13,6 +13,8 @@ local HANG_MS = 5000
 local TRIAL_INTERVAL_MS = 10000
 local URGENT_TRIAL_INTERVAL_MS = 1000
 local REMOTE_EXPIRY_MS = 60000
+-- Each trial in a failing zone costs a request that the own zone might have served.
+local FAILED_REMOTE_EXPIRY_MS = 600000
 local FAILED = math.huge
 -- The statuses that Envoy's outlier detection also counts as errors.
 local GRPC_ERRORS = { ["2"] = true, ["4"] = true, ["12"] = true, ["13"] = true, ["14"] = true, ["15"] = true }
@@ -25,6 +27,7 @@ end
 local home = new_subset("local")
 local remote = new_subset("remote")
 local baseline_ms = nil
+local longest_ms = 0
 local bad_since = nil
 
 -- The clock may be set back.
@@ -56,6 +59,7 @@ local function begin_trial(subset, interval_ms, now)
   end
   subset.skipped = 0
   subset.tried_at = now
+  subset.used_at = now
   return true
 end
 
@@ -69,10 +73,18 @@ local function is_home_bad(home_ms, now)
   return elapsed_ms(bad_since, now) >= GRACE_MS
 end
 
+local function remote_latency_ms(now)
+  -- A zone that hangs never gets a latency.
+  if #remote.latencies == 0 and remote.unanswered > 0 then
+    return FAILED
+  end
+  return latency_ms(remote, now)
+end
+
 -- Return the subset for a request; nil to leave the choice to Envoy's priorities.
 local function choose_subset(now)
   local home_ms = latency_ms(home, now) or stall_ms(home, now)
-  local remote_ms = latency_ms(remote, now)
+  local remote_ms = remote_latency_ms(now)
   -- Ejections must not move requests to zones that serve none of them.
   local default = remote_ms == FAILED and home or nil
   if not is_home_bad(home_ms, now) then
@@ -81,7 +93,8 @@ local function choose_subset(now)
   if remote_ms and is_slower(home_ms, remote_ms) then
     return begin_trial(home, TRIAL_INTERVAL_MS, now) and home or remote
   end
-  if is_slower(home_ms - HANG_MS, baseline_ms or 0) then
+  -- A wait that has ended well before, as in a long poll, is no hang.
+  if is_slower(home_ms - HANG_MS, longest_ms) then
     return begin_trial(remote, URGENT_TRIAL_INTERVAL_MS, now) and remote or default
   end
   -- A slow response is better than a trial that will probably fail.
@@ -94,9 +107,16 @@ end
 local function has_failed(headers, subset)
   local status = tonumber(headers:get(":status"))
   local grpc_status = headers:get("grpc-status")
+  if status >= 500 or GRPC_ERRORS[grpc_status] then
+    return true
+  end
   -- A denial at home must stand, so it is no reason to fail over.
-  local is_denied = subset == remote and (status == 403 or grpc_status == GRPC_PERMISSION_DENIED)
-  return status >= 500 or GRPC_ERRORS[grpc_status] or is_denied
+  if subset == home then
+    return false
+  end
+  -- A quick 404 is no evidence that the other zone is better, so a failover must begin with a success.
+  local has_served = math.min(FAILED, unpack(remote.latencies)) < FAILED
+  return status == 403 or grpc_status == GRPC_PERMISSION_DENIED or (status >= 400 and not has_served)
 end
 
 local function record(subset, latency, now)
@@ -107,14 +127,16 @@ local function record(subset, latency, now)
   table.insert(subset.latencies, 1, latency)
   subset.latencies[WINDOW + 1] = nil
   subset.used_at = now
-  if subset == home and latency < (baseline_ms or FAILED) then
-    baseline_ms = latency
+  if subset == home and latency < FAILED then
+    baseline_ms = math.min(latency, baseline_ms or FAILED)
+    longest_ms = math.max(latency, longest_ms)
   end
 end
 
 function envoy_on_request(request)
   local now = request:timestamp()
-  if #remote.latencies > 0 and elapsed_ms(remote.used_at, now) > REMOTE_EXPIRY_MS then
+  local expiry_ms = remote_latency_ms(now) == FAILED and FAILED_REMOTE_EXPIRY_MS or REMOTE_EXPIRY_MS
+  if remote.used_at > 0 and elapsed_ms(remote.used_at, now) > expiry_ms then
     remote = new_subset(remote.name)
   end
   local subset = choose_subset(now)

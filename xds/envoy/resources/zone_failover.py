@@ -31,7 +31,7 @@ OUTCOME_HEADER = "x-raftmesh-outcome"
 
 _WORK_PER_ENDPOINT = 10
 _OUTCOME = f"%UPSTREAM_METADATA({LB_METADATA}:{SUBSET_TAG})%,%RESPONSE_DURATION%,%RESP({FAILING_HEADER})%"
-_SCRIPT = f"""\
+SCRIPT = f"""\
 local LB_METADATA = "{LB_METADATA}"
 local SUBSET_TAG = "{SUBSET_TAG}"
 local OUTCOME_HEADER = "{OUTCOME_HEADER}"
@@ -59,7 +59,7 @@ def with_subset_tags(endpoints: Sequence[Endpoint], zone: str) -> Iterator[Endpo
 
 def add_filter(manager: Draft) -> None:
     """Add the filter that selects a subset to an HTTP connection manager with inline routes."""
-    source = {"default_source_code": {"inline_string": _SCRIPT}}
+    source = {"default_source_code": {"inline_string": SCRIPT}}
     hcm.insert_http_filter(manager, named_extension(FILTER, LUA, source))
     outcome = {
         "header": {"key": OUTCOME_HEADER, "value": _OUTCOME},
