@@ -111,6 +111,7 @@ class MeshSummary(Model, frozen=True):
         mtls: Its enabled CA backend.
         resources: The number of its resources by kind.
         issuer: That backend, or else "MeshIdentity"; "" if the mesh has no mTLS.
+        permissive: Whether a MeshTLS or the CA backend lets some ports accept plaintext too.
     """
 
     name: str
@@ -118,6 +119,7 @@ class MeshSummary(Model, frozen=True):
     mesh_services: str
     resources: dict[str, int]
     issuer: str = "unknown"
+    permissive: bool = False
 
 
 class MeshTopology(Model, frozen=True):

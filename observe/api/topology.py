@@ -20,7 +20,7 @@ from cp.runtime.view.history import History
 from cp.zones.links import known_links, public_state
 from mesh.documents.codec import rfc3339
 from mesh.kinds.mesh import Mesh
-from mesh.proxies.coverage import mtls_issuer
+from mesh.proxies.coverage import mtls_issuer, permissive_policies
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -82,10 +82,13 @@ def _changed_proxies(history: History, since: int, until: int) -> list[ResourceK
 
 def _mesh(view: View, mesh: Resource[Mesh]) -> MeshSummary:
     counts = {kind.name: view.count(kind.name, mesh.name) for kind in KINDS.values() if kind.path}
+    backend = mesh.spec.enabled_ca
+    is_backend_permissive = backend is not None and backend.mode == "PERMISSIVE"
     return MeshSummary(
         name=mesh.name,
         mtls=mesh.spec.mtls.enabled_backend if mesh.spec.mtls else "",
         issuer=mtls_issuer(view, mesh.name),
+        permissive=is_backend_permissive or any(permissive_policies(view, mesh.name)),
         mesh_services=mesh.spec.mesh_services_mode,
         resources={kind: count for kind, count in counts.items() if count},
     )

@@ -53,7 +53,7 @@ function why(mesh, type, { from, overruled }) {
 
 /** Who may call a service, by the permissions at one of its proxies. */
 export function permissions(mesh, proxy) {
-  const { issuer } = mesh.meshes.find((known) => known.name === mesh.name) ?? {};
+  const { issuer, permissive } = mesh.meshes.find((known) => known.name === mesh.name) ?? {};
   if (proxy.role === "gateway") return empty("All clients. Permissions do not apply to the listeners of a gateway.");
   if (!issuer) {
     return empty("All clients. mTLS is disabled in this mesh, so permissions have no effect.");
@@ -73,7 +73,7 @@ export function permissions(mesh, proxy) {
       "p.muted",
       "mTLS clients are denied unless a rule allows them. Showing the rules in effect on ",
       resourceLink(proxy),
-      ".",
+      permissive ? ". A permissive port also admits every plaintext client; raftmesh mesh tls lists such ports." : ".",
     ),
   ]);
 }

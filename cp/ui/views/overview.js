@@ -148,7 +148,7 @@ function certificates(mesh) {
   );
 }
 
-function meshCard(mesh, { name, issuer, meshServices, resources }) {
+function meshCard(mesh, { name, issuer, permissive, meshServices, resources }) {
   const ofKind = (type, one, many) =>
     resources[type] > 0 && link(href("resources", { kind: type }), count(resources[type], one, many));
   const features = Object.entries(FEATURES).map((
@@ -162,8 +162,11 @@ function meshCard(mesh, { name, issuer, meshServices, resources }) {
       ),
     );
   };
+  const enabled = permissive
+    ? badge("warning", `permissive: ${issuer}, but some ports also accept plaintext`)
+    : badge("ok", `on: ${issuer}`);
   const content = facts({
-    mTLS: issuer ? badge("ok", `on: ${issuer}`) : badge("warning", "off: traffic is not encrypted"),
+    mTLS: issuer ? enabled : badge("warning", "off: traffic is not encrypted"),
     Identities: ofKind("MeshIdentity", "MeshIdentity", "MeshIdentities"),
     Trust: ofKind("MeshTrust", "MeshTrust"),
     ...Object.fromEntries(features),

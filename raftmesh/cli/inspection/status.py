@@ -53,9 +53,10 @@ def status(output: str, connection: Connection) -> int:
 def _mesh(mesh: MeshSummary, topology: MeshTopology) -> Document:
     proxies = [proxy for proxy in topology.proxies if proxy.mesh == mesh.name]
     services = [service for service in topology.services if service.mesh == mesh.name]
+    mode = " (permissive)" if mesh.permissive else ""
     return {
         "name": mesh.name,
-        "mtls": mesh.issuer or "off",
+        "mtls": mesh.issuer + mode if mesh.issuer else "off",
         "proxies": {"connected": sum(state.status != "offline" for state in proxies), "total": len(proxies)},
         "services": len(services),
         "policies": sum(

@@ -199,6 +199,14 @@ async def test_describe_shows_resource_details_without_secret_data_and_status_su
     ]
 
 
+async def test_status_shows_that_a_mesh_has_permissive_ports(api: Api, cli: Cli) -> None:
+    await api.mesh()
+    await cli("mesh", "init", "--allow-all", api=api)
+    assert "permissive" not in (await cli("status", api=api)).out
+    await cli("mesh", "tls", "permissive", "db", api=api)
+    assert "MeshIdentity (permissive)" in (await cli("status", api=api)).out
+
+
 async def test_explain_describes_kinds_and_fields_without_a_control_plane(cli: Cli) -> None:
     assert "  spec <object>" in (await cli("explain", "meshtimeout")).out
     field = await cli("explain", "mt.spec.to.default.http")
