@@ -85,7 +85,7 @@ _SHOWN: dict[str, dict[str, str]] = {
             "mtls.backends[].dpCert.rotation.expiration"
         ),
         f"{_CAS}test_builtin_ca_key_size_and_lifetime_fall_back_to_defaults": "mtls.backends[].conf",
-        f"{_CAS}test_a_builtin_authority_is_in_secrets_with_kumas_names": "mtls.backends[].name",
+        f"{_CAS}test_a_builtin_ca_is_loaded_from_secrets_with_kuma_compatible_names": "mtls.backends[].name",
     },
     "MeshGateway": {
         f"{_GATEWAY}test_tls_may_end_at_the_gateway": "conf.listeners[].tls.mode",
@@ -97,7 +97,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         "tests/unit/mesh/proxies/test_identity.py::test_custom_templates_determine_the_spiffe_id": (
             "spiffeID.trustDomain spiffeID.path"
         ),
-        f"{_STATUS}test_a_generated_authority_is_trusted_until_its_identity_is_deleted": (
+        f"{_STATUS}test_a_mesh_identity_generates_a_ca_and_mesh_trust_that_are_deleted_with_it": (
             "provider.bundled.autogenerate.enabled"
         ),
         f"{_STATUS}test_an_identity_can_be_ready_without_a_meshtrust": (
@@ -129,7 +129,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         )
     },
     "MeshService": {
-        f"{_GENERATED}test_a_service_by_hand_is_available_if_a_proxy_serves_all_its_ports": "state",
+        f"{_GENERATED}test_a_user_written_mesh_service_is_available_if_a_proxy_serves_all_its_ports": "state",
         "tests/unit/xds/envoy/resources/test_zone_proxy.py::test_clients_ask_for_the_ids_that_a_service_declares": (
             "identities[].value"
         ),
@@ -163,6 +163,6 @@ REFERENCES = {
     "labels": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
     "sectionName": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
     "tags": f"{_MATCHING}test_a_target_ref_selects_the_expected_inbounds",
-    "mesh": "tests/unit/effects/test_fields.py::test_no_reference_names_another_mesh",
+    "mesh": "tests/unit/effects/test_fields.py::test_a_target_ref_to_another_mesh_fails_validation",
     "proxyTypes": f"{_MATCHING}test_a_policy_that_does_not_select_the_proxy_is_listed_with_the_reason",
 }

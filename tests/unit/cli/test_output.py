@@ -32,7 +32,9 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[TextIO, int]]:
     os.close(seen)
 
 
-def test_a_person_sees_colours(terminal: tuple[TextIO, int], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_diff_output_is_coloured_on_a_terminal(
+    terminal: tuple[TextIO, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
     stream, seen = terminal
     with contextlib.redirect_stdout(stream), filtered_output():
         for line in ("    + a: 1", 'delete Mesh "m\a"', 'keep Mesh "m"'):
@@ -51,7 +53,7 @@ def test_a_person_sees_colours(terminal: tuple[TextIO, int], monkeypatch: pytest
     ]
 
 
-def test_a_pipe_gets_plain_lines() -> None:
+def test_diff_output_has_no_colour_codes_in_a_pipe() -> None:
     pipe = io.StringIO()
     with contextlib.redirect_stdout(pipe):
         print_coloured("+ a")
@@ -60,7 +62,7 @@ def test_a_pipe_gets_plain_lines() -> None:
     assert pipe.getvalue() == "+ a\n"
 
 
-def test_progress_is_one_line_that_goes_away(terminal: tuple[TextIO, int]) -> None:
+def test_progress_uses_a_single_terminal_line_that_is_erased_afterwards(terminal: tuple[TextIO, int]) -> None:
     stream, seen = terminal
     with Progress(stream) as progress:
         progress.show("1 of 2")
@@ -75,13 +77,13 @@ def test_progress_is_one_line_that_goes_away(terminal: tuple[TextIO, int]) -> No
 FOREIGN = "a\x1b[1m\r\x9b\u202eb"
 
 
-def test_a_cell_is_one_line_without_control_characters() -> None:
+def test_table_cells_escape_newlines_and_control_characters_and_stay_aligned() -> None:
     lines = table(["A", "B"], [[f"{FOREIGN}\nc", "d"]]).splitlines()
     assert lines[1] == r"a\u001b[1m\u000d\u009b\u202eb\u000ac   d"
     assert lines[0].index("B") == len(lines[1]) - 1
 
 
-def test_no_command_prints_control_characters(
+def test_control_characters_are_escaped_on_stdout_and_stderr(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def handle(**params: object) -> None:
@@ -103,7 +105,9 @@ def test_control_character_filtering_preserves_json_and_yaml_values(
         assert load(capsys.readouterr().out) == {"key": value}
 
 
-def test_doctor_fits_a_terminal(terminal: tuple[TextIO, int]) -> None:
+def test_doctor_on_a_terminal_prints_compact_coloured_results_and_totals(
+    terminal: tuple[TextIO, int],
+) -> None:
     stream, seen = terminal
     message = "cp-1 cannot reach cp-3; " + "check its process and the network " * 6
     results = [

@@ -26,7 +26,7 @@ WITHOUT_JSON = {
 @pytest.mark.parametrize(
     ("text", "seconds"), [("250ms", 0.25), ("1h30m", 5400), ("30d", 2_592_000), ("0", 0)]
 )
-def test_durations_are_seconds(text: str, seconds: float) -> None:
+def test_duration_flags_are_parsed_to_seconds(text: str, seconds: float) -> None:
     assert parse("doctor", "--wait", text)["wait_s"] == seconds
 
 
@@ -47,13 +47,13 @@ def test_at_flag_converts_a_relative_duration_to_a_timestamp(
     assert parse("inspect", "meshes", "--at", text)["at"] == sent
 
 
-def test_every_parameter_in_seconds_is_a_duration() -> None:
+def test_every_cli_parameter_in_seconds_uses_the_duration_parser() -> None:
     params = [param for each in walk() for param in each.command.params if param.name.endswith("_s")]
     assert len(params) > 20 and all(isinstance(param.type, Parsed) for param in params)
 
 
 @pytest.mark.parametrize("line", ["history", "status", "mesh status", "migrate kuma --address http://a"])
-def test_wide_is_accepted_where_the_text_is_a_list(line: str) -> None:
+def test_list_commands_accept_output_wide_as_an_alias_of_text(line: str) -> None:
     assert parse(*line.split(), "-o", "wide")["output"] == "text"
 
 

@@ -34,7 +34,7 @@ HELP = "Run '{} --help' for usage.\n"
         ),
     ],
 )
-def test_a_wrong_argument_is_one_error_and_a_remedy(
+def test_an_invalid_argument_exits_2_with_one_error_and_a_help_hint(
     arguments: list[str], message: str, command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(arguments) == 2

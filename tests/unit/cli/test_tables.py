@@ -41,7 +41,7 @@ def test_the_age_of_a_resource_is_the_time_since_its_last_change() -> None:
     assert dict(columns_of([KINDS["MeshTimeout"]], is_wide=False))["AGE"](times) == "292y"
 
 
-def test_columns_are_padded_but_for_the_last() -> None:
+def test_every_table_column_except_the_last_is_padded() -> None:
     assert table(["NAME", "AGE"], [["a-long-name", "1s"], ["b", "10s"]]) == (
         "NAME          AGE\na-long-name   1s\nb             10s\n"
     )
@@ -56,7 +56,7 @@ def test_a_narrow_terminal_gets_fewer_columns() -> None:
     assert fit_table(columns, rows, 5, ("MORE", "DETAILS")).splitlines()[1].split() == ["web", "fine"]
 
 
-def test_a_table_fits_whatever_its_cells_hold() -> None:
+def test_long_cells_are_truncated_so_that_a_table_fits_the_terminal_width() -> None:
     columns = ("NAME", "TAGS", *(f"MORE {n}" for n in range(20)))
     rows = [("web", "kuma.io/service=web " * 20, *("value" for _ in range(20))), ("a", "b", *("c" * 20))]
     for width in (80, 120):

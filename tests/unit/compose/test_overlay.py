@@ -58,7 +58,9 @@ def generated(**services: Any) -> dict[str, Any]:
         ("HTTPS_PROXY=http://api:3128", {}),
     ],
 )
-def test_only_http_urls_name_ports(setting: str, ports: dict[int, str]) -> None:
+def test_service_ports_are_inferred_from_http_urls_but_not_from_other_urls(
+    setting: str, ports: dict[int, str]
+) -> None:
     networks = {"networks": {"named": None}}
     for web in ({"environment": dict([setting.split("=")])}, {"command": ["env", setting]}):
         assert application(api=networks, web=web | networks).services[0].ports == ports
@@ -74,7 +76,7 @@ def test_a_declared_protocol_takes_precedence_over_a_url() -> None:
     assert len(api.ports) < 20
 
 
-def test_the_overlay_grows_linearly() -> None:
+def test_overlay_size_grows_linearly_with_the_number_of_services() -> None:
     def size(count: int) -> int:
         services = {f"s{number:03}": {"expose": ["80"]} for number in range(count)}
         return len("".join(overlay(**services).render("").split()))
@@ -82,7 +84,7 @@ def test_the_overlay_grows_linearly() -> None:
     assert size(60) - size(40) == size(40) - size(20)
 
 
-def test_there_is_one_replica_unless_three_are_asked_for() -> None:
+def test_overlay_has_one_control_plane_replica_by_default_and_three_on_request() -> None:
     assert "raftmesh-2" not in overlay(web={}).render("")
     three = Overlay(application(web={}).services, "raftmesh", replica_count=3)
     assert "raftmesh-3" in three.document()["services"]
@@ -94,7 +96,7 @@ def test_replicas_join_a_shared_network_only_if_a_service_has_no_other() -> None
     assert "shared" in generated(web={"networks": {"shared": None}})["raftmesh-1"]["networks"]
 
 
-def test_no_secret_is_copied() -> None:
+def test_application_secrets_are_not_copied_into_the_overlay() -> None:
     environment = {"LOGIN": "db:4711", "URL": "postgres://db:4711@db/shop"}
     web = {
         "environment": environment,
@@ -105,7 +107,7 @@ def test_no_secret_is_copied() -> None:
     assert "4711" not in overlay(db={}, web=web).render("")
 
 
-def test_an_application_gets_no_volume_or_right_and_a_sidecar_only_its_own_secrets() -> None:
+def test_overlay_gives_applications_no_volumes_or_capabilities_and_sidecars_only_their_own_secrets() -> None:
     services = generated(db={}, web={})
     assert set(services["web"]) == {"network_mode", "networks", "depends_on", "cap_drop"}
     sidecar = services["web-sidecar"]
@@ -113,13 +115,13 @@ def test_an_application_gets_no_volume_or_right_and_a_sidecar_only_its_own_secre
     assert "ports" not in services["raftmesh-1"]
 
 
-def test_an_application_has_no_raw_sockets_unless_it_asks_for_them() -> None:
+def test_net_raw_is_dropped_unless_the_application_requests_it() -> None:
     services = generated(web={"scale": 2}, probe={"cap_add": ["cap_net_raw"]})
     assert services["web"]["cap_drop"] == services["web-2"]["cap_drop"] == ["NET_RAW"]
     assert "cap_drop" not in services["probe"]
 
 
-def test_names_and_permissions_follow_the_networks() -> None:
+def test_dns_aliases_and_traffic_permissions_are_derived_from_compose_networks() -> None:
     services = generated(
         db={
             "networks": {"back": {"aliases": ["my_db"]}, "shared": {"aliases": ["other"]}},
@@ -140,7 +142,7 @@ def test_names_and_permissions_follow_the_networks() -> None:
         decode_document(0, document)
 
 
-def test_network_settings_move_to_the_owner_of_the_namespace() -> None:
+def test_ports_and_network_sysctls_move_to_the_container_that_owns_the_network_namespace() -> None:
     ports = [{"target": 80, "published": "8080"}]
     services = generated(web={"ports": ports, "sysctls": {"net.a": "1", "kernel.b": "2"}})
     assert isinstance(services["web"]["ports"], Reset)
@@ -149,13 +151,13 @@ def test_network_settings_move_to_the_owner_of_the_namespace() -> None:
     assert services["web-network"]["sysctls"] == {"net.a": "1"}
 
 
-def test_an_application_waits_for_its_sidecar_and_starts_no_other_profile() -> None:
+def test_an_application_depends_on_its_sidecar_which_inherits_its_compose_profiles() -> None:
     services = generated(db={}, web={}, debug={"ports": [{"target": 80}], "profiles": ["tools"]})
     assert set(services["web"]["depends_on"]) == {"web-network", "web-sidecar"}
     assert services["debug-sidecar"]["profiles"] == services["debug-network"]["profiles"] == ["tools"]
 
 
-def test_each_instance_has_its_own_sidecar() -> None:
+def test_each_replica_of_a_scaled_service_gets_its_own_sidecar() -> None:
     healthy = {"condition": "service_healthy"}
     scaled = overlay(db={"deploy": {"replicas": 2}}, web={"depends_on": {"db": healthy}})
     services = scaled.document()["services"]
@@ -232,7 +234,7 @@ def test_risky_compose_configuration_gets_a_warning(arguments: dict[str, Any], m
         ({"ip_range": "10.5.0.4/30"}, False),
     ],
 )
-def test_a_small_subnet_warns_and_its_container_addresses_are_not_treated_as_gateways(
+def test_a_small_subnet_causes_a_warning_and_a_non_default_gateway_address_is_detected(
     pool: dict[str, str], is_usual: bool
 ) -> None:
     networks = {"small": {"ipam": {"config": [{"subnet": "10.5.0.0/29", **pool}]}}}

@@ -58,7 +58,7 @@ def test_a_full_conntrack_table_is_detected(tmp_path: Path, count: int, limit: i
     assert bool(check_conntrack(proc(tmp_path, files))) == is_full
 
 
-def test_a_resolver_fails_if_no_lookup_succeeds_for_a_while() -> None:
+def test_a_dns_resolver_is_reported_as_failing_if_no_lookup_succeeds_for_a_while() -> None:
     resolver = ResolverHealth()
     resolver.add(NAME, "no response", 100)
     resolver.add(b"\3api\4mesh\0", "no response", 120)

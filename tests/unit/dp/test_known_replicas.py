@@ -15,7 +15,7 @@ def test_a_removed_replica_is_forgotten_and_a_load_balancer_is_not(tmp_path: Pat
     assert known.addresses == restarted.addresses == (SECOND, BALANCER)
 
 
-def test_the_replicas_of_another_cluster_are_not_used(tmp_path: Path) -> None:
+def test_saved_replica_addresses_are_ignored_if_the_ca_or_configured_address_changed(tmp_path: Path) -> None:
     KnownReplicas(tmp_path / "replicas", [FIRST], "ca").update([SECOND])
     assert KnownReplicas(tmp_path / "replicas", [FIRST], "another ca").addresses == (FIRST,)
     assert KnownReplicas(tmp_path / "replicas", [BALANCER], "ca").addresses == (BALANCER,)

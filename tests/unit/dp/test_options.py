@@ -28,7 +28,7 @@ networking:
 VARIABLES = {"name": "web-1", "port": "10000"}
 
 
-def test_a_dataplane_is_rendered_decoded_and_checked() -> None:
+def test_a_dataplane_template_is_rendered_with_variables_and_parsed() -> None:
     resource = load_resource(DATAPLANE, VARIABLES, "dataplane")
     check_resource(resource)
     assert (resource["type"], resource["mesh"], resource["name"]) == ("Dataplane", "default", "web-1")
@@ -48,12 +48,12 @@ def test_a_dataplane_is_rendered_decoded_and_checked() -> None:
         (DATAPLANE.replace("{{ name }}", "[1]"), "name"),
     ],
 )
-def test_a_bad_dataplane_is_refused_with_what_is_wrong(text: str, said: str) -> None:
+def test_a_malformed_dataplane_file_is_rejected_with_the_reason(text: str, said: str) -> None:
     with pytest.raises(BadInput, match=said.replace("[", r"\[")):
         load_resource(text, VARIABLES, "dataplane")
 
 
-def test_a_dataplane_that_breaks_the_rules_is_refused_with_the_field() -> None:
+def test_a_dataplane_validation_error_names_the_invalid_field() -> None:
     document = load_resource(DATAPLANE, VARIABLES | {"port": "notaport"}, "dataplane")
     with pytest.raises(BadInput, match=r"networking\.inbound\[0\]\.port"):
         check_resource(document)
@@ -65,39 +65,39 @@ def test_a_zone_ingress_gets_the_default_port_unless_it_sets_one(given: str, por
     assert load_resource(text, {}, "ingress")["networking"]["port"] == port
 
 
-def test_every_missing_variable_is_named() -> None:
+def test_the_error_lists_all_missing_template_variables() -> None:
     with pytest.raises(BadInput, match="a, b"):
         render_template("{{ b }} {{a}} {{ c }}", {"c": "x"})
 
 
 @pytest.mark.parametrize("pair", ["novalue", "=x"])
-def test_a_variable_needs_a_name_and_a_value(pair: str) -> None:
+def test_a_template_variable_not_in_name_equals_value_form_is_rejected(pair: str) -> None:
     with pytest.raises(BadInput, match="name=value"):
         parse_variables([pair])
 
 
-def test_a_value_may_hold_an_equals_sign() -> None:
+def test_a_template_variable_value_may_contain_an_equals_sign() -> None:
     assert parse_variables(["a=b=c"]) == {"a": "b=c"}
 
 
 @pytest.mark.parametrize(
     "address", ["", "10.0.0.1:5678", "http://cp:5678", "https://cp", "https://cp:x", "https://cp:5678/x"]
 )
-def test_an_address_must_be_https_with_host_and_port(address: str) -> None:
+def test_a_control_plane_address_must_be_https_with_host_and_port(address: str) -> None:
     with pytest.raises(BadInput, match="https://HOST:PORT"):
         check_addresses([address])
 
 
-def test_addresses_keep_their_order() -> None:
+def test_control_plane_addresses_are_normalized_and_keep_their_order() -> None:
     assert check_addresses(["https://b:5678/", "https://a:5678"]) == ("https://b:5678", "https://a:5678")
 
 
-def test_no_address_is_an_error() -> None:
+def test_a_missing_control_plane_address_is_an_error() -> None:
     with pytest.raises(BadInput, match="--cp-address"):
         check_addresses([])
 
 
-def test_a_file_that_is_missing_or_too_large_is_named(tmp_path: Path) -> None:
+def test_a_missing_or_oversized_input_file_is_rejected_with_the_reason(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match=r"--dataplane-file .*nothing: No such file"):
         read_limited(str(tmp_path / "nothing"), 10, "--dataplane-file")
     large = tmp_path / "large"
@@ -106,7 +106,7 @@ def test_a_file_that_is_missing_or_too_large_is_named(tmp_path: Path) -> None:
         read_limited(str(large), 10, "--dataplane-file")
 
 
-def test_proxies_with_long_names_have_short_directories_of_their_own() -> None:
+def test_long_proxy_names_get_distinct_work_directories_within_the_socket_path_limit() -> None:
     made = [default_work_dir("default", name) for name in ("web", "w" * 250, "w" * 251)]
     assert len(set(made)) == 3
     assert all(len(str(each)) <= PATH_BYTES_MAX for each in made)

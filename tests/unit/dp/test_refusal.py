@@ -19,7 +19,7 @@ from dp.envoy.refusal import Refusals
         ("rccr..", "      "),
     ],
 )
-def test_refusal_state_follows_rejected_and_open_streams(seconds: str, refused: str) -> None:
+def test_repeated_xds_rejections_are_reported_until_a_stream_stays_open(seconds: str, refused: str) -> None:
     """One letter a second. r: a stream was refused. c: one is open. R: both."""
     refusals, found = Refusals(), ""
     for now_s, letter in enumerate(seconds):
@@ -28,7 +28,7 @@ def test_refusal_state_follows_rejected_and_open_streams(seconds: str, refused: 
     assert found == refused
 
 
-def test_only_new_whole_lines_of_the_log_are_read(tmp_path: Path) -> None:
+def test_log_tail_returns_only_new_complete_lines(tmp_path: Path) -> None:
     path = tmp_path / "log"
     path.write_text("of a former Envoy\n")
     tail = Tail(path)

@@ -21,7 +21,7 @@ class _HealthyEnvoy:
         return 200, ""
 
 
-def test_a_fault_is_withdrawn_although_the_response_to_its_report_was_lost() -> None:
+def test_a_reported_problem_is_cleared_even_if_the_response_to_its_report_was_lost() -> None:
     unknown_names = ["api.mesh"]
     recorded = []
 
@@ -44,7 +44,7 @@ def test_a_fault_is_withdrawn_although_the_response_to_its_report_was_lost() -> 
     assert recorded == ["api.mesh", ""]
 
 
-def test_the_conditions_of_an_earlier_runner_are_withdrawn_without_delaying_readiness() -> None:
+def test_conditions_left_by_a_previous_agent_are_cleared_without_delaying_readiness() -> None:
     events: list[object] = []
 
     class RecordedReports(Reports):

@@ -1,7 +1,7 @@
 from dp.runner import BACKOFF_FIRST_S, BACKOFF_MAX_S, RESTARTS_MAX, WINDOW_S, RestartPolicy
 
 
-def test_the_pause_doubles_with_each_exit_in_the_window() -> None:
+def test_restart_backoff_doubles_with_each_recent_envoy_exit() -> None:
     policy = RestartPolicy()
     pauses = [policy.exited(now) for now in range(4)]
     assert pauses == [BACKOFF_FIRST_S * factor for factor in (1, 2, 4, 8)]
@@ -14,7 +14,7 @@ def test_restarts_stop_after_too_many_exits() -> None:
     assert all(pause is not None and pause <= BACKOFF_MAX_S for pause in pauses[:-1])
 
 
-def test_old_exits_do_not_count() -> None:
+def test_exits_older_than_the_window_do_not_increase_restart_backoff() -> None:
     policy = RestartPolicy()
     for _ in range(RESTARTS_MAX):
         policy.exited(0.0)

@@ -23,7 +23,9 @@ def test_work_directory_and_its_files_are_private(tmp_path: Path) -> None:
     assert {each.stat().st_mode & 0o777 for each in made.iterdir()} == {0o600}
 
 
-def test_a_file_that_others_could_read_is_replaced(tmp_path: Path) -> None:
+def test_a_world_readable_bootstrap_is_replaced_so_that_open_readers_cannot_see_the_token(
+    tmp_path: Path,
+) -> None:
     """Who opened it before the token came reads the old one, which is none."""
     left = tmp_path / "bootstrap.yaml"
     left.write_bytes(b"old")
@@ -33,14 +35,14 @@ def test_a_file_that_others_could_read_is_replaced(tmp_path: Path) -> None:
         assert reader.read() == b"old"
 
 
-def test_a_link_is_not_followed(tmp_path: Path) -> None:
+def test_writing_the_bootstrap_does_not_follow_a_symlink(tmp_path: Path) -> None:
     (tmp_path / "elsewhere").write_bytes(b"precious")
     (tmp_path / "bootstrap.yaml").symlink_to("elsewhere")
     write_bootstrap(tmp_path, b"token")
     assert (tmp_path / "elsewhere").read_bytes() == b"precious"
 
 
-def test_a_second_runner_fails_with_the_pid_of_the_first(tmp_path: Path) -> None:
+def test_locking_a_work_directory_in_use_fails_with_the_pid_of_its_holder(tmp_path: Path) -> None:
     path = tmp_path / "proxy"
     with work_dir(path), pytest.raises(Busy, match=rf"process {os.getpid()}\).*--work-dir"), work_dir(path):
         pytest.fail("two have it")
@@ -85,6 +87,6 @@ def test_a_directory_too_long_for_sockets_is_refused(tmp_path: Path) -> None:
         pytest.fail("it was taken")
 
 
-def test_a_directory_that_cannot_be_written_is_named(tmp_path: Path) -> None:
+def test_a_failed_bootstrap_write_names_the_flag_path_and_cause(tmp_path: Path) -> None:
     with pytest.raises(Unwritable, match=r"--work-dir.*gone/bootstrap\.yaml.*No such file"):
         write_bootstrap(tmp_path / "gone", b"token")

@@ -101,7 +101,7 @@ def _tests_in(path: str) -> frozenset[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tests", [*TESTED.values(), REFERENCES], ids=[*TESTED, "targetRef"])
-def test_the_named_tests_exist(tests: dict[str, str]) -> None:
+def test_tests_cited_as_covering_a_resource_field_exist(tests: dict[str, str]) -> None:
     for test in tests.values():
         path, _, name = test.partition("::")
         assert name in _tests_in(path), test
@@ -112,7 +112,7 @@ def test_every_target_ref_field_is_covered_by_the_effect_tests() -> None:
 
 
 @pytest.mark.parametrize("kind", [kind for kind in get_args(RefKind) if kind])
-def test_no_reference_names_another_mesh(kind: str) -> None:
+def test_a_target_ref_to_another_mesh_fails_validation(kind: str) -> None:
     """It is refused, so that nobody relies on it."""
     ref = {"kind": kind, "name": "x", "mesh": "other"}
     document = policy("MeshTimeout", "t", targetRef=ref, to=[{"targetRef": {"kind": "Mesh"}, "default": {}}])
@@ -161,7 +161,7 @@ def test_fields_declared_as_ignored_change_no_output(kind: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", SAMPLES)
-def test_each_field_has_an_effect(kind: str) -> None:
+def test_every_resource_field_changes_the_generated_output_in_some_sample(kind: str) -> None:
     """In one of the samples, that is: a field may depend on others."""
     without: set[str] = set()
     effective: set[str] = set()

@@ -28,7 +28,7 @@ def test_the_seed_alone_decides_the_outages() -> None:
     assert len(set(draw(SCOPES, 1, 60)) & set(draw(SCOPES, 2, 60))) < 10
 
 
-def test_one_round_has_every_fault_and_every_value() -> None:
+def test_one_round_of_generated_outages_covers_every_fault_type_and_dimension_value() -> None:
     outages = draw(SCOPES, 1, len(SCOPES))
     assert {outage.fault for outage in outages} == set(SCOPES)
     assert {outage.place for outage in outages} == PLACES
@@ -39,7 +39,7 @@ def test_one_round_has_every_fault_and_every_value() -> None:
     assert {outage.decoy for outage in outages} == set(Decoy)
 
 
-def test_only_possible_combinations_are_drawn() -> None:
+def test_generated_outages_use_only_protocols_and_workloads_that_their_fault_supports() -> None:
     for outage in draw(SCOPES, 3, 1000):
         scope = SCOPES[outage.fault]
         assert outage.protocol in scope.protocols
@@ -49,7 +49,7 @@ def test_only_possible_combinations_are_drawn() -> None:
         assert outage.workload is not Workload.PROXYLESS or outage.protocol is Protocol.GRPC
 
 
-def test_an_outage_is_replayed_from_its_text() -> None:
+def test_an_outage_round_trips_through_its_string_form() -> None:
     for outage in draw(SCOPES, 4, 200):
         assert Outage.parse(str(outage)) == outage
     with pytest.raises(ValueError, match="unknown protocol"):

@@ -74,7 +74,7 @@ def test_egress_config_computation_restarts_far_less_than_once_per_service(
     assert engine.runs[remote_exits.name] < 100
 
 
-def test_a_route_does_not_read_the_timeouts_of_all_other_services() -> None:
+def test_route_computation_does_not_depend_on_the_timeout_policies_of_other_services() -> None:
     def timeout(name: str, target: Json) -> Json:
         to = [{"targetRef": target, "default": {"http": {"requestTimeout": "7s"}}}]
         return {"type": "MeshTimeout", "mesh": "large", "name": name, "spec": {"to": to}}
@@ -89,7 +89,9 @@ def test_a_route_does_not_read_the_timeouts_of_all_other_services() -> None:
 
 
 @pytest.mark.parametrize(("inbounds", "blamed"), [(500, "Dataplane"), (20, "MeshTimeout")])
-async def test_a_huge_proxy_does_not_get_newer_policies_quarantined(inbounds: int, blamed: str) -> None:
+async def test_quarantine_blames_an_oversized_dataplane_rather_than_newer_policies(
+    inbounds: int, blamed: str
+) -> None:
     proxy = dataplane("large", "web", {})
     proxy["networking"]["inbound"] = [
         {**proxy["networking"]["inbound"][0], "port": n + 1} for n in range(inbounds)

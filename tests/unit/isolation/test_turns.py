@@ -49,7 +49,7 @@ def greedy(ctx: Context) -> int:
 
 
 @pytest.mark.slow
-def test_a_derivation_that_needs_very_many_others_is_spread_over_slices() -> None:
+def test_a_computation_with_many_dependencies_is_spread_over_time_slices() -> None:
     engine, query, leaves = Engine(View.empty(), Breakers(), "m"), root.query(5_000), list[int]()
     engine.watch(query)
     while engine.pending:
@@ -134,7 +134,7 @@ def test_a_change_does_not_queue_behind_the_backlog_of_another_mesh() -> None:
 
 
 @pytest.mark.slow
-def test_the_generators_of_a_mesh_do_not_wait_for_those_of_another() -> None:
+def test_service_generation_for_a_quiet_mesh_is_not_delayed_by_a_busy_mesh() -> None:
     generators = Generators(CONFIG, view_of(busy_and_quiet(300)), Breakers())
     for _ in range(4):
         assert generators.step()
@@ -168,7 +168,7 @@ def test_the_last_good_listener_is_served_after_a_build_error_until_permissions_
 
 
 @with_any_listeners
-def test_a_deny_takes_effect_although_the_plan_of_the_proxy_fails(
+def test_a_deny_policy_takes_effect_even_if_building_the_proxy_config_fails(
     features: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def broken(proxy: Any) -> str:

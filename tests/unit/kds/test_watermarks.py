@@ -67,7 +67,7 @@ def test_a_log_rollback_is_detected_once_regardless_of_later_writes(written_sinc
     assert not reverted.notices(lost)
 
 
-def test_a_peer_that_returns_after_a_compaction_still_proves_the_revert() -> None:
+def test_a_log_rollback_is_detected_from_a_peer_watermark_even_after_compaction() -> None:
     original = Log(1)
     reverted = Log(2, original)
     reverted.elect()
@@ -76,7 +76,7 @@ def test_a_peer_that_returns_after_a_compaction_still_proves_the_revert() -> Non
     assert reverted.notices(original.write())
 
 
-def test_a_second_revert_to_the_same_snapshot_is_noticed_once() -> None:
+def test_a_second_rollback_to_the_same_snapshot_is_detected_once() -> None:
     original = Log(1)
     first, second = Log(2, original), Log(3, original)
     assert first.notices(original.write())
@@ -87,7 +87,9 @@ def test_a_second_revert_to_the_same_snapshot_is_noticed_once() -> None:
     assert not second.notices(lost)
 
 
-def test_elections_restarts_and_clocks_that_go_back_are_no_revert(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_elections_restarts_and_backward_clock_jumps_are_not_detected_as_a_log_rollback(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(watermarks, "TERMS_MAX", 2)
     log = Log(10)
     issued = []
@@ -103,7 +105,7 @@ def test_elections_restarts_and_clocks_that_go_back_are_no_revert(monkeypatch: p
 
 @pytest.mark.parametrize("field", range(6))
 @pytest.mark.parametrize("lie", ["ffff", "", "ü"])
-def test_a_forged_watermark_proves_nothing(field: int, lie: str) -> None:
+def test_a_forged_watermark_does_not_trigger_rollback_detection(field: int, lie: str) -> None:
     log = Log(1)
     fields = log.write().split(".")
     fields[field] = lie

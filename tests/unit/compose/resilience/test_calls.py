@@ -27,7 +27,7 @@ def test_call_graph_classifies_flows_as_regular_background_or_untested_calls() -
     assert "db:9187" in rare and "UDP to db" in udp
 
 
-def test_callees_come_first_also_behind_a_cycle() -> None:
+def test_services_are_sorted_callees_first_even_if_the_call_graph_has_a_cycle() -> None:
     graph = Graph(calls=[Call(caller, callee, 80) for caller, callee in ("ab", "bc", "cb", "cd")])
     assert graph.callers_of("c") == {"a", "b"}
     assert graph.callees_first("abcd") == ["d", "b", "c", "a"]

@@ -8,7 +8,7 @@ from raftmesh.compose.resilience.injector import Flow, Latency, flow_of
 RESPONSE = Packet(1, True, 6, "fd00::2", "fd00::3", 6379, 50000, flags=ACK, has_data=True)
 
 
-def test_a_large_response_is_delayed_once() -> None:
+def test_injected_latency_applies_once_per_response_and_not_per_packet() -> None:
     latency = Latency(0.5)
     assert [latency.due_s(RESPONSE, now_s) for now_s in (10.0, 10.25, 10.55, 10.6)] == [
         10.5,

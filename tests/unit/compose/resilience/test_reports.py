@@ -20,7 +20,7 @@ def test_reports_escape_check_output_and_record_an_interrupted_run_as_a_junit_er
     assert "$red&lt;/b&gt;" in (tmp_path / "report.html").read_text()
 
 
-def test_a_misspelt_accepted_result_is_refused(tmp_path: Path) -> None:
+def test_an_unknown_effect_in_the_accepted_results_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "accepted.json"
     path.write_text('{"kill:db": {"effect": "hang", "recovered": true, "data": "passed"}}')
     with pytest.raises(ComposeError, match=r"'hang'.*effect"):

@@ -37,7 +37,9 @@ class Poll:
         ("votes were lost", [Data.UNCHANGED, Data.UNCHANGED]),
     ],
 )
-def test_earlier_damage_is_not_blamed_on_a_scenario(message: str, later: list[Data]) -> None:
+def test_data_loss_from_an_earlier_scenario_does_not_fail_later_scenarios(
+    message: str, later: list[Data]
+) -> None:
     async def play() -> list[Data]:
         poll = Poll(message)
         verifier = Verifier(poll.verify)

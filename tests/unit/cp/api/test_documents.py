@@ -62,7 +62,7 @@ def test_watchers_with_the_same_selection_share_an_encoded_message() -> None:
     assert both.startswith(b"id: 5\nevent: commit\ndata: {") and both.endswith(b"}\n\n")
 
 
-def test_messages_are_bounded() -> None:
+def test_the_cache_of_encoded_watch_messages_evicts_old_entries() -> None:
     size = len(Messages().of_commit(commit(1, "a"), (0,), None))
     messages = Messages(bytes_max=2 * size)
     first = messages.of_commit(commit(1, "a"), (0,), None)

@@ -10,7 +10,9 @@ from tests.support.xds.envoy.worlds import view_of
 
 
 @pytest.mark.parametrize(("reason", "warns"), [("differs", True), ("endpoints", False)])
-def test_a_revocation_warns_of_servers_that_are_held_after_a_restore(reason: str, warns: bool) -> None:
+def test_revoking_a_proxy_warns_if_servers_have_their_config_frozen_after_a_restore(
+    reason: str, warns: bool
+) -> None:
     status = {"lastUpdateTime": "2026-01-01T00:00:00Z", "held": {"reason": reason}}
     stream = {"id": "cp-1/0/1", "connectTime": "2026-01-01T00:00:00Z", "status": status}
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "backend-1", "subscriptions": [stream]}

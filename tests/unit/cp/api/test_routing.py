@@ -36,7 +36,7 @@ def handler(endpoint: str) -> Function:
     return handle
 
 
-def test_the_docstring_and_the_returned_struct_describe_a_route() -> None:
+def test_openapi_operation_is_generated_from_the_handler_docstring_and_return_type() -> None:
     @route("GET /greetings/{name}", right=Right.OPERATE)
     async def get_greeting(name: str) -> Greeting:
         """Greet a user.
@@ -64,7 +64,7 @@ def test_a_path_cannot_be_declared_twice() -> None:
         routes(handler("GET /zones/{name}"), handler("GET /zones/{zone}"))
 
 
-def test_a_handler_needs_a_description_and_parameters_that_exist() -> None:
+def test_a_handler_without_a_docstring_or_with_an_unknown_path_parameter_is_rejected() -> None:
     async def undescribed() -> None:
         pass
 
@@ -77,7 +77,7 @@ def test_a_handler_needs_a_description_and_parameters_that_exist() -> None:
         route("GET /zones/{zone}", right=Right.READ)(misspelled)
 
 
-def test_an_endpoint_describes_both_bodies_and_binds_the_return_type() -> None:
+def test_an_endpoint_generates_request_and_response_schemas_and_checks_the_handler_return_type() -> None:
     endpoint = Endpoint("POST /greetings/{name}", Sender, Greeting)
 
     @route(endpoint, right=Right.READ)
@@ -96,7 +96,7 @@ def test_an_endpoint_describes_both_bodies_and_binds_the_return_type() -> None:
         route(endpoint, right=Right.READ)(untyped)
 
 
-def test_an_endpoint_encodes_its_path_variables_and_takes_no_others() -> None:
+def test_an_endpoint_url_encodes_path_variables_and_rejects_unknown_ones() -> None:
     endpoint = Endpoint("GET /greetings/{name}", NO_BODY, Greeting)
     assert endpoint.path(name="a/b c") == "/greetings/a%2Fb%20c"
     with pytest.raises(TypeError, match="takes the path variables"):

@@ -155,7 +155,7 @@ async def test_a_user_who_is_limited_to_a_mesh_reads_no_other(live: LiveView) ->
     assert not allows(authorize, user, KINDS["Zone"], ResourceKey("Zone", "", "default"))
 
 
-async def test_owners_inspect_and_tap_only_their_own(live: LiveView) -> None:
+async def test_mesh_and_service_owners_may_inspect_and_tap_only_their_own_proxies(live: LiveView) -> None:
     access = access_with(live, STRICT)
     assert allowed_users(
         access.authorize_inspection, "VIEW_STATS", ResourceKey("Dataplane", "other", "web")
@@ -211,7 +211,5 @@ async def test_a_user_token_grants_no_more_than_its_issuer_has(live: LiveView, s
         ([READ_ONLY, ADMIN_GROUP], False),
     ],
 )
-def test_groups_that_would_not_limit_a_user_as_they_suggest_are_refused(
-    groups: list[str], is_valid: bool
-) -> None:
+def test_misleading_or_malformed_role_group_names_fail_validation(groups: list[str], is_valid: bool) -> None:
     assert (not list(group_errors(groups))) is is_valid

@@ -51,7 +51,7 @@ def test_disabled_access_paths_are_not_reported() -> None:
     assert len(found) == 1
 
 
-def test_global_says_that_its_zones_share_a_ca() -> None:
+def test_open_access_summary_on_global_warns_that_with_mtls_any_zone_can_issue_any_identity() -> None:
     config = load(None, {"RAFTMESH_MODE": "global"}).config
     assert "every zone may issue any identity" in summary(list(grants(config, view_of([mesh(mtls=MTLS)]))))
     assert "every zone" not in summary(list(grants(config, view_of([mesh()]))))

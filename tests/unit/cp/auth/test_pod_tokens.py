@@ -116,7 +116,7 @@ def test_a_token_admits_only_its_pod(
     run(scenario())
 
 
-def test_only_the_api_server_can_admit_an_unknown_key_or_audience() -> None:
+def test_a_token_with_an_unknown_key_or_audience_needs_a_successful_token_review() -> None:
     async def scenario() -> None:
         world = World()
         assert await world.verdict(of_pod(kid="new")) == "admitted"
@@ -143,7 +143,7 @@ def test_token_reviews_are_one_per_pod_and_rate_limited_for_unverified_tokens() 
     run(scenario())
 
 
-def test_another_worker_admits_the_token_that_the_log_records() -> None:
+def test_a_second_worker_accepts_an_already_recorded_pod_token_without_a_token_review() -> None:
     async def scenario() -> None:
         first, second, own = World(), World(), of_pod(kid="new")
         await first.admission.admit(WEB, own)
@@ -189,7 +189,7 @@ def test_a_rejected_token_is_reviewed_again_only_after_a_pause() -> None:
     run(scenario())
 
 
-def test_after_a_review_times_out_the_signature_decides_until_a_pause_ends() -> None:
+def test_after_a_token_review_timeout_tokens_are_checked_by_signature_only_for_a_cooldown() -> None:
     async def scenario() -> None:
         world = World()
         world.is_away = True
@@ -279,7 +279,7 @@ def test_pod_authentication_waits_for_the_initial_sync_from_kubernetes() -> None
     run(scenario())
 
 
-def test_a_refused_pod_is_a_problem_until_it_is_deleted() -> None:
+def test_a_pod_that_fails_authentication_is_reported_as_a_problem_until_it_is_deleted() -> None:
     async def scenario() -> None:
         world = World()
         recording = RecordingAuthenticator(world.admission, world.refusals)
@@ -298,7 +298,7 @@ def test_a_refused_pod_is_a_problem_until_it_is_deleted() -> None:
     run(scenario())
 
 
-def test_without_the_clusters_keys_no_token_counts_as_signed() -> None:
+def test_pod_authentication_returns_unavailable_while_the_service_account_keys_are_unknown() -> None:
     async def scenario() -> None:
         world = World()
         world.put(None, SERVICE_ACCOUNT_KEYS.key())
@@ -308,7 +308,7 @@ def test_without_the_clusters_keys_no_token_counts_as_signed() -> None:
     run(scenario())
 
 
-def test_an_insight_vouches_for_no_other_token_than_its_own() -> None:
+def test_a_token_recorded_in_the_dataplane_insight_does_not_admit_a_different_forged_token() -> None:
     async def scenario() -> None:
         world = World()
         world.put(decode({"type": "DataplaneInsight", "mesh": "default", "name": OF_WEB.name}))

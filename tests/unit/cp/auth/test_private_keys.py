@@ -42,7 +42,7 @@ def test_a_key_is_read_without_testing_its_primes(bits: int) -> None:
     assert load_private_key(key(bits)).key_size == bits
 
 
-def test_elliptic_curves_are_keys_too() -> None:
+def test_an_elliptic_curve_private_key_is_loaded() -> None:
     assert load_private_key(pem(ec.generate_private_key(ec.SECP256R1()))).key_size == 256
 
 
@@ -74,7 +74,9 @@ def test_invalid_private_keys_are_rejected_with_the_reason(given, reason: str | 
     ],
     ids=["valid", "even factor", "other modulus", "large exponent", "inverse for one factor"],
 )
-def test_each_relation_between_the_numbers_is_checked(p: int, n: int, e: int, d: int, expected: bool) -> None:
+def test_rsa_key_consistency_check_detects_each_inconsistent_parameter(
+    p: int, n: int, e: int, d: int, expected: bool
+) -> None:
     q = 11
     numbers = rsa.RSAPrivateNumbers(
         p, q, d, d % (p - 1), d % (q - 1), pow(q, -1, p), rsa.RSAPublicNumbers(e, n)

@@ -84,7 +84,9 @@ FOR_ANY_NAME = bound_claims(WEB, any_name=True)
         (FOR_WEB, "none", "dataplane"),
     ],
 )
-def test_no_setting_unbinds_a_token_from_its_dataplane(claims: Json, setting: str, expected: str) -> None:
+def test_token_binding_follows_the_setting_but_a_dataplane_bound_token_always_stays_bound(
+    claims: Json, setting: str, expected: str
+) -> None:
     assert binding_of(claims, setting) == expected
 
 
@@ -153,7 +155,7 @@ def test_a_proxy_cannot_claim_a_label_that_a_policy_selects() -> None:
     assert not admits(check_new, claims, GOLD, left_out)
 
 
-def test_roles_see_every_label_and_service_that_a_token_grants() -> None:
+def test_rbac_checks_receive_every_label_and_service_that_a_token_grants() -> None:
     assert grants(bound_claims(GOLD)) == {SERVICE_TAG: ["web"], "tier": ["gold"]}
     assert grants(claims_for(workload="pay")) == {SERVICE_TAG: ["pay"], WORKLOAD: ["pay"]}
     assert grants(bound_claims(GATEWAY)) is None
@@ -161,7 +163,7 @@ def test_roles_see_every_label_and_service_that_a_token_grants() -> None:
     assert services_of(claims_for("web-1")) == {"web", "web-1"}
 
 
-def test_a_bound_token_is_limited_for_kuma_zones_too() -> None:
+def test_a_bound_token_carries_the_name_tags_and_type_claims_that_kuma_enforces() -> None:
     assert (FOR_WEB["Name"], FOR_WEB["Tags"]) == ("web-1", {SERVICE_TAG: ["web"]})
     assert bound_claims(EGRESS)["Type"] == "egress"
     assert bound_claims(GATEWAY)["Type"] == SIDECAR

@@ -118,7 +118,7 @@ def test_a_non_renewable_token_is_rejected_with_the_reason() -> None:
 
 
 @pytest.mark.parametrize("claims", [{"jti": "id"}, {"iat": 100}])
-def test_a_token_that_could_not_be_revoked_in_every_way_is_not_renewed(claims: dict[str, object]) -> None:
+def test_a_token_without_jti_or_iat_is_not_renewed(claims: dict[str, object]) -> None:
     token = jwt.encode(claims, None, "none")
     assert "jti or iat" in refusal_reason(
         View.empty(), ZONE, token, claims, Verifier(True, {}), is_issuer=True

@@ -148,7 +148,7 @@ def test_a_role_with_a_target_ref_qualifier_allows_only_policies_with_a_matching
     assert created(found, permission(ref, MESH)) == allowed
 
 
-def test_every_entry_has_to_be_allowed() -> None:
+def test_a_policy_write_is_allowed_only_if_the_role_permits_every_from_entry() -> None:
     from_web = rules({"access": WRITES, "when": [{"from": {"targetRef": service("web")}}]})
     assert created(from_web, permission(MESH, service("web")))
     assert created(from_web, permission(service("anything"), service("web")))
@@ -211,7 +211,7 @@ def test_a_role_allows_a_gateway_only_if_all_its_selectors_match_the_wildcard() 
 @pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
 @given(pattern=st.text("ab*", max_size=8), text=st.text("ab", max_size=8))
-def test_wildcards_are_those_of_a_shell(pattern: str, text: str) -> None:
+def test_role_wildcards_match_like_fnmatch(pattern: str, text: str) -> None:
     from fnmatch import fnmatchcase
 
     assert roles._matches(pattern, text) == fnmatchcase(text, pattern)
@@ -291,7 +291,9 @@ TIMEOUTS = st.builds(timeout, REFS, st.lists(REFS, max_size=3), st.lists(REFS, m
 @pytest.mark.slow
 @settings(max_examples=200)
 @given(given=st.lists(RULES, min_size=1, max_size=3), more=RULES, policy=TIMEOUTS)
-def test_a_further_rule_takes_nothing_away(given: list[Json], more: Json, policy: Resource) -> None:
+def test_adding_a_rule_grants_the_union_of_the_permissions(
+    given: list[Json], more: Json, policy: Resource
+) -> None:
     assert created(rules(*given, more), policy) == (
         created(rules(*given), policy) or created(rules(more), policy)
     )
@@ -300,7 +302,9 @@ def test_a_further_rule_takes_nothing_away(given: list[Json], more: Json, policy
 @pytest.mark.slow
 @settings(max_examples=300)
 @given(when=st.lists(QUALIFIERS, min_size=1, max_size=3), policy=TIMEOUTS)
-def test_each_pair_of_entries_is_covered_by_one_qualifier(when: list[Json], policy: Resource) -> None:
+def test_a_policy_is_allowed_only_if_one_qualifier_covers_each_pair_of_to_and_from_entries(
+    when: list[Json], policy: Resource
+) -> None:
     """What is granted is what would be granted to each smallest part of the policy by itself."""
 
     def document(ref: Any) -> Json:
@@ -390,7 +394,7 @@ OTHER_MESH = {"tags": {"kuma.io/mesh": "other"}}
         (WEB_BY_LABEL, {"name": "pay"}, False),
     ],
 )
-def test_an_added_field_may_narrow_a_target_but_not_replace_it(
+def test_a_target_ref_may_narrow_the_target_that_a_role_allows_but_not_select_another(
     allowed: Json, added: Json, expected: bool
 ) -> None:
     assert (
@@ -407,7 +411,9 @@ def test_an_added_field_may_narrow_a_target_but_not_replace_it(
         (service("web") | {"namespace": "shop"}, False),
     ],
 )
-def test_a_route_does_not_lead_to_a_namesake_of_the_allowed_service(backend: Json, expected: bool) -> None:
+def test_a_role_for_a_service_does_not_permit_routing_to_another_service_of_the_same_name(
+    backend: Json, expected: bool
+) -> None:
     when = [{"to": {"targetRef": service("web") | {"namespace": ""}}}]
     to = [{"targetRef": service("web"), "rules": [{"default": {"backendRefs": [backend]}}]}]
     route = decode({"type": "MeshTCPRoute", "mesh": "default", "name": "r", "spec": {"to": to}})
@@ -417,7 +423,7 @@ def test_a_route_does_not_lead_to_a_namesake_of_the_allowed_service(backend: Jso
 @pytest.mark.parametrize(
     ("pattern", "name", "expected"), [("a*a", "aa", True), ("a*a", "a", False), ("a*b*b", "ab", False)]
 )
-def test_a_token_pattern_limits_the_workload_too_and_uses_no_character_twice(
+def test_a_service_wildcard_for_tokens_also_covers_the_workload_tag_and_its_parts_cannot_overlap(
     pattern: str, name: str, expected: bool
 ) -> None:
     when = [{"dpToken": {"tags": [{"name": "kuma.io/service", "value": pattern}]}}]

@@ -51,7 +51,7 @@ def test_a_namespace_label_gives_an_owner_no_rights_to_a_same_named_service_ther
     assert not is_allowed("pay", own | {"labels": {K8S_NAMESPACE: "shop"}})
 
 
-def test_a_workload_label_does_not_select_pods() -> None:
+def test_a_service_owner_may_select_by_workload_label_only_if_no_kubernetes_pod_can_match() -> None:
     def selecting(labels: Json) -> Json:
         target = {"kind": "Dataplane", "labels": labels}
         return policy("MeshTimeout", "p", targetRef=target, rules=[{"default": {"idleTimeout": "1s"}}])

@@ -32,7 +32,7 @@ def signed(kid: str) -> str:
     return jwt.encode({"Name": "a", "exp": now + 60}, PEM, algorithm="RS256", headers={"kid": kid})
 
 
-def test_a_public_key_verifies_what_was_signed_elsewhere() -> None:
+def test_a_configured_public_key_verifies_an_externally_signed_token() -> None:
     nothing = View.empty()
     key = PublicKey(kid="ci", key=PUBLIC.decode())
     assert (
@@ -44,7 +44,7 @@ def test_a_public_key_verifies_what_was_signed_elsewhere() -> None:
         other_mesh.verify(nothing, USER, signed("ci"), time.time())
 
 
-def test_keys_of_the_log_can_be_switched_off() -> None:
+def test_tokens_signed_by_stored_keys_are_rejected_when_stored_keys_are_disabled() -> None:
     reader = view_of([key_document(USER, PEM)])
     assert verifier(Validator(), "v").verify(reader, USER, signed("1"), time.time())
     with pytest.raises(InvalidToken, match="no key"):
@@ -78,7 +78,7 @@ def is_valid(
     return True
 
 
-def test_a_token_is_valid_between_its_times_with_some_clock_skew() -> None:
+def test_a_token_is_valid_from_nbf_to_exp_with_a_clock_skew_allowance() -> None:
     claims = {"nbf": 100, "exp": 200}
     times = (99 - SKEW_S, 100 - SKEW_S, 200 + SKEW_S, 201 + SKEW_S)
     assert [is_valid(claims, now_s) for now_s in times] == [False, True, True, False]

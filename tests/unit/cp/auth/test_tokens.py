@@ -49,7 +49,7 @@ def view(*documents: dict[str, Any]) -> View:
     return view_of(documents)
 
 
-def test_a_token_proves_its_claims_for_its_time() -> None:
+def test_an_issued_token_verifies_with_its_claims_only_within_its_validity_period() -> None:
     reader = view(key_document(USER_KEYS, PEM))
     token = issue(reader, USER_KEYS, user_claims("jane", ["ops"]), NOW, 60)
     claims = verify(reader, USER_KEYS, token, NOW)
@@ -66,7 +66,7 @@ def test_a_token_proves_its_claims_for_its_time() -> None:
         verify(reader, USER_KEYS, token, NOW - 11)
 
 
-def test_the_highest_serial_signs_and_each_one_verifies() -> None:
+def test_the_newest_signing_key_signs_and_older_keys_verify_until_removed() -> None:
     old = view(key_document(USER_KEYS, PEM, 2))
     token = issue(old, USER_KEYS, user_claims("a", []), NOW, 60)
     both = view(key_document(USER_KEYS, PEM, 2), key_document(USER_KEYS, OTHER_PEM, 10))
@@ -97,7 +97,7 @@ def test_invalid_and_revoked_tokens_fail_verification() -> None:
 
 
 @pytest.mark.parametrize(("begins_s", "expected_s"), [(50, 100), (150, 150), (250, 200), ("soon", 100)])
-def test_a_token_cannot_move_the_time_of_its_check_beyond_the_clocks_bounds(
+def test_token_verification_time_is_nbf_clamped_to_the_clock_uncertainty_bounds(
     begins_s: object, expected_s: int
 ) -> None:
     assert time_for(jwt.encode({"nbf": begins_s}, None, "none"), (100, 200)) == expected_s
@@ -111,7 +111,7 @@ def test_the_error_for_a_token_of_the_wrong_type_names_both_types() -> None:
         verify(View.empty(), ZONE, token, NOW)
 
 
-def test_a_key_that_a_zone_also_has_is_recognized() -> None:
+def test_a_zone_token_signing_key_shared_with_a_zone_is_detected_and_the_zone_named() -> None:
     shared = view_of([key_document(ZONE, PEM) | {"labels": {KNOWN_TO_ZONE: "east"}}])
     assert ZONE.known_to_zone(shared, "1") == "east"
     assert not ZONE.known_to_zone(shared, "2")
@@ -146,7 +146,7 @@ def test_the_error_for_an_expired_token_says_how_to_replace_it(issuer: str, reme
         verify(View.empty(), USER_KEYS, token, NOW + 3600, {"1": PEM})
 
 
-def test_every_candidate_key_is_tried() -> None:
+def test_signature_verification_tries_every_candidate_public_key() -> None:
     for pems in ([PEM, OTHER_PEM, OTHER_PEM], [OTHER_PEM, PEM, OTHER_PEM], [OTHER_PEM, OTHER_PEM, PEM]):
         # A new token each time, because verified signatures are cached.
         token = sign(PEM, "1", user_claims("jane", []), NOW, 60)

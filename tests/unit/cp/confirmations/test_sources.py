@@ -46,7 +46,7 @@ def writes(config: Config, view: View, selector: str = "") -> list[Operation]:
     return plan_confirmation(config, view, digests(config, view, selector))[1]
 
 
-def test_a_selector_matches_whole_segments() -> None:
+def test_pending_changes_are_selected_by_whole_path_segments_and_not_by_string_prefix() -> None:
     view = View.of([link(held=(TIMEOUTS,)), link("east-2", held=(RETRIES,))])
     assert list(digests(GLOBAL, view, "zone")) == ["zone/east/MeshTimeout", "zone/east-2/MeshRetry"]
     (change,) = held_changes(GLOBAL, view, "zone/east")
@@ -68,7 +68,7 @@ def test_confirmation_fails_if_more_deletions_became_pending_since_the_review() 
     assert (outcome.not_held, operations) == (("zone/east/MeshTimeout",), [])
 
 
-def test_global_confirms_for_a_zone_but_no_zone_for_global() -> None:
+def test_global_can_confirm_deletions_pending_in_a_zone_but_not_the_reverse() -> None:
     view = View.of([link(held=(TIMEOUTS,), held_by_peer=(RETRIES,))])
     own = PutOp(CONFIRMATION.document(Allowed({"MeshTimeout": 20}), "east"))
     assert writes(GLOBAL, view) == [
@@ -80,7 +80,7 @@ def test_global_confirms_for_a_zone_but_no_zone_for_global() -> None:
         writes(ZONE, view, "zone/east/MeshRetry")
 
 
-def test_a_zone_can_be_taken_over_before_it_connects() -> None:
+def test_a_zone_takeover_can_be_confirmed_before_the_zone_connects() -> None:
     confirmed = PutOp(ZONE_TAKEOVER.document(Takeover("confirmed"), "east"))
     assert writes(GLOBAL, View.of([]), "zone/east/takeover") == [confirmed]
 

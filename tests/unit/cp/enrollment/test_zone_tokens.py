@@ -39,12 +39,12 @@ def test_a_join_token_is_invalid_as_a_zone_token_or_for_another_scope() -> None:
         verify_zone_join(VIEW, TOKEN, "ingress", NOW_S)
 
 
-def test_a_key_that_a_zone_knows_admits_no_zone() -> None:
+def test_a_join_token_is_rejected_if_a_zone_also_holds_its_signing_key() -> None:
     with pytest.raises(InvalidToken, match="known to a zone"):
         verify_zone_join(view_of([KEY | {"labels": {KNOWN_TO_ZONE: "west"}}]), TOKEN, "cp", NOW_S)
 
 
-def test_the_name_of_an_ingress_is_taken_only_while_it_is_registered() -> None:
+def test_another_host_can_enroll_under_an_ingress_name_only_while_it_is_unregistered() -> None:
     token = issue(VIEW, ZONE, ZoneJoin("ingress", 7200, uses=2).claims("east"), NOW_S, 60)
     _, first = enroll_ingress(VIEW, token, "ingress-a", "first", NOW_S)
     assert first is not None

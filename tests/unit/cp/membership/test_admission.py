@@ -35,7 +35,7 @@ def after_admission(*, is_added: bool = False) -> View:
 
 
 @pytest.mark.slow
-def test_a_token_is_good_for_one_purpose_cluster_and_time() -> None:
+def test_a_replica_join_token_is_rejected_if_expired_or_for_another_purpose_or_cluster() -> None:
     view = view_of([key_document(USER, new_key())])
     token = issue(view, KEYS, GRANT.claims(), 1000, 60)
     record = record_of(verify_token(view, token, "ca", 1000))
@@ -50,7 +50,7 @@ def test_a_token_is_good_for_one_purpose_cluster_and_time() -> None:
         verify_token(view, issue(view, USER, user_claims("jane", []), 1000, 60), "ca", 1000)
 
 
-def test_a_repeated_request_is_not_another_use() -> None:
+def test_a_retried_join_request_does_not_count_against_the_token_use_limit() -> None:
     members = [LEADER, Member("b", "b:1", "observer", False)]
     assert not list(obstacles(after_admission(), members, CLAIMS, REQUEST))
     (reason,) = obstacles(after_admission(), members, CLAIMS, JoinRequest("", "c", "c:1", "other", ""))
@@ -70,7 +70,7 @@ def test_a_join_that_broke_off_before_the_replica_was_added_can_be_repeated() ->
     assert not list(obstacles(after_admission(), [LEADER], CLAIMS, REQUEST))
 
 
-def test_no_id_is_given_twice() -> None:
+def test_joining_with_the_id_of_an_existing_member_is_rejected() -> None:
     claims = CLAIMS | {"jti": "second"}
     for members, request in (
         ([LEADER], replace(REQUEST, node_id="a")),
@@ -82,7 +82,7 @@ def test_no_id_is_given_twice() -> None:
         assert "already a member" in reason
 
 
-def test_only_a_new_voter_takes_the_address_of_a_lost_one() -> None:
+def test_only_a_joining_voter_may_reuse_the_address_of_a_disconnected_voter() -> None:
     lost = Member("c", REQUEST.address, "unknown", False)
     of_observer = CLAIMS | replace(GRANT, is_voter=False).claims()
     assert not list(obstacles(View.empty(), [LEADER, lost], CLAIMS, REQUEST))

@@ -39,7 +39,9 @@ def test_random_schedules_end_in_one_cluster() -> None:
 @pytest.mark.parametrize(
     ("build", "seed"), [(IgnoresUnreachableHosts, 5), (NeedsNoAgreement, 51), (ForgetsUnlistedHosts, 2530)]
 )
-def test_broken_build(build: type[Formation], seed: int) -> None:
+def test_broken_build_without_a_bootstrap_safety_rule_forms_a_second_cluster(
+    build: type[Formation], seed: int
+) -> None:
     assert Schedule(seed).violation() is None
     assert isinstance(Schedule(seed, build).violation(), SecondCluster)
 
@@ -63,13 +65,13 @@ def test_a_host_with_two_addresses_counts_once() -> None:
     )
 
 
-def test_a_host_that_has_seen_a_cluster_founds_none() -> None:
+def test_a_host_that_has_discovered_a_cluster_never_bootstraps_a_new_one() -> None:
     host = Formation("a")
     assert host.decide({"m": MEMBER}, {"lost": "timed out"}) == Join("m")
     assert "no longer resolves to its cluster" in str(host.decide(EMPTY, {}))
 
 
-def test_a_host_waits_for_one_cluster_with_a_quorum() -> None:
+def test_a_host_does_not_join_if_it_discovers_several_clusters_or_one_without_a_quorum() -> None:
     host = Formation("a")
     assert "different clusters" in str(host.decide({"m": MEMBER, "n": replace(MEMBER, ca_id="other")}, {}))
     assert "different clusters" in str(host.decide({"m": MEMBER, "n": replace(MEMBER, host_id="cp-2")}, {}))
@@ -88,7 +90,7 @@ def test_a_responsive_address_is_still_polled_for_a_while_after_it_leaves_dns() 
     "doubt",
     [{"ca_id": "restored"}, {"has_quorum": False}, {"applied_index": 9}, {"members": ("cp-1", "cp-2")}],
 )
-def test_a_replica_gives_up_its_log_only_for_a_current_member_of_its_cluster(
+def test_a_replica_discards_its_log_only_if_a_current_member_confirms_that_it_was_replaced(
     doubt: dict[str, object],
 ) -> None:
     own = HostState("cp-2", ca_id="ca", applied_index=10)

@@ -29,7 +29,7 @@ def status(*members: Member) -> Status:
     return Status("a", "cluster", "leader", "a", 1, INDEX, INDEX, INDEX, True, (LEADER, *members))
 
 
-def test_a_second_replica_waits_for_a_third() -> None:
+def test_a_second_replica_is_not_promoted_to_voter_until_a_third_has_joined() -> None:
     assert next_promotion(status(NEW), {"d": VOTER}, {}) is None
     assert next_promotion(status(NEW, replace(NEW, id="e")), {"d": VOTER, "e": VOTER}, {}) == Promotion(NEW)
     assert next_promotion(status(FOLLOWER, NEW), {"d": VOTER}, {}) == Promotion(NEW)
@@ -74,7 +74,7 @@ def test_three_voters_are_extended_only_if_two_replicas_have_joined_with_tokens(
     assert next_promotion(cluster, {"d": VOTER, "e": VOTER}, {}) == Promotion(NEW)
 
 
-def test_a_lost_standby_is_removed_if_it_can_join_again_and_is_never_replaced() -> None:
+def test_a_long_unreachable_non_voting_standby_is_removed_if_it_can_rejoin_and_is_never_replaced() -> None:
     lost = {"e": STANDBY_LOST_AFTER_S}
     assert lost_standby(status(), {"e": FROM_TEMPLATE}, lost) == "e"
     assert not lost_standby(status(), {"e": FROM_TEMPLATE}, {"e": STANDBY_LOST_AFTER_S - 1})

@@ -34,7 +34,7 @@ def test_a_discovery_response_decrypts_only_with_the_right_cluster_secret_and_no
     assert b"10.0.0.1" not in for_old
 
 
-def test_a_credential_ends_with_its_secret_or_its_cluster() -> None:
+def test_a_join_credential_is_rejected_after_its_secret_is_removed_or_by_another_cluster() -> None:
     request = JoinRequest(OLD.credential("ca"), "new-host", "10.0.0.2:5683", "0" * 64, "")
     assert grant_in(verify_secret([NEW, OLD], request, "ca", 0)).is_voter
     for keys, ca_id in (([NEW], "ca"), ([], "ca"), ([OLD], "restored")):
@@ -43,7 +43,9 @@ def test_a_credential_ends_with_its_secret_or_its_cluster() -> None:
 
 
 @pytest.mark.slow
-def test_a_key_depends_on_the_name_but_not_on_white_space(tmp_path: Path) -> None:
+def test_key_derivation_depends_on_the_cluster_dns_name_and_ignores_whitespace_around_the_secret(
+    tmp_path: Path,
+) -> None:
     assert keys_in(tmp_path, SECRET) == keys_in(tmp_path, f"\n {SECRET}\r\n")
     assert keys_in(tmp_path, SECRET) != keys_in(tmp_path, SECRET, "staging.test")
 

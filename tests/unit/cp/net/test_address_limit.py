@@ -12,7 +12,7 @@ def test_closing_a_connection_frees_a_slot_for_its_address() -> None:
     assert connections.open("a")
 
 
-def test_a_client_has_all_addresses_of_its_ipv6_network() -> None:
+def test_ipv6_addresses_of_one_network_share_a_connection_limit() -> None:
     connections = PerAddress(1, "a.setting")
     addresses = ("2001:db8::1", "2001:db8::ffff", "2001:db8:0:1::1", "::ffff:10.0.0.1", "10.0.0.1")
     assert [connections.open(address) for address in addresses] == [True, False, True, True, False]

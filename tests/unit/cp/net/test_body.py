@@ -30,6 +30,6 @@ async def test_parsing_a_large_body_does_not_block_the_event_loop() -> None:
     assert turns > 0
 
 
-async def test_too_many_values_are_refused() -> None:
+async def test_a_yaml_body_with_too_many_values_is_rejected() -> None:
     with pytest.raises(Problem, match=str(YAML_VALUES_MAX)):
         await parse_yaml(b"[" + b"1," * YAML_VALUES_MAX + b"1]")

@@ -30,5 +30,5 @@ def test_a_peer_that_is_not_relayed_has_no_client_address(peer: str) -> None:
     assert client_of(peer) == ""
 
 
-def test_no_two_connections_share_a_name() -> None:
+def test_relay_socket_names_are_unique_even_for_the_same_client_address() -> None:
     assert socket_name("10.0.0.7") != socket_name("10.0.0.7")

@@ -21,7 +21,9 @@ def observe_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_missing_observe_is_logged(observe_folder: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_missing_observe_extension_package_is_logged_and_skipped(
+    observe_folder: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     assert load_extensions(Config()) == []
     assert "the package observe is not installed" in caplog.text
 
@@ -35,7 +37,9 @@ def test_an_import_error_inside_an_extension_is_raised(observe_folder: Path, lin
         load_extensions(Config())
 
 
-def test_kubernetes_needs_its_extension(observe_folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kubernetes_mode_fails_if_the_kube_extension_is_not_installed(
+    observe_folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sys.modules, "kube.extension", None)
     with pytest.raises(ModuleNotFoundError, match=r"kube\.extension"):
         load_extensions(load(None, {"RAFTMESH_ENVIRONMENT": "kubernetes"}).config)

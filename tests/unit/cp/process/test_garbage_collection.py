@@ -5,7 +5,7 @@ from __future__ import annotations
 from cp.process.garbage_collection import GROWTH, LEAST_BYTES, Growth
 
 
-def test_memory_that_proxies_explain_causes_no_full_collection() -> None:
+def test_memory_growth_proportional_to_connected_proxies_triggers_no_full_gc() -> None:
     """With 5,000 proxies, one blocked a worker for 4 s, and freed nothing."""
     growth = Growth(lambda: 3 * LEAST_BYTES)
     growth.explained = lambda: LEAST_BYTES

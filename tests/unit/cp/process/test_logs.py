@@ -33,7 +33,7 @@ def test_malformed_header_contents_are_not_logged() -> None:
     assert "Invalid header" in record.getMessage() and "Bearer" not in record.getMessage()
 
 
-def test_an_error_of_ours_keeps_its_traceback() -> None:
+def test_the_invalid_http_log_filter_keeps_the_traceback_of_an_internal_error() -> None:
     record = record_of(RuntimeError("bug"))
     assert InvalidHttpFilter().filter(record)
     assert record.exc_info is not None

@@ -146,7 +146,7 @@ def _alive() -> dict[str, int]:
 
 
 @pytest.mark.slow
-def test_nothing_remains_of_replaced_proxies_and_former_versions() -> None:
+def test_proxy_churn_leaks_no_objects_or_stored_resources() -> None:
     async def story() -> None:
         async with replica_of(20) as replica:
             replica.live.history = History(replica.live.view, commits_max=20)

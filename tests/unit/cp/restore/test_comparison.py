@@ -42,7 +42,7 @@ def differing(session: DeltaSession, backup: Snapshot, *unloaded: str) -> list[s
     return [difference.name for difference in differences(session, backup, {"identity"}, set(unloaded))]
 
 
-def test_a_new_certificate_does_not_hide_another_ca() -> None:
+def test_restore_diff_reports_a_changed_ca_but_ignores_a_reissued_certificate() -> None:
     names = ("identity", "mesh_ca")
     session = reconnected(SECRET, dict.fromkeys(names, "1"), *names)
     assert differing(session, backup_with(SECRET, *names)) == ["mesh_ca"]
@@ -57,7 +57,7 @@ def test_restore_diff_ignores_clusters_added_on_demand_but_reports_replaced_ones
 @pytest.mark.parametrize(
     ("name", "settings", "differs"), [(NAME, "same", False), (NAME, "other", True), ("inbound", "same", True)]
 )
-def test_only_the_dns_listener_may_differ_by_its_loaded_names(
+def test_restore_diff_ignores_names_loaded_on_demand_only_in_the_dns_listener(
     name: str, settings: str, differs: bool
 ) -> None:
     session = reconnected(LISTENER, {name: _VERSION_MARK.join(("1", "same", "names"))})
@@ -65,7 +65,7 @@ def test_only_the_dns_listener_may_differ_by_its_loaded_names(
     assert bool(differing(session, {LISTENER: {name: restored}})) is differs
 
 
-def test_a_proxyless_client_may_dial_a_new_service_but_not_start_a_server() -> None:
+def test_restore_diff_ignores_new_proxyless_client_listeners_but_reports_new_server_listeners() -> None:
     names = ["cart", SERVER_LISTENER % "0.0.0.0:80"]
     backup = backup_with(LISTENER, *names)
     assert differing(reconnected(LISTENER, {}, *names, feature=PROXYLESS_FEATURE), backup) == names[1:]
@@ -84,7 +84,7 @@ def confirmation_id(version: str, *others: Difference, node: str = "default.web"
     return describe_changes(HoldReason.DIFFERS, changes, session, renews=True).token
 
 
-def test_a_confirmation_covers_exactly_the_proxies_that_would_lose_the_same_configuration() -> None:
+def test_proxies_share_a_confirmation_id_only_if_they_would_lose_the_same_configuration() -> None:
     endpoints = Difference(ENDPOINT, "backend", "replaced")
     assert confirmation_id("1") == confirmation_id("1", endpoints, node="default.other")
     assert confirmation_id("1", endpoints) != confirmation_id("2", endpoints)

@@ -128,7 +128,7 @@ def test_restore_epoch_marker_moves_to_another_cds_version_when_its_cluster_is_r
     assert [(name, each[-4:]) for name, each in envoy.versions[CLUSTER].items()] == [("b", "@old")]
 
 
-def test_an_older_policy_is_held_until_it_is_confirmed() -> None:
+def test_an_outdated_restored_policy_is_withheld_from_a_proxy_until_an_operator_confirms_it() -> None:
     proxy, backup = Reconnected([*BASE, backend(1), TIMEOUT]), [*BASE, backend(1)]
     held = proxy.meets(backup)
     assert held is not None and "cluster 'backend' would be replaced" in held.changes
@@ -198,7 +198,7 @@ def test_added_health_checks_do_not_mask_other_cluster_differences_after_a_resto
     assert held is not None and "cluster 'backend' would be replaced" in held.changes
 
 
-def test_a_held_proxy_learns_of_new_instances() -> None:
+def test_a_proxy_frozen_after_a_restore_still_receives_new_endpoints() -> None:
     proxy = Reconnected([*BASE, backend(1), TIMEOUT])
     assert proxy.meets([*BASE, backend(2), insight("backend-2")])
     assert proxy.has_endpoint(2) and {type_url for type_url, _, _ in proxy.envoy.received} == {ENDPOINT}
@@ -231,7 +231,9 @@ def sotw_stream(snapshot: Snapshot | None, versions: dict[str, str], endpoints: 
 
 
 @pytest.mark.parametrize("ca", [b"present", b"retired"])
-def test_a_state_of_the_world_client_is_held_for_its_ca_but_not_for_its_certificate(ca: bytes) -> None:
+def test_a_sotw_client_is_frozen_after_a_restore_if_its_ca_differs_but_not_for_a_new_certificate(
+    ca: bytes,
+) -> None:
     versions: dict[str, str] = {}
     sotw_stream(with_secrets(b"present", b"first"), versions)
     session, snapshot = sotw_stream(None, versions), with_secrets(ca, b"second")
@@ -268,14 +270,14 @@ def waits(name: str, *documents: Json) -> bool:
     return hold.evaluate({}, (), facts([*BASE, backend(1), backend(2), backend(3), *documents])) is not None
 
 
-def test_a_new_proxy_waits_while_all_instances_of_its_service_or_most_services_are_held() -> None:
+def test_a_new_proxy_gets_no_config_while_its_whole_service_or_most_services_are_frozen() -> None:
     held = insight("backend-1", held="differs")
     assert waits("backend-2", held)
     assert not waits("backend-2", held, insight("backend-3"))
     assert waits("web", held, dataplane("stock"), insight("stock", held="differs"))
 
 
-def test_held_proxies_of_one_service_do_not_delay_new_proxies_of_another() -> None:
+def test_frozen_proxies_of_one_service_do_not_delay_config_for_new_proxies_of_another() -> None:
     assert not waits("web", *(insight(f"backend-{n}", held="differs") for n in (1, 2, 3)))
 
 

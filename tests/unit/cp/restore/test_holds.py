@@ -98,7 +98,7 @@ def epochs(envoy: FakeEnvoy) -> dict[str, str]:
     return {name: version.partition("@")[2] for name, version in envoy.versions.get(CLUSTER, {}).items()}
 
 
-def test_a_backup_is_sent_only_after_a_confirmation_and_the_wait_for_other_proxies() -> None:
+def test_restored_config_is_sent_only_after_confirmation_and_the_reconnect_period() -> None:
     async def scenario() -> None:
         envoy = await running_envoy()
         async with worker_in("after", "outdated") as worker:
@@ -136,7 +136,7 @@ def test_without_a_restore_a_change_is_sent_at_once() -> None:
     run(scenario())
 
 
-def test_an_unchanged_proxy_is_released_once_the_new_epoch_has_an_id() -> None:
+def test_a_proxy_with_matching_config_is_unfrozen_once_the_restore_epoch_has_an_id() -> None:
     async def scenario() -> None:
         envoy = await running_envoy()
         async with worker_in("", "latest") as worker:
@@ -149,7 +149,7 @@ def test_an_unchanged_proxy_is_released_once_the_new_epoch_has_an_id() -> None:
     run(scenario())
 
 
-def test_a_proxy_that_connected_before_the_epoch_had_an_id_learns_it() -> None:
+def test_a_connected_proxy_is_sent_the_restore_epoch_id_once_it_is_assigned() -> None:
     async def scenario() -> None:
         envoy = FakeEnvoy("default.web")
         async with worker_in("", "latest") as worker:
@@ -161,7 +161,7 @@ def test_a_proxy_that_connected_before_the_epoch_had_an_id_learns_it() -> None:
     run(scenario())
 
 
-def test_the_comparison_waits_a_limited_time_for_the_certificate() -> None:
+def test_config_comparison_after_a_restore_waits_for_the_proxy_certificate_until_a_timeout() -> None:
     async def scenario() -> None:
         envoy = await running_envoy()
         async with worker_in("after", "latest") as worker:
@@ -175,7 +175,9 @@ def test_the_comparison_waits_a_limited_time_for_the_certificate() -> None:
 
 
 @pytest.mark.parametrize(("cached", "is_served"), [("", True), ("after", True), ("before", False)])
-def test_a_starting_proxy_keeps_a_cache_from_before_the_restore(cached: str, is_served: bool) -> None:
+def test_restored_config_is_withheld_from_a_starting_proxy_whose_cache_predates_the_restore(
+    cached: str, is_served: bool
+) -> None:
     async def scenario() -> None:
         envoy = FakeEnvoy("default.web", {CACHED_EPOCHS: cached})
         async with worker_in("after", "outdated") as worker:
@@ -198,7 +200,7 @@ async def envoy_and_disks() -> tuple[FakeEnvoy, State, State]:
 
 
 @pytest.mark.parametrize("is_reverted", [True, False], ids=["revert", "restart"])
-def test_a_revert_holds_a_proxy_and_a_restart_does_not(is_reverted: bool) -> None:
+def test_a_disk_rollback_freezes_proxy_config_but_a_normal_restart_does_not(is_reverted: bool) -> None:
     async def scenario() -> None:
         envoy, snapshot, latest = await envoy_and_disks()
         async with worker_in("same", "other", snapshot if is_reverted else latest) as worker:

@@ -100,7 +100,7 @@ def test_a_restored_endpoint_counts_as_live_once_its_proxy_reconnects_with_match
         (RESTORED, RESTORED, False, True),
     ],
 )
-def test_a_remote_ingress_is_confirmed_by_the_global_control_plane(
+def test_a_restored_remote_ingress_address_counts_as_live_only_once_global_confirms_it(
     ingress_at: int, link_at: int, connected: bool, is_confirmed: bool
 ) -> None:
     networking = {"address": "10.0.0.1", "port": 1, "advertisedAddress": "192.0.2.1", "advertisedPort": 2}
@@ -118,7 +118,7 @@ def test_a_remote_ingress_is_confirmed_by_the_global_control_plane(
         (["waits", "waits", "differs", "differs"], True),
     ],
 )
-def test_a_backup_is_stale_if_most_services_that_could_compare_it_differ(
+def test_a_backup_counts_as_stale_if_most_reconnected_services_run_a_different_config(
     reasons: list[str], is_stale: bool
 ) -> None:
     resources = [written_at(BACKUP, dataplane("new"))]

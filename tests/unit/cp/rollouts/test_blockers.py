@@ -118,7 +118,7 @@ def test_an_unsuitable_new_ca_blocks_rotation(documents: list[Document], ca: New
         rotation(state_of(*documents), "", ca, time.time())
 
 
-def test_a_zone_is_not_trusted_for_the_domain_of_another() -> None:
+def test_a_zone_ca_that_claims_the_trust_domain_of_another_zone_is_not_distributed() -> None:
     def of_zone(zone: str) -> Document:
         origin = {"status": {"origin": {"kri": "kri_mid_default___main_"}}, "labels": {"kuma.io/zone": zone}}
         return trust("default.east.mesh.local", ROOT.certificate, zone) | origin

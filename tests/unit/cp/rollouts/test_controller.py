@@ -84,7 +84,7 @@ def test_a_step_advances_only_when_nothing_is_left_to_wait_for(
         assert decision.step.step == "drop" and decision.step.token != ISSUE.token
 
 
-def test_a_proxy_of_a_hidden_mesh_is_awaited_but_not_named() -> None:
+def test_rollout_status_omits_the_names_of_pending_proxies_in_a_mesh_the_user_cannot_read() -> None:
     rollout = replace(ISSUE, cross_mesh=True)
     state = at_step(rollout, insight(mesh="other"))
     run = run_of(state, rollout)
@@ -92,19 +92,19 @@ def test_a_proxy_of_a_hidden_mesh_is_awaited_but_not_named() -> None:
     assert status_of(state, run).waiting and "web" not in str(status_of(state, run))
 
 
-def test_a_proxy_that_is_held_after_a_restore_is_named() -> None:
+def test_a_proxy_frozen_after_a_restore_is_listed_as_blocking_the_rollout() -> None:
     state = at_step(ISSUE, insight(status={"held": {"reason": "differs"}}))
     assert "web: held after a restore" in describe_plan(state, ISSUE, "none", bool).blockers[0]
     assert "web: held after a restore" in status_of(state, run_of(state, ISSUE)).waiting[0]
 
 
-def test_a_step_that_waits_for_long_is_stalled() -> None:
+def test_a_rollout_is_reported_as_stalled_after_the_progress_deadline() -> None:
     state = at_step(ISSUE, insight())
     assert status_of(state, run_of(state, ISSUE), PROGRESS_DEADLINE_S - 1).state == "Running"
     assert status_of(state, run_of(state, ISSUE), PROGRESS_DEADLINE_S + 1).state == "Stalled"
 
 
-def test_a_zone_that_reports_its_ca_late_does_not_stop_a_rollout() -> None:
+def test_a_late_zone_ca_is_distributed_by_repeating_the_trust_step() -> None:
     rollout = Rollout("migrate-identity", Issuer(), Issuer(identities=(identity(),)), "trust", "now")
     reported = trust("default.late.mesh.local", b"x") | {
         "labels": {"kuma.io/origin": "zone", "kuma.io/zone": "late"},
@@ -139,7 +139,7 @@ def test_a_restore_pauses_a_rollout_and_its_step_is_acknowledged_again() -> None
     assert actions.resume(state, ISSUE, run, ALICE, RolloutOptions()).due_step == "issue"
 
 
-def test_a_zone_that_has_joined_global_stops_rotating_the_mesh_ca() -> None:
+def test_mesh_ca_rotation_is_rejected_in_a_zone_that_has_joined_global() -> None:
     issuer = Issuer({"name": "ca-1", "type": "builtin"})
     rollout = replace(ISSUE, old=issuer, new=issuer)
     state = at_step(rollout)._replace(is_federated=True)

@@ -40,7 +40,9 @@ def sent_by_east(domain: str, *, is_global: bool = False) -> list[Resource]:
         ("example.org", False),
     ],
 )
-def test_only_the_domains_of_the_zone_are_shared(domain: str, is_shared: bool, is_global: bool) -> None:
+def test_global_distributes_a_zone_ca_only_for_trust_domains_owned_by_that_zone(
+    domain: str, is_shared: bool, is_global: bool
+) -> None:
     view = view_of([ENROLLED, *sent_by_east(domain, is_global=is_global)])
     assert bool(list(trust_changes(view, "default"))) == is_shared
 

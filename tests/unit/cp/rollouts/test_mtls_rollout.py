@@ -55,12 +55,12 @@ def test_an_unreachable_proxy_is_waited_for_until_an_operator_skips_it() -> None
     assert Delete(Key("Config", "", skipped["name"])) in step.writes, "the next switch waits for it again"
 
 
-def test_the_last_step_deletes_the_record() -> None:
+def test_the_rollout_record_is_deleted_after_the_last_step() -> None:
     for position, mtls in ((SENDS_TLS, MTLS), (SENDS_PLAIN, None)):
         (step,) = due(switching(position, mtls, web="applied"))
         assert isinstance(step.writes[0], Delete)
 
 
-def test_the_record_of_a_deleted_mesh_is_deleted() -> None:
+def test_the_rollout_record_is_deleted_when_its_mesh_is_deleted() -> None:
     (step,) = due(view_of([record(SENDS_PLAIN)]))
     assert isinstance(step.writes[0], Delete)

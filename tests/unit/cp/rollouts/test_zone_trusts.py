@@ -45,7 +45,7 @@ def test_global_distributes_no_ca_for_a_generic_foreign_or_contested_trust_domai
     assert not shared(*published("east", RANDOM), *published("west", RANDOM))
 
 
-def test_a_domain_stays_with_its_first_zone() -> None:
+def test_a_second_zone_cannot_claim_a_trust_domain_already_distributed_for_another() -> None:
     first = resource(shared(*published("east", RANDOM))[0], is_global=True)
     assert not shared(first, *published("west", RANDOM))
     assert shared(first, *published("west", RANDOM), *published("east", RANDOM))[0]["name"] == first.name
@@ -59,7 +59,7 @@ def test_a_zone_trusts_no_other_ca_for_its_own_domain() -> None:
     )
 
 
-def test_a_zone_rotates_its_shared_ca_only_with_a_pause() -> None:
+def test_zone_ca_rotation_pauses_after_the_trust_step_until_global_has_the_new_ca() -> None:
     identity, trust = published("east", RANDOM)
     identity["status"] = {"trustDomain": RANDOM}
     successor = published("east", RANDOM)[1] | {"name": "next"}

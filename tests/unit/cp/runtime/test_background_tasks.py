@@ -59,7 +59,7 @@ def test_a_failed_task_is_restarted_with_backoff_and_counted(
     assert "in 0.2 s" in caplog.text
 
 
-def test_pauses_grow_up_to_a_limit_and_shrink_after_a_healthy_run() -> None:
+def test_restart_backoff_doubles_up_to_a_limit_and_resets_after_a_healthy_run() -> None:
     async def main() -> None:
         work = Work(*[OSError()] * 20)
         tasks = BackgroundTasks()
@@ -101,7 +101,7 @@ def test_a_failed_one_shot_task_is_logged_and_not_restarted(caplog: pytest.LogCa
 
 
 @pytest.mark.parametrize("offset_s", MEETINGS)
-def test_a_stop_that_meets_a_restart_leaves_nothing_running(offset_s: float) -> None:
+def test_a_stop_racing_with_a_restart_leaves_no_task_running(offset_s: float) -> None:
     """The pause after the first failure ends at 0.2 s."""
 
     async def main() -> None:
@@ -119,7 +119,7 @@ def test_a_stop_that_meets_a_restart_leaves_nothing_running(offset_s: float) -> 
     run(main())
 
 
-def test_a_task_that_takes_its_cancellation_for_an_error_stops_all_the_same() -> None:
+def test_a_task_that_turns_its_cancellation_into_an_error_still_stops() -> None:
     async def main() -> None:
         async def swallows() -> None:
             try:
@@ -136,7 +136,7 @@ def test_a_task_that_takes_its_cancellation_for_an_error_stops_all_the_same() ->
     run(main())
 
 
-def test_a_task_that_does_not_stop_is_named(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_task_that_exceeds_the_stop_timeout_is_logged_by_name(caplog: pytest.LogCaptureFixture) -> None:
     async def main() -> None:
         async def stubborn() -> None:
             try:
@@ -172,7 +172,7 @@ WATCHED = {
 
 
 @pytest.mark.slow
-def test_no_other_module_of_the_control_plane_starts_tasks() -> None:
+def test_only_allowlisted_control_plane_modules_create_asyncio_tasks() -> None:
     """One that nobody watches would end unnoticed. (xds/ and dp/ watch theirs: see their tests.)"""
     found = set()
     for path in (
@@ -184,7 +184,7 @@ def test_no_other_module_of_the_control_plane_starts_tasks() -> None:
     assert found == set(WATCHED)
 
 
-def test_work_that_is_stopped_before_it_began_is_closed() -> None:
+def test_a_coroutine_stopped_before_it_starts_is_closed() -> None:
     """Otherwise Python warns that it was never awaited."""
     work = asyncio.sleep(1)
 

@@ -49,7 +49,7 @@ async def test_an_unknown_or_invalid_query_gets_an_error(
 
 
 @pytest.mark.parametrize("message", [b"", b"something else", msgspec.msgpack.encode({"future": True})])
-def test_an_unnamed_message_is_not_taken_for_a_traffic_query(message: bytes) -> None:
+def test_a_message_without_a_query_name_gets_an_unknown_query_error(message: bytes) -> None:
     server = WorkerQueryServer()
     server.serve(WORKER_TRAFFIC, lambda _: b"traffic")
     assert server.respond(message).startswith(ERROR + b"unknown query")

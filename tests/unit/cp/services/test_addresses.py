@@ -11,12 +11,12 @@ from mesh.resource import ResourceKey
 WEB, DB = ResourceKey("MeshService", "default", "web"), ResourceKey("MeshService", "default", "db")
 
 
-def test_each_kind_has_a_range() -> None:
+def test_each_service_kind_gets_virtual_ips_from_its_own_cidr() -> None:
     for kind, network in ranges_of(Ipam()).items():
         assert ip_address(Addresses(Ipam()).claim(ResourceKey(kind, "m", "n"), None)) in network
 
 
-def test_an_address_depends_on_the_name_and_is_kept() -> None:
+def test_a_virtual_ip_is_derived_from_the_service_name_and_an_existing_one_is_kept() -> None:
     one, other = Addresses(Ipam()), Addresses(Ipam())
     address = one.claim(WEB, None)
     assert other.claim(DB, None) != address and other.claim(WEB, None) == address
@@ -24,7 +24,7 @@ def test_an_address_depends_on_the_name_and_is_kept() -> None:
     assert one.claim(WEB, "241.1.2.3") == "241.1.2.3", "what it says it has is free, so it is right"
 
 
-def test_a_taken_address_is_not_given_twice() -> None:
+def test_a_virtual_ip_is_not_assigned_to_a_second_service_until_released() -> None:
     addresses = Addresses(Ipam())
     taken = addresses.claim(WEB, None)
     moved = addresses.claim(DB, taken)

@@ -95,7 +95,7 @@ async def test_a_mesh_service_is_generated_for_a_new_dataplane(world: World) -> 
 
 
 @pytest.mark.slow
-def test_only_a_leader_writes() -> None:
+def test_a_follower_generates_no_mesh_service() -> None:
     async def main() -> None:
         world, tasks = World(), BackgroundTasks()
         world.store.role = "follower"
@@ -131,7 +131,9 @@ async def test_a_concurrently_created_mesh_service_is_not_overwritten(world: Wor
 
 
 @pytest.mark.slow
-async def test_an_ingress_still_belongs_to_its_proxy_when_its_services_change(world: World) -> None:
+async def test_updating_available_services_keeps_a_zone_ingress_marked_as_self_registered(
+    world: World,
+) -> None:
     """Otherwise other zones would send requests to it for days after it has ended."""
     ingress = resource(
         {"type": "ZoneIngress", "name": "i", "networking": {"address": "10.0.0.1", "port": 10001}}
@@ -190,7 +192,7 @@ def test_a_retry_racing_with_an_event_converges(event: str, offset_s: float) -> 
 
 
 @pytest.mark.slow
-def test_a_write_whose_precondition_keeps_failing_does_not_fill_the_log() -> None:
+def test_a_write_whose_precondition_keeps_failing_is_retried_with_backoff() -> None:
     """Without pauses, 58 entries a second went into the log, none of which had an effect."""
 
     class Conflicts(MemoryStore):
@@ -212,7 +214,7 @@ def test_a_write_whose_precondition_keeps_failing_does_not_fill_the_log() -> Non
 
 
 @pytest.mark.slow
-def test_a_service_that_keeps_changing_is_not_written_later_and_later() -> None:
+def test_status_updates_of_a_frequently_changing_service_do_not_back_off() -> None:
     async def main() -> None:
         world, tasks = World(), BackgroundTasks()
         await world.put(resource(MESH))

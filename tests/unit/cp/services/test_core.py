@@ -106,7 +106,7 @@ class World:
         return None if found is None else to_document(found)
 
 
-def test_a_service_of_inbounds_becomes_a_mesh_service() -> None:
+def test_a_mesh_service_is_generated_from_the_service_tag_of_dataplane_inbounds() -> None:
     world = World(MESH, dataplane("web-1", 8080, 8081), dataplane("web-2", 8080, 8081))
     world.settle()
     found = world.document("MeshService", "web")
@@ -126,7 +126,7 @@ def test_a_service_of_inbounds_becomes_a_mesh_service() -> None:
     assert found["status"]["dataplaneProxies"]["total"] == 2
 
 
-def test_clients_are_told_the_spiffe_ids_that_its_proxies_have() -> None:
+def test_mesh_service_identities_list_the_spiffe_ids_of_its_proxies() -> None:
     ready = [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]
     identity = {
         "type": "MeshIdentity",
@@ -165,7 +165,7 @@ def test_mesh_services_are_generated_when_they_are_enabled_on_an_existing_mesh()
     assert world.settle() == 2
 
 
-def test_mesh_services_that_are_switched_off_go_at_once() -> None:
+def test_disabling_mesh_services_immediately_deletes_generated_ones_and_keeps_user_written_ones() -> None:
     by_hand = {
         "type": "MeshService",
         "mesh": "default",
@@ -181,7 +181,7 @@ def test_mesh_services_that_are_switched_off_go_at_once() -> None:
     assert world.document("MeshService", "mine") is not None
 
 
-def test_dataplanes_without_service_tags_have_the_service_of_their_workload() -> None:
+def test_dataplanes_without_service_tags_get_a_mesh_service_from_their_workload_label() -> None:
     inbound = [{"port": 8080, "name": "main", "protocol": "http"}, {"port": 8081}]
     untagged = dataplane("api-1", labels={"kuma.io/workload": "api"})
     untagged["networking"]["inbound"] = inbound
@@ -207,7 +207,7 @@ def test_dataplanes_without_service_tags_have_the_service_of_their_workload() ->
     assert LEAVING in world.document("MeshService", "api")["labels"]
 
 
-def test_tags_do_not_displace_the_workload_that_owns_a_service() -> None:
+def test_a_workload_based_mesh_service_keeps_its_selector_when_a_service_tag_has_the_same_name() -> None:
     owner = dataplane("api-1", labels={"kuma.io/workload": "api"})
     owner["networking"]["inbound"] = [{"port": 8080}]
     world = World(MESH, owner)
@@ -282,7 +282,7 @@ def test_a_leader_whose_clock_is_days_ahead_keeps_the_grace_period() -> None:
     assert (key.name, type(write)) == ("web", Delete)
 
 
-def test_a_service_whose_dataplane_comes_back_stays_with_its_address() -> None:
+def test_a_mesh_service_keeps_its_vip_if_a_dataplane_returns_within_the_grace_period() -> None:
     world = World(MESH, dataplane("web-1", 8080))
     world.settle()
     address = world.document("MeshService", "web")["status"]["vips"]
@@ -296,7 +296,7 @@ def test_a_service_whose_dataplane_comes_back_stays_with_its_address() -> None:
     assert world.settle() == 0
 
 
-def test_proxies_are_counted_and_a_heartbeat_writes_nothing() -> None:
+def test_service_status_counts_proxies_and_is_not_rewritten_on_a_heartbeat() -> None:
     world = World(MESH, dataplane("web-1", 8080), dataplane("web-2", 8080), insight("web-1", True))
     world.settle()
     proxies = world.document("MeshService", "web")["status"]["dataplaneProxies"]
@@ -308,7 +308,7 @@ def test_proxies_are_counted_and_a_heartbeat_writes_nothing() -> None:
     assert world.document("MeshService", "web")["status"]["dataplaneProxies"] == {"healthy": 1, "total": 2}
 
 
-def test_proxies_that_connect_one_after_the_other_share_a_write() -> None:
+def test_status_updates_for_proxies_connecting_in_quick_succession_are_batched() -> None:
     world = World(MESH, *(dataplane(f"web-{n}", 8080) for n in range(6)))
     world.settle()
 
@@ -323,7 +323,7 @@ def test_proxies_that_connect_one_after_the_other_share_a_write() -> None:
     assert [connected(number) for number in range(3, 6)] == [3, 3, 6], "the last one does not wait"
 
 
-def test_clients_may_use_tls_once_all_proxies_have_certificates() -> None:
+def test_service_tls_status_is_ready_only_once_all_proxies_have_certificates() -> None:
     def certified(name: str) -> Any:
         return insight(name, True) | {"mTLS": {"issuedBackend": "ca-1"}}
 
@@ -367,7 +367,7 @@ def test_a_hostname_template_error_is_reported_in_the_service_status() -> None:
     assert generator["conditions"][0]["reason"] == "TemplateError"
 
 
-def test_a_service_of_many_zones_names_its_members() -> None:
+def test_multi_zone_service_status_lists_matched_mesh_services_and_a_vip() -> None:
     spec = {"selector": {"meshService": {"matchLabels": {"kuma.io/managed-by": "meshservice-generator"}}}}
     many = {
         "type": "MeshMultiZoneService",
@@ -387,7 +387,7 @@ def test_a_service_of_many_zones_names_its_members() -> None:
 @pytest.mark.parametrize(
     ("ports", "state"), [([8080], "Available"), ([8080, 8081], "Unavailable"), (["web"], "Available")]
 )
-def test_a_service_by_hand_is_available_if_a_proxy_serves_all_its_ports(
+def test_a_user_written_mesh_service_is_available_if_a_proxy_serves_all_its_ports(
     ports: list[int | str], state: str
 ) -> None:
     proxy = dataplane("web-1", 8080)
@@ -416,7 +416,7 @@ def test_a_workload_is_generated_from_the_dataplane_label_and_deleted_after_its_
     assert world.document("Workload", "checkout") is None
 
 
-def test_an_ingress_names_the_services_of_its_zone() -> None:
+def test_zone_ingress_available_services_track_the_services_of_its_zone() -> None:
     def ingress(name: str, zone: str) -> Any:
         networking = {"address": "10.0.0.1", "port": 10001}
         return {
@@ -554,14 +554,16 @@ def in_state(kind: str, name: str, **fields: Any) -> Any:
 
 
 @pytest.mark.parametrize("fields", [{"state": "starting"}, {"state": "goodbye"}, {"refusedPorts": [8080]}])
-def test_a_proxy_that_takes_no_traffic_is_not_healthy(fields: dict[str, Any]) -> None:
+def test_a_proxy_excluded_from_traffic_counts_as_unhealthy_and_its_service_as_unavailable(
+    fields: dict[str, Any],
+) -> None:
     world = World(MESH, dataplane("web-1", 8080), in_state("DataplaneInsight", "web-1", **fields))
     world.settle()
     found = world.document("MeshService", "web")
     assert found["spec"]["state"] == "Unavailable" and not found["status"]["dataplaneProxies"].get("healthy")
 
 
-def test_other_zones_are_told_which_ingresses_take_no_traffic() -> None:
+def test_zone_ingresses_that_cannot_take_traffic_are_labelled_for_other_zones() -> None:
     networking = {"address": "10.0.0.7", "port": 10001}
     listeners = {"address": "10.0.0.7", "listeners": [{"type": "ZoneIngress", **networking}]}
     world = World(
@@ -614,7 +616,7 @@ def settled_offers(world: World) -> list[Any]:
 
 
 @pytest.mark.slow
-def test_twenty_thousand_sets_of_tags_are_merged_except_for_what_routes_select() -> None:
+def test_ingress_available_services_are_merged_by_dropping_tags_that_no_route_selects() -> None:
     def tags(first: int) -> Any:
         return lambda n: {"kuma.io/service": f"s{first}", "version": f"v{n % 2}", "instance": f"i{n}"}
 

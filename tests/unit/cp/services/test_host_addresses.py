@@ -78,7 +78,7 @@ def test_every_address_of_an_ingress_name_is_an_endpoint(ingress: dict[str, Any]
     assert endpoints(view) == ["10.0.0.7"]
 
 
-def test_proxies_get_the_address_and_wait_for_it() -> None:
+def test_proxies_with_a_hostname_address_are_omitted_from_config_until_it_resolves() -> None:
     networking = {"address": "ingress.test", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
     web = {"type": "Dataplane", "mesh": "default", "name": "web", "networking": networking}
     documents = [web, INGRESS | {"labels": {"kuma.io/zone": "far"}}]
@@ -92,7 +92,7 @@ def test_proxies_get_the_address_and_wait_for_it() -> None:
 
 
 @pytest.mark.parametrize(("kind", "plan"), [("ZoneIngress", ingress_plan), ("ZoneEgress", egress_plan)])
-def test_zone_proxies_listen_on_the_address_of_their_name(kind: str, plan: Any) -> None:
+def test_a_zone_proxy_with_a_hostname_gets_listeners_only_on_its_resolved_ip(kind: str, plan: Any) -> None:
     """Envoy refuses listeners and endpoints with host names."""
     proxy = {"type": kind, "name": "p", "networking": {"address": "ingress.test", "port": 10001}}
     waiting, known = Engine(view_of([proxy])), Engine(view_of([proxy, record("10.0.0.9")]))

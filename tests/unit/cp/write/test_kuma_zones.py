@@ -42,14 +42,14 @@ def sent(document: Json, *, is_kuma: bool = True) -> Any:
     return None if isinstance(copy, Withheld) else plain(copy.spec)
 
 
-def test_a_denial_by_a_prefix_with_a_slash_reaches_kuma() -> None:
+def test_trailing_slash_of_a_spiffe_id_prefix_is_stripped_only_for_kuma_zones() -> None:
     written = permission(deny=[prefix("/a/")], allow=[prefix("/"), prefix("/b")])
     assert sent(written) == permission(deny=[prefix("/a")], allow=[prefix("/b")])["spec"]
     assert sent(written, is_kuma=False) == written["spec"]
     assert sent(permission(allow=[prefix("/")])) is None
 
 
-def test_an_invalid_pattern_does_not_reach_kuma() -> None:
+def test_an_invalid_regex_is_sent_to_kuma_zones_as_one_that_matches_nothing() -> None:
     def retry(pattern: str) -> Json:
         headers = [{"name": "a", "type": "RegularExpression", "value": each} for each in (pattern, "a+")]
         return policy(

@@ -81,7 +81,7 @@ def test_editing_a_spiffe_id_template_warns_under_kuma_2_14_and_is_rejected_unde
     assert "spec.spiffeID.path: cannot be changed" in refusal([mesh(compatibility="3.0"), identity()], edit)
 
 
-def test_the_secrets_of_identities_are_protected() -> None:
+def test_deleting_an_identity_ca_secret_or_writing_a_reserved_secret_is_rejected() -> None:
     key = secret("main-private-key", b"key")
     assert "holds the CA" in refusal([mesh(), identity(), key], DeleteOp(resource(key).key))
     assert "is reserved" in refusal([mesh()], PutOp(secret("identity-transition", b"other")))
@@ -105,7 +105,9 @@ def test_deleting_a_mesh_identity_is_allowed_only_if_the_effective_tls_mode_is_p
 
 
 @pytest.mark.parametrize(("zone", "is_refused"), [("west", True), ("east", False)])
-def test_a_zone_allows_plain_text_only_for_its_own_proxies(zone: str, is_refused: bool) -> None:
+def test_permissive_meshtls_of_a_zone_allows_identity_removal_only_for_proxies_in_that_zone(
+    zone: str, is_refused: bool
+) -> None:
     main = resource(identity(), "east")
     before = view_of([mesh(), API, main, resource(PERMISSIVE, zone)], "east")
     after, _ = before.with_changes(9, [(main.key, None)])
@@ -157,7 +159,7 @@ async def test_new_proxies_conflict_neither_with_each_other_nor_with_a_wider_sel
     assert await applied_at_once([mesh(), identity(only="web")], *proxies, PutOp(identity())) == [True] * 3
 
 
-def test_a_denial_that_certificates_cannot_express_is_reported_in_any_order() -> None:
+def test_a_tag_based_deny_under_mesh_identity_warns_whichever_is_written_first() -> None:
     guest = {"kind": "MeshSubset", "tags": {"kuma.io/service": "guest"}}
     spec = {"from": [{"targetRef": guest, "default": {"action": "Deny"}}]}
     denial = {"type": "MeshTrafficPermission", "mesh": "default", "name": "no-guest", "spec": spec}

@@ -34,7 +34,7 @@ def external(address: str, **more: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("address", [*LOCAL_IPS, *LOCAL_NAMES, *REMOTE])
-def test_a_local_endpoint_needs_an_administrator(address: str) -> None:
+def test_a_host_local_external_endpoint_requires_global_secret_access(address: str) -> None:
     needed = needed_secrets(Edit(None, decode(external(address))), config_of())
     assert [secret.key.kind for secret in needed] == ([] if address in REMOTE else ["GlobalSecret"])
 
@@ -47,7 +47,7 @@ def test_endpoint_addresses_are_validated_even_if_an_external_service_sets_spec_
     assert [fault.field for fault in faults(document)] == ["spec.endpoints[0].address"]
 
 
-def test_a_host_name_needs_verified_tls_a_trusted_domain_or_an_administrator() -> None:
+def test_an_external_hostname_requires_verified_tls_a_trusted_domain_or_admin_rights() -> None:
     config = config_of(
         RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict", RAFTMESH_ACCESS_TRUSTED_DOMAINS="corp.test"
     )

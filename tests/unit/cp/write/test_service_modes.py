@@ -70,7 +70,7 @@ def route(ref: Json) -> Json:
         ([mesh("Exclusive")], mesh(), ""),
     ],
 )
-def test_a_reference_that_does_not_fit_the_mode_is_reported(
+def test_a_service_reference_incompatible_with_the_mesh_services_mode_warns_with_a_remedy(
     stored: list[Json], written: Json, remedy: str
 ) -> None:
     made = planned(stored, PutOp(written))
@@ -83,7 +83,9 @@ def test_a_reference_that_does_not_fit_the_mode_is_reported(
     ("target", "codes"),
     [({"kind": "MeshService", "name": "backend"}, ["name-of-zone-service"]), (BY_LABEL, [])],
 )
-def test_a_name_on_global_does_not_select_the_service_of_a_zone(target: Json, codes: list[str]) -> None:
+def test_a_global_policy_that_targets_a_zone_mesh_service_by_name_gets_a_diagnostic(
+    target: Json, codes: list[str]
+) -> None:
     policy = {
         "type": "MeshTimeout",
         "mesh": "default",

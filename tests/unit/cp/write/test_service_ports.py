@@ -47,7 +47,7 @@ def service(tag: str, labels: Json) -> Json:
         ("Exclusive", [service("api.v2", {})], instance("a", "api.v2", 80), ""),
     ],
 )
-def test_an_inbound_without_traffic_is_reported(
+def test_an_inbound_that_no_generated_mesh_service_port_covers_is_reported(
     mode: str, stored: list[Json], written: Json, text: str
 ) -> None:
     mesh = {"type": "Mesh", "name": "default", "meshServices": {"mode": mode}}

@@ -65,7 +65,7 @@ def test_a_deny_policy_that_lets_some_requests_through_causes_a_warning(
     assert ('"written"' in warned(made)) == bool(code)
 
 
-def test_a_single_write_is_told_that_the_mesh_has_no_mtls() -> None:
+def test_writing_a_single_deny_policy_warns_if_the_mesh_has_no_mtls() -> None:
     (result,) = planned([mesh()], PutOp(denial())).results
     assert any("its mesh has no mTLS" in each for each in result.warnings)
 

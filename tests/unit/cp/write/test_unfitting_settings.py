@@ -73,7 +73,7 @@ def test_a_policy_field_that_applies_to_none_of_the_selected_traffic_causes_a_wa
     assert any('"written" has no effect' in each for each in made.results[0].warnings) == bool(code)
 
 
-def test_a_policy_for_gateways_is_reported_in_a_mesh_without_any() -> None:
+def test_a_gateway_only_policy_warns_if_the_mesh_has_no_builtin_gateway() -> None:
     made = planned([mesh(), sidecar("db")], PutOp(to("MeshFaultInjection", ALL, FAULT)))
     assert "only applies to builtin gateways" in made.results[0].warnings[0]
 

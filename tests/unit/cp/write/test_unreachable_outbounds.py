@@ -33,7 +33,7 @@ def test_a_dataplane_write_warns_of_an_outbound_that_its_certificate_cannot_acce
 
 
 @pytest.mark.parametrize("tag", ["db", "bank"])
-def test_an_external_service_that_takes_the_tag_of_dataplanes_is_warned_of(tag: str) -> None:
+def test_an_external_service_with_the_same_service_tag_as_a_dataplane_causes_a_warning(tag: str) -> None:
     spec = {"match": {"port": 80}, "endpoints": [{"address": "192.0.2.1", "port": 80}]}
     external = of_mesh("MeshExternalService", "bank", **spec) | {"labels": {"raftmesh.io/service": tag}}
     warnings = planned([mesh(), sidecar("db")], PutOp(external)).results[0].warnings

@@ -86,7 +86,9 @@ def denial_of(*zones: str) -> Json:
 @pytest.mark.slow
 @pytest.mark.parametrize("unified", [False, True])
 @pytest.mark.parametrize("issuers", [[], [identity()]])
-def test_no_envoy_resource_is_renamed_and_no_listener_is_drained(unified: bool, issuers: list[Json]) -> None:
+def test_naming_a_zone_renames_no_envoy_resource_and_drains_no_listener(
+    unified: bool, issuers: list[Json]
+) -> None:
     policies = [policy(kind, "any", **spec) for kind, spec in POLICIES.items() if kind != "MeshJWT"]
     before = unnamed(*issuers, *policies, *other_resources(RESOURCES))
 
@@ -109,7 +111,7 @@ def test_no_envoy_resource_is_renamed_and_no_listener_is_drained(unified: bool, 
         {"listeners": [{"type": "ZoneEgress", "address": "10.0.0.9", "port": 10002, "name": "egress"}]},
     ],
 )
-def test_gateways_and_egresses_are_not_drained(role: Json) -> None:
+def test_naming_a_zone_leaves_gateway_and_egress_listeners_unchanged(role: Json) -> None:
     edge = dataplane("edge", labels={"kuma.io/workload": "edge"}, networking={"inbound": [], **role})
     gateway = {
         "type": "MeshGateway",
@@ -146,7 +148,7 @@ def test_a_deny_rule_for_the_old_zone_name_is_extended_to_the_new_name() -> None
     assert admitted is not None and admitted.spec == resource(denial_of("default", "east")).spec
 
 
-def test_another_zone_may_be_called_default() -> None:
+def test_references_to_another_zone_called_default_are_not_rewritten_after_naming() -> None:
     labels = {ORIGIN: "global", ZONE: "default", DISPLAY_NAME: "backend"}
     remote = resource(mesh_service("backend-copy", PORT) | {"labels": labels})
     view, _ = named(unnamed()).with_changes(3, [(remote.key, remote)])
@@ -170,7 +172,7 @@ def test_naming_a_zone_rewrites_the_zone_tag_in_access_roles() -> None:
     assert stored.spec == resource(role("east")).spec
 
 
-def test_a_revoked_instance_stays_revoked() -> None:
+def test_an_instance_revocation_covers_both_the_old_and_the_new_zone_name() -> None:
     view = named(unnamed(*other_resources([REVOKED_INSTANCE])))
     assert {entry.instance.zone for entry in revoked_instances(view, "default").values()} == {
         "default",
@@ -189,7 +191,7 @@ def test_default_zone_tokens_map_to_the_new_zone_name_only_if_issued_before_the_
         assert with_given_zone(claims("default"), issued_s, view) == claims("default")
 
 
-def test_all_blockers_are_named_at_once() -> None:
+def test_zone_naming_lists_all_blockers_in_one_error() -> None:
     spec = {"selector": {"meshService": {}}, "template": "{{ .DisplayName }}.{{ .Zone }}.example"}
     rego = {"rego": {"inlineString": 'package app\nallow := contains(input.tags, "kuma.io/zone=default")'}}
     detail = refusal(

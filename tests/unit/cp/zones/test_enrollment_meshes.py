@@ -29,7 +29,7 @@ def review(on_global: list[Any], offer: Offer | None = None) -> tuple[list[str],
 
 
 @pytest.mark.parametrize("on_global", [[WEST], [mesh()]], ids=["absent", "untouched"])
-def test_a_new_mesh_is_copied_with_its_ca_only(on_global: list[Any]) -> None:
+def test_enrollment_copies_a_new_mesh_and_only_its_ca_secret_to_global(on_global: list[Any]) -> None:
     assert review(on_global) == (["Mesh default", "Secret default/default.ca-builtin-key-ca-1"], "")
 
 
@@ -43,13 +43,13 @@ def test_a_new_mesh_is_copied_with_its_ca_only(on_global: list[Any]) -> None:
     ],
     ids=["another-zone", "configured", "edited", "identity"],
 )
-def test_an_existing_mesh_is_never_written(on_global: list[Any]) -> None:
+def test_enrollment_never_overwrites_a_mesh_that_exists_on_global(on_global: list[Any]) -> None:
     copies, conflicts = review(on_global)
     assert not copies and "differs on Global in mtls" in conflicts
     assert review(on_global, make_offer(ZONE, prefer_global=True)) == ([], "")
 
 
-def test_proxies_do_not_switch_to_an_identity_of_global_unasked() -> None:
+def test_enrollment_reports_a_conflict_if_proxies_would_switch_to_a_global_mesh_identity() -> None:
     offer = make_offer(view_of([mesh(), dataplane("web")]), prefer_global=False)
     assert "would switch at once" in review([mesh(), resource(identity(), is_global=True)], offer)[1]
 
@@ -61,7 +61,7 @@ def test_a_join_token_cannot_copy_unrelated_resources_to_global(document: dict[s
 
 
 @pytest.mark.parametrize("name", ["identity-transition", "dataplane-token-signing-public-key-default-1"])
-def test_a_mesh_cannot_bring_the_secrets_of_the_control_plane(name: str) -> None:
+def test_enrollment_rejects_control_plane_secrets_offered_with_a_mesh(name: str) -> None:
     conf = {"cert": {"secret": name}, "key": {"secret": "key"}}
     provided = mesh(mtls={"backends": [{"name": "ca-1", "type": "provided", "conf": conf}]})
     copies, conflicts = review([], Offer((provided, secret(name, b"text"), secret("key", b"text"))))
@@ -73,7 +73,7 @@ def test_a_joining_zone_cannot_copy_a_mesh_that_it_is_not_permitted_to_use() -> 
     assert not copies and "not allowed in the mesh default" in conflicts
 
 
-def test_a_trust_domain_belongs_to_one_zone() -> None:
+def test_enrollment_rejects_a_trust_domain_owned_by_another_zone() -> None:
     domain = "default.0123abcd.cluster.mesh.local"
     west = ENROLLED_ZONE.resource(Enrolled((domain,)), "west")
     assert "belongs to zone west" in review([west], Offer(trust_domains=frozenset({domain})))[1]
@@ -89,7 +89,7 @@ def test_a_trust_domain_belongs_to_one_zone() -> None:
     ],
     ids=["zone-wins", "by-name", "by-labels", "proxy-without-identity"],
 )
-def test_an_identity_of_global_does_not_displace_that_of_the_zone(
+def test_enrollment_reports_a_conflict_if_a_global_identity_would_override_that_of_the_zone(
     in_zone: dict[str, Any], on_global: dict[str, Any], switches: bool
 ) -> None:
     offer = make_offer(view_of([mesh(), dataplane("web"), in_zone]), prefer_global=False)
@@ -97,11 +97,11 @@ def test_an_identity_of_global_does_not_displace_that_of_the_zone(
     assert ("would switch at once" in conflicts) == switches
 
 
-def test_a_mesh_does_not_lose_mtls_while_its_proxies_are_stopped() -> None:
+def test_enrollment_reports_an_mtls_conflict_with_global_even_if_no_proxy_is_running() -> None:
     offer = make_offer(view_of([mesh(mtls=BUILTIN), CA]), prefer_global=False)
     assert "differs on Global in mtls" in review([mesh(), WEST], offer)[1]
 
 
-def test_a_new_cluster_takes_the_mesh_of_global() -> None:
+def test_an_empty_zone_adopts_the_mesh_of_global_without_a_conflict() -> None:
     offer = make_offer(view_of([mesh()]), prefer_global=False)
     assert review([mesh(mtls=BUILTIN), CA], offer) == ([], "")

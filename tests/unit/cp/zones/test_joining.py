@@ -51,7 +51,7 @@ def names(documents: tuple[Any, ...]) -> list[str]:
     return [each["name"] for each in documents]
 
 
-def test_global_gets_the_meshes_that_it_lacks_with_their_keys() -> None:
+def test_joining_copies_missing_meshes_and_their_keys_to_global() -> None:
     zone = [secret(KEY), secret("default.ca-builtin-key-ca-1"), secret("of-a-gateway"), mesh(mtls=MTLS)]
     found = compare(zone, [])
     assert names(found.missing) == ["default", KEY, "default.ca-builtin-key-ca-1"]
@@ -60,12 +60,12 @@ def test_global_gets_the_meshes_that_it_lacks_with_their_keys() -> None:
     assert not found.differing
 
 
-def test_the_secrets_of_a_provided_authority_go_along() -> None:
+def test_joining_copies_the_secrets_of_a_provided_ca_to_global() -> None:
     found = compare([secret("own-cert"), secret("own-key"), secret("other"), mesh(mtls=PROVIDED)], [])
     assert names(found.missing) == ["default", "own-cert", "own-key"]
 
 
-def test_policies_stay_in_the_zone() -> None:
+def test_joining_does_not_copy_zone_policies_to_global() -> None:
     timeout = {"type": "MeshTimeout", "mesh": "default", "name": "t1", "spec": {}}
     assert compare([timeout], []).missing == ()
 
@@ -79,7 +79,7 @@ def test_joining_again_finds_nothing_to_do() -> None:
     ) == compare([], [])
 
 
-def test_services_of_several_zones_become_those_of_global_with_their_addresses() -> None:
+def test_joining_moves_multi_zone_services_to_global_and_keeps_their_addresses() -> None:
     status = {"vips": [{"ip": "243.0.0.1"}]}
     document = {"type": "MeshMultiZoneService", "mesh": "default", "name": "backend", "status": status}
     document["spec"] = {"selector": {"meshService": {"matchLabels": {"a": "b"}}}, "ports": [{"port": 80}]}
@@ -125,7 +125,7 @@ def test_an_unsuitable_global_yields_join_errors(index: Any, config: Any, insigh
     assert bool(faults) == bool(named) and all(named in fault for fault in faults)
 
 
-def test_a_mesh_of_kuma_3_0_has_no_settings_that_could_differ() -> None:
+def test_mesh_mtls_differences_are_ignored_when_joining_a_kuma_3_0_global() -> None:
     assert compare([mesh(mtls=MTLS)], [mesh()], "3.0.1").differing == ()
     assert compare([mesh(mtls=MTLS)], [mesh()], "2.14.3").differing
 

@@ -17,7 +17,7 @@ async def _nothing(*_: bytes) -> None:
     return
 
 
-async def test_streams_that_open_together_are_recorded_together() -> None:
+async def test_kds_streams_opened_in_quick_succession_share_one_zone_insight_write() -> None:
     """Each record has the zone's configuration and remains in the history: fifty returning zones cost 20 MB."""
     insight = ResourceKey("ZoneInsight", "", "east")
     async with local_global() as one:

@@ -24,6 +24,6 @@ def test_the_relay_takes_over_control_plane_addresses_and_ca_from_the_bootstrap(
     assert "the-token" in json.dumps(made)
 
 
-def test_only_delta_xds_is_cached() -> None:
+def test_cache_dir_is_rejected_if_the_bootstrap_does_not_use_delta_xds() -> None:
     with pytest.raises(BadInput, match=r"--cache-dir: .* has no delta xDS"):
         control_planes_in(bootstrap(), [])

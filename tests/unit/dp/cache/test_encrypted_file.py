@@ -33,7 +33,7 @@ def test_decryption_needs_the_same_secret_and_machine_id(
 
 
 @pytest.mark.slow
-def test_each_flipped_bit_and_each_truncation_is_noticed(tmp_path: Path) -> None:
+def test_any_bit_flip_or_truncation_is_rejected_as_corrupt(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write(path, KEY, CHUNKS)
     whole = path.read_bytes()
@@ -55,7 +55,7 @@ def test_a_write_that_fails_leaves_the_old_file(tmp_path: Path) -> None:
     assert [list(read(each, KEY)) for each in tmp_path.iterdir()] == [CHUNKS]
 
 
-def test_a_token_file_is_read_and_written_as_libsodium_does(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_token_file_encryption_is_byte_compatible_with_libsodium(monkeypatch: pytest.MonkeyPatch) -> None:
     stream = bytes.fromhex(
         "136b3ca6ec31e57745429c4ee1c508a8349825caaad538870000002d472a5e9e93404e8aff3408ace854060752dc983a"
         "1e40d662fe47de8fd83586cba3dac8dc9b90f9e4fa2062e179000000118f121009c2f2fe2053a5dc95756ab1fc87"

@@ -68,7 +68,9 @@ def test_cache_replay_sends_only_resources_missing_from_envoy(resources: Resourc
 
 
 @pytest.mark.parametrize("subscribes_first", [False, True])
-def test_a_listener_is_kept_once_it_has_its_filters(resources: Resources, subscribes_first: bool) -> None:
+def test_a_listener_update_is_cached_only_once_its_ecds_filters_are_acked(
+    resources: Resources, subscribes_first: bool
+) -> None:
     mirror = Mirror(resources)
     mirror.response(response(LISTENER, body=b"a/tcp new/tcp", a="2", new="1"))
     requests = [
@@ -82,7 +84,7 @@ def test_a_listener_is_kept_once_it_has_its_filters(resources: Resources, subscr
     assert versions_in(resources) == {"a": "2", "a/tcp": "1", "b": "1", "own": "1"}
 
 
-def test_a_listener_is_dropped_if_no_version_has_its_filters(resources: Resources) -> None:
+def test_a_listener_is_evicted_from_the_cache_if_envoy_rejects_its_ecds_filter(resources: Resources) -> None:
     """Envoy ends the former listener when it rejects a filter of the new one."""
     mirror = Mirror(resources)
     accept(mirror, LISTENER, body=b"a/tcp", a="2")

@@ -67,7 +67,7 @@ NEW = response(CLUSTER, a="new")
 
 
 @pytest.mark.slow
-def test_a_new_envoy_waits_three_seconds_for_a_control_plane() -> None:
+def test_a_new_envoy_gets_cached_config_if_the_control_plane_is_down_or_silent_for_three_seconds() -> None:
     assert received(NEW, 2.9) == [(3, "new")]
     assert received(NEW, NEVER_S) == [(3, "cached")]
     assert received(RpcError("UNAVAILABLE", ""), 0) == [(0, "cached")]
@@ -85,5 +85,5 @@ def test_the_cache_is_not_served_if_the_control_plane_rejects_the_token() -> Non
 
 
 @pytest.mark.slow
-def test_an_envoy_that_serves_gets_nothing_from_the_cache() -> None:
+def test_an_already_configured_envoy_is_not_sent_cached_config_during_an_outage() -> None:
     assert received(RpcError("UNAVAILABLE", ""), 0, needs=0) == []

@@ -41,7 +41,7 @@ def saving(directory: Path) -> Iterator[Cache]:
 
 
 @pytest.mark.slow
-def test_a_change_is_on_disk_after_five_seconds_however_many_follow(tmp_path: Path) -> None:
+def test_the_cache_is_saved_every_five_seconds_under_continuous_changes(tmp_path: Path) -> None:
     async def scenario() -> None:
         saved = []
         with saving(tmp_path) as cache:
@@ -60,7 +60,7 @@ def test_a_change_is_on_disk_after_five_seconds_however_many_follow(tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_whenever_the_outage_begins_the_saved_certificate_lasts_half_its_life(tmp_path: Path) -> None:
+def test_the_certificate_cached_on_disk_always_has_about_half_its_lifetime_left(tmp_path: Path) -> None:
     async def scenario(world: World) -> None:
         loop, began_s = asyncio.get_running_loop(), world.now_s
         world.issuer._clock._system = lambda: began_s + loop.time()
@@ -85,7 +85,7 @@ def test_whenever_the_outage_begins_the_saved_certificate_lasts_half_its_life(tm
     in_virtual_time(scenario)
 
 
-def test_half_a_configuration_is_not_saved(tmp_path: Path) -> None:
+def test_an_incomplete_configuration_does_not_replace_the_saved_cache(tmp_path: Path) -> None:
     async def scenario() -> None:
         with saving(tmp_path) as cache:
             accept(cache, CLUSTER, old="1")

@@ -192,7 +192,9 @@ def test_a_state_file_that_is_damaged_or_not_ours_is_ignored(
         assert file.load().token == ""
 
 
-def test_a_renewal_that_only_the_work_directory_has_is_reported(tmp_path: Path) -> None:
+def test_a_renewed_token_saved_only_in_the_work_directory_is_reported_as_a_storage_problem(
+    tmp_path: Path,
+) -> None:
     async def work() -> None:
         host = Host(tmp_path)
         host.give()
@@ -213,7 +215,9 @@ def test_a_renewal_that_only_the_work_directory_has_is_reported(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("directory", "expected"), [("/etc", True), ("/run/a", True), ("/run/a b/c", False), ("/state", False)]
 )
-def test_only_a_volume_of_a_container_is_persistent(directory: str, expected: bool) -> None:
+def test_a_container_directory_counts_as_ephemeral_unless_it_is_on_a_volume(
+    directory: str, expected: bool
+) -> None:
     mounts = ["overlay / overlay rw", "tmpfs /run tmpfs rw", r"sda /run/a\040b xfs rw", "sdb /state ext4 rw"]
     assert is_ephemeral(Path(directory), "\n".join(mounts)) is expected
 

@@ -11,7 +11,7 @@ listener.admin.main_thread.downstream_cx_active: 2
 """
 
 
-def test_connections_of_the_runner_itself_do_not_count() -> None:
+def test_open_connection_count_excludes_connections_made_by_the_sidecar_agent() -> None:
     assert open_connections(STATISTICS.format(count=0)) == 0
     assert open_connections(STATISTICS.format(count=1)) > 0
 

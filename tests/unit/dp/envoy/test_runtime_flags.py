@@ -19,9 +19,9 @@ def test_an_older_envoy_gets_only_the_flags_that_it_has() -> None:
     }
 
 
-def test_a_bootstrap_from_before_an_upgrade_gets_the_flags() -> None:
+def test_runtime_flags_are_added_to_an_old_bootstrap_after_an_envoy_upgrade() -> None:
     assert with_runtime_flags(bootstrap({}), (1, 40)) == bootstrap(flags_for((1, 40)))
 
 
-def test_a_bootstrap_from_before_a_downgrade_loses_the_newer_flags() -> None:
+def test_unsupported_runtime_flags_are_removed_from_the_bootstrap_after_an_envoy_downgrade() -> None:
     assert with_runtime_flags(bootstrap(flags_for((1, 40))), (1, 38)) == bootstrap(flags_for((1, 38)))

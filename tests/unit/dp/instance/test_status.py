@@ -28,11 +28,11 @@ def test_a_stop_is_reported_after_the_grace_period_and_a_start_immediately() -> 
     assert reports("x______x") == [(1.0, True), (1.75, False)]
 
 
-def test_an_application_that_never_listened_has_no_grace_period() -> None:
+def test_an_application_that_never_listened_is_reported_as_stopped_immediately() -> None:
     assert reports("_x") == [(0.0, True), (0.25, False)]
 
 
-def test_a_new_runner_withdraws_the_report_of_its_predecessor() -> None:
+def test_a_restarted_agent_reports_a_listening_application_to_clear_any_earlier_stopped_status() -> None:
     assert reports("xx", Status(is_adopted=True)) == [(0.0, False)]
 
 

@@ -25,7 +25,7 @@ odd 7
 """
 
 
-def test_open_metrics_becomes_the_text_format() -> None:
+def test_openmetrics_input_is_converted_to_prometheus_text_format() -> None:
     """Without exemplars, which only look like labels, and with times in milliseconds."""
     assert (
         write(parse(OPEN_METRICS))
@@ -48,7 +48,7 @@ odd 7
     )
 
 
-def test_the_text_format_stays_as_it_is() -> None:
+def test_prometheus_text_format_round_trips_unchanged() -> None:
     text = '# TYPE jobs_total counter\njobs_total{kind="a"} 12 1700000000000\n# TYPE plain untyped\nplain 5\n'
     assert write(parse(text)) == text
 

@@ -38,6 +38,6 @@ def test_a_partial_collector_endpoint_gets_the_default_port_or_host_address() ->
     assert target_of(over_http, "logs", {}, "10.0.0.8") == Target("10.0.0.8", 443, "/otlp/v1/logs", True)
 
 
-def test_nothing_is_sent_without_required_variables() -> None:
+def test_resolving_a_collector_target_fails_if_required_environment_variables_are_missing() -> None:
     with pytest.raises(ValueError, match="Required"):
         target_of(backend("RequiredEnvMissing"), "logs", {})

@@ -44,7 +44,7 @@ def subscribed(cache: Cache) -> dict[str, list[str]]:
     return {each.type_url: list(each.resource_names_subscribe) for each in cache.subscriptions()}
 
 
-def test_streams_share_one_subscription_and_each_gets_its_own_names() -> None:
+def test_client_streams_share_one_upstream_subscription_and_receive_only_their_own_resources() -> None:
     cache = Cache()
     first, second = connected(cache, "a"), connected(cache, "a", "b")
     assert subscribed(cache) == {CLUSTER: [EPOCH_CLUSTER], LISTENER: ["a", "b"], SECRET: ["*"]}
@@ -72,7 +72,7 @@ def test_an_application_restarted_during_a_control_plane_outage_is_served_from_c
     assert [dict(each.initial_resource_versions) for each in cache.subscriptions()] == [{}, {"a": "1"}, {}]
 
 
-def test_a_rejection_reaches_the_control_plane_until_a_later_version_is_accepted() -> None:
+def test_a_client_nack_is_forwarded_upstream_until_a_later_version_is_acked() -> None:
     client = connected(cache := Cache(), "a")
     response = update(cache, a="1")
     received(cache, client, "invalid")
@@ -125,7 +125,7 @@ def test_requests_for_secrets_or_too_many_resource_names_are_rejected() -> None:
         (NODE, {}, True),
     ],
 )
-def test_java_gets_outlier_detection_only_if_it_can_eject(
+def test_outlier_detection_that_enforces_no_ejection_is_stripped_for_grpc_java(
     agent: str, enforcing: dict[str, Any], is_kept: bool
 ) -> None:
     message = proto.msg("envoy.config.cluster.v3.Cluster")

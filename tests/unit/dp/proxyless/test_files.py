@@ -39,7 +39,7 @@ def watched(tmp_path: Path) -> list[Path]:
     ]
 
 
-def test_renewals_reach_the_watched_files_and_leave_nothing_behind(
+def test_certificate_renewal_updates_the_watched_files_and_removes_old_versions(
     tmp_path: Path, watched: list[Path]
 ) -> None:
     for number in range(4):
@@ -49,7 +49,9 @@ def test_renewals_reach_the_watched_files_and_leave_nothing_behind(
 
 
 @pytest.mark.parametrize("secret", [ROOTS, pair(b"new", b"new")], ids=["roots", "pair"])
-def test_each_change_renews_all_modification_times(tmp_path: Path, watched: list[Path], secret: Any) -> None:
+def test_every_update_refreshes_the_mtime_of_all_certificate_files(
+    tmp_path: Path, watched: list[Path], secret: Any
+) -> None:
     for path in watched:
         os.utime(path, (0, 0))
     write(tmp_path, secret)

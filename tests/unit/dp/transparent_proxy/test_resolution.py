@@ -88,7 +88,7 @@ def test_each_mismatch_between_proxy_and_installed_rules_is_reported_with_a_reme
     assert all(remedy in message for remedy, message in zip(remedies, messages, strict=True))
 
 
-def test_rules_and_proxy_must_agree_on_the_client_address() -> None:
+def test_preserve_client_address_is_checked_against_installed_rules_and_the_service_address() -> None:
     preserving = rules()
     preserving.settings["redirect"]["inbound"]["preserveClientAddress"] = True
 

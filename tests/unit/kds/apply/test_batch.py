@@ -23,7 +23,7 @@ KEY = Key("Secret", "default", "k" * 87)  # 100 bytes
     ("writes_max", "bytes_max", "expected"),
     [(9, 9000, [3]), (2, 9000, [2, 1]), (9, 2528, [2, 1]), (9, 2527, [1, 1, 1]), (9, 1, [1, 1, 1])],
 )
-def test_transactions_are_filled_up_to_their_limits(
+def test_writes_are_packed_into_transactions_up_to_the_count_and_byte_limits(
     writes_max: int, bytes_max: int, expected: list[int]
 ) -> None:
     # With its key, which counts twice, and the overhead, it has 1,264 bytes.
@@ -38,7 +38,7 @@ def test_a_transaction_leaves_room_for_the_preconditions_of_its_link() -> None:
     assert sizes == [TXN_PRECONDITIONS_MAX - 2, 2]
 
 
-def test_a_local_change_is_a_compare_and_swap() -> None:
+def test_a_synced_change_is_written_with_an_absence_or_version_precondition() -> None:
     timeout = resource(mesh_timeout("t"))
     key = Key(*timeout.key)
     assert unit_of(CopyChange(timeout.key, timeout, 0)).preconditions == [
@@ -60,7 +60,7 @@ def test_only_the_global_control_plane_can_delete_a_mesh() -> None:
     assert not on_global.units
 
 
-def test_a_resource_is_stored_with_the_label_of_its_zone_and_not_as_it_was_sent() -> None:
+def test_a_received_resource_is_stored_with_the_zone_label_of_its_sender() -> None:
     sent = resource(mesh_timeout("t"))
     batch = Batch(view_of([mesh()]), FromZone("east", any_name=True))
     assert batch.receive(sent, lambda new, old: Age(), value_of(sent)) is None
@@ -82,7 +82,7 @@ def writes_for(sent: Resource, stored: Resource, hold: LinkHold | None = None) -
     return unit.writes
 
 
-def test_the_revocations_of_a_restored_sender_are_written_together_with_the_stored_ones() -> None:
+def test_a_revocation_list_from_a_restored_sender_is_merged_with_the_stored_one() -> None:
     name = "dataplane-token-revocations-default"
     hold = LinkHold(from_global=True)
     hold.begin(is_behind=True)

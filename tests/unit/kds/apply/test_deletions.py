@@ -87,13 +87,13 @@ def test_deleting_an_access_restriction_is_held_unless_restore_detection_is_reli
     assert not holds(MassDeletionCheck(FromGlobal(), (), RestoreDetection.RELIABLE), missing)
 
 
-def test_a_resource_that_predates_joining_is_held_until_it_is_confirmed() -> None:
+def test_deleting_a_resource_created_before_joining_global_requires_confirmation() -> None:
     check = MassDeletionCheck(FromGlobal(), ())
     assert holds(check, decode(mesh()))
     assert not holds(check, decode(mesh()), allowed=1)
 
 
-def test_a_mesh_with_proxies_is_held_with_its_contents() -> None:
+def test_deleting_a_mesh_that_has_proxies_or_its_contents_requires_confirmation() -> None:
     view = view_of([MESH, dataplane("web")])
     check = MassDeletionCheck(FromGlobal(), ())
     check.missing_meshes = [MESH.key]
@@ -112,7 +112,7 @@ def test_a_mesh_deletion_is_held_while_deletions_of_another_kind_are_held() -> N
     assert not holds(check, MESH)
 
 
-def test_a_few_deletions_are_held_only_if_the_sender_is_behind() -> None:
+def test_a_small_deletion_requires_confirmation_only_if_the_sender_has_stale_state() -> None:
     check = MassDeletionCheck(FromGlobal(), ())
     check.count("MeshTimeout", present=9, missing=2, received=7, is_empty=False)
     assert not holds(check, TIMEOUT)

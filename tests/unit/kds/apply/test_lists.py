@@ -57,7 +57,7 @@ def test_a_zone_cannot_overwrite_or_delete_a_resource_synced_from_another_zone()
     assert not copies.reconcile(stored, removal).changes
 
 
-def test_an_invalid_copy_is_refused_and_the_stored_one_kept() -> None:
+def test_an_invalid_synced_resource_is_rejected_and_the_stored_version_kept() -> None:
     invalid = replace(timeout("a"), name="A_b")
     stored = view(MESH, timeout("b"))
     result = ReceivedCopies(FromZone("east", any_name=True)).reconcile(
@@ -73,7 +73,7 @@ def test_stored_version_is_kept_if_the_received_one_is_unreadable() -> None:
     assert ReceivedCopies(FromZone("east", any_name=True)).reconcile(stored, sent).changes == ()
 
 
-def test_an_empty_list_is_held_until_the_operator_allows_it() -> None:
+def test_an_empty_resource_list_deletes_nothing_until_an_operator_confirms_it() -> None:
     stored = view(MESH, timeout("a"), timeout("b"), timeout("c"))
     copies = ReceivedCopies(FromZone("east", any_name=True))
     result = copies.reconcile(stored, message(complete=True))
@@ -123,7 +123,7 @@ def test_held_deletions_stay_held_after_a_reconnect() -> None:
     assert copies.is_decided("MeshTimeout")
 
 
-def test_a_copy_waits_for_its_mesh() -> None:
+def test_a_synced_resource_is_deferred_until_its_mesh_exists() -> None:
     copies = ReceivedCopies(FromZone("east", any_name=True))
     result = copies.reconcile(view(), message(timeout("a"), complete=True))
     assert "default" in result.refused[0].reason
@@ -153,7 +153,7 @@ def test_the_last_resource_of_a_kind_is_deleted_when_all_kinds_are_listed() -> N
     assert not list(copies.waiting())
 
 
-def test_several_kinds_that_became_empty_are_held() -> None:
+def test_deletions_require_confirmation_if_several_kinds_become_empty_together() -> None:
     """A peer that has lost its store has one resource of many kinds less, not many of one kind."""
     stored = view(MESH, timeout("a"), retry("r"))
     copies = ReceivedCopies(FromZone("east", any_name=True))
@@ -164,7 +164,7 @@ def test_several_kinds_that_became_empty_are_held() -> None:
     assert copies.retry(stored, "MeshRetry").held is not None
 
 
-def test_a_loss_in_one_kind_holds_the_deletions_of_the_others() -> None:
+def test_a_mass_deletion_in_one_kind_also_blocks_deletions_of_other_kinds() -> None:
     stored = view(MESH, retry("r"), retry("s"), *(timeout(f"t{number}") for number in range(20)))
     copies = ReceivedCopies(FromZone("east", any_name=True))
     assert copies.reconcile(stored, Message("MeshRetry", [retry("r")], is_complete=True)) == Result()

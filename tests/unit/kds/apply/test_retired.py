@@ -18,7 +18,7 @@ from mesh.view import View
         ("Config", "", False),
     ],
 )
-def test_only_resources_that_users_write_are_evidence_of_a_restore(
+def test_superseded_versions_are_tracked_for_restore_detection_only_for_user_written_resources(
     kind: str, zone: str, expected: bool
 ) -> None:
     replaced = Resource(kind, "default", "a", {ZONE: zone})
@@ -26,6 +26,6 @@ def test_only_resources_that_users_write_are_evidence_of_a_restore(
     assert is_retired(history, replaced) is expected
 
 
-def test_the_history_has_a_bounded_number_of_records() -> None:
+def test_superseded_version_history_uses_a_bounded_number_of_records() -> None:
     replaced = [Resource("MeshTimeout", "default", str(number)) for number in range(3 * SHARDS)]
     assert len(list(retirement_records(View.empty(), replaced))) <= SHARDS

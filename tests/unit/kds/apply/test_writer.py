@@ -64,7 +64,9 @@ def has(zone: Destination, expected: Resource) -> bool:
     return stored is not None and stored.spec == expected.spec
 
 
-async def test_a_replaced_version_in_the_first_list_reveals_a_restore(zone: Destination) -> None:
+async def test_a_superseded_version_in_the_initial_sync_is_treated_as_a_restore_and_not_applied(
+    zone: Destination,
+) -> None:
     await put(zone, OLD, OTHER)
     await connect(zone).write(full_list(NEW, OTHER))
     writer = connect(zone)
@@ -79,7 +81,7 @@ async def test_a_replaced_version_in_the_first_list_reveals_a_restore(zone: Dest
     assert has(zone, OLD)
 
 
-async def test_a_held_change_is_released_when_the_sender_catches_up(zone: Destination) -> None:
+async def test_a_blocked_stale_update_is_cleared_when_the_sender_catches_up(zone: Destination) -> None:
     await put(zone, OLD)
     await connect(zone).write(full_list(NEW))
     writer = connect(zone)
@@ -89,7 +91,7 @@ async def test_a_held_change_is_released_when_the_sender_catches_up(zone: Destin
     assert not writer.summary()
 
 
-async def test_a_new_version_in_the_first_list_is_no_sign_of_a_restore(zone: Destination) -> None:
+async def test_a_new_version_in_the_initial_sync_is_applied_without_confirmation(zone: Destination) -> None:
     await put(zone, OLD, OTHER)
     writer = connect(zone)
     await writer.write(full_list(NEW))
@@ -111,7 +113,9 @@ async def test_a_restored_sender_cannot_delete_the_ca_in_use(zone: Destination) 
     assert "Secret" in writer.held
 
 
-async def test_a_missing_security_policy_is_held_until_it_is_confirmed(zone: Destination) -> None:
+async def test_a_security_policy_missing_from_the_sync_is_deleted_only_after_confirmation(
+    zone: Destination,
+) -> None:
     strict = from_global(policy("MeshTLS", "strict"))
     await put(zone, strict)
     writer = connect(zone)
@@ -126,13 +130,15 @@ async def test_a_missing_security_policy_is_held_until_it_is_confirmed(zone: Des
     assert not writer.held
 
 
-async def test_a_hold_ends_if_the_sender_no_longer_lists_its_kind(zone: Destination) -> None:
+async def test_pending_deletions_are_cleared_if_the_sender_stops_syncing_their_kind(
+    zone: Destination,
+) -> None:
     writer = connect(zone, Held("MeshTimeout", 1, 1))
     await writer.settle()
     assert not writer.held
 
 
-async def test_a_deleted_mesh_stays_if_a_proxy_registers_at_the_same_time(zone: Destination) -> None:
+async def test_a_mesh_deletion_is_blocked_if_a_proxy_registers_concurrently(zone: Destination) -> None:
     writer = connect(zone)
     await writer.settle()
     await asyncio.gather(
@@ -142,7 +148,9 @@ async def test_a_deleted_mesh_stays_if_a_proxy_registers_at_the_same_time(zone: 
     assert writer.held["Mesh"].names == ("default",)
 
 
-async def test_a_resource_of_the_zone_is_not_overwritten_until_its_name_is_free(zone: Destination) -> None:
+async def test_a_synced_resource_is_rejected_until_the_zone_local_one_of_that_name_is_deleted(
+    zone: Destination,
+) -> None:
     writer = connect(zone)
     await asyncio.gather(
         zone.store.submit(transaction_of(mesh_timeout("t", "1s"))), writer.write(full_list(NEW))
@@ -155,7 +163,7 @@ async def test_a_resource_of_the_zone_is_not_overwritten_until_its_name_is_free(
     assert not writer.refused
 
 
-async def test_a_list_that_is_split_into_chunks_loses_nothing(
+async def test_all_resources_of_a_list_split_into_chunks_are_stored(
     zone: Destination, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(writer_module, "COPIES_PER_STEP", 1)
@@ -166,7 +174,7 @@ async def test_a_list_that_is_split_into_chunks_loses_nothing(
     assert has(zone, OTHER)
 
 
-async def test_a_removed_link_writes_nothing(zone: Destination) -> None:
+async def test_writes_from_a_removed_or_replaced_kds_connection_are_rejected(zone: Destination) -> None:
     writer = connect(replace(zone, preconditions=[Exists(Key("Zone", "", "east"))]))
     with pytest.raises(CallRefused, match="removed or replaced"):
         await writer.write(full_list(NEW))

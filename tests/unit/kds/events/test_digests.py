@@ -67,7 +67,9 @@ def compare(sender: list[Resource], receiver: list[Resource]) -> tuple[set[str],
 @given(
     st.dictionaries(st.integers(0, 300), st.sampled_from(["same", "other", "here", "there"]), max_size=120)
 )
-def test_a_comparison_finds_exactly_what_differs(resources: dict[int, str]) -> None:
+def test_digest_comparison_finds_exactly_the_changed_missing_and_extra_resources(
+    resources: dict[int, str],
+) -> None:
     here, there = [], []
     for number, what in resources.items():
         policy = as_copy(timeout(f"t{number}"))

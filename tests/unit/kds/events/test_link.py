@@ -44,7 +44,7 @@ async def served(one: TestCluster) -> AsyncIterator[grpc.aio.Channel]:
     await made.stop(None)
 
 
-async def test_events_travel_in_both_directions() -> None:
+async def test_policies_sync_to_the_zone_and_dataplanes_sync_to_global() -> None:
     async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
         await one.write(MESH, timeout("t1"))
         link = zone.link("east", is_global=False)
@@ -59,7 +59,7 @@ async def test_events_travel_in_both_directions() -> None:
         running.cancel()
 
 
-async def test_a_refusal_of_global_reaches_the_zone() -> None:
+async def test_the_zone_receives_the_reason_when_global_rejects_its_token() -> None:
     async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
         with pytest.raises(client.Ended, match="zone token"):
             await client.run(channel, zone.link("east", is_global=False))
@@ -101,7 +101,7 @@ async def test_digest_comparison_on_an_idle_link_does_not_wait_for_the_next_book
             zone.cluster = replace(zone.cluster, release="2")
 
 
-async def test_a_global_that_lost_its_log_deletes_nothing() -> None:
+async def test_a_global_that_lost_its_store_causes_no_deletions_in_the_zone() -> None:
     """Without certificates, a control plane that starts with an empty disk has the same cluster id as before."""
     async with cluster("east") as zone:
         for names in (("t1", "t2"), ("t3",)):
@@ -117,7 +117,7 @@ async def test_a_global_that_lost_its_log_deletes_nothing() -> None:
         assert [(held.kind, held.deleted) for held in link.status().held] == [("MeshTimeout", 2)]
 
 
-async def test_a_global_that_lost_its_log_changes_no_mesh_until_it_is_accepted() -> None:
+async def test_a_global_that_lost_its_store_cannot_overwrite_a_zone_mesh_until_confirmed() -> None:
     """Its new mesh has no mTLS, and other keys."""
     mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
     before = resource({"type": "Mesh", "name": "default", "mtls": mtls}, is_global=True)

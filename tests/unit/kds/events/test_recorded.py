@@ -41,7 +41,7 @@ async def _talk(one: TestCluster, side: str, recorded: Sequence[tuple[str, str]]
 
 @pytest.mark.parametrize("path", RECORDINGS, ids=lambda path: path.stem)
 @pytest.mark.parametrize("side", ["global", "zone"])
-def test_an_older_peer_is_understood(path: Path, side: str) -> None:
+def test_recorded_frames_of_an_older_release_sync_the_expected_resources(path: Path, side: str) -> None:
     recording = json.loads(path.read_text())
 
     async def replay() -> None:
@@ -69,7 +69,7 @@ def test_unknown_frames_and_fields_are_ignored() -> None:
     assert hello.cluster == "c"  # type: ignore[attr-defined]
 
 
-def test_every_frame_that_is_sent_today_is_recorded() -> None:
+def test_the_compatibility_recording_covers_every_current_frame_type() -> None:
     """If this fails, the protocol has grown: make the next recording."""
     names = set()
     for path in RECORDINGS:

@@ -73,7 +73,7 @@ def value(of: Any) -> bytes:
         (message(HELLO, HELLO), "twice"),
     ],
 )
-def test_bad_input_ends_the_link_with_a_reason(data: bytes, reason: str) -> None:
+def test_an_invalid_frame_raises_a_protocol_error_with_the_reason(data: bytes, reason: str) -> None:
     async def work() -> None:
         async with cluster("zone") as zone:
             with pytest.raises(ProtocolError, match=reason):
@@ -94,7 +94,7 @@ def test_a_peer_with_the_same_cluster_id_is_accepted() -> None:
     run(work())
 
 
-def test_a_silent_peer_is_given_up() -> None:
+def test_a_silent_peer_times_out() -> None:
     async def work() -> None:
         async with cluster("zone") as zone:
             one = session(zone)
@@ -111,7 +111,7 @@ def test_a_silent_peer_is_given_up() -> None:
 
 
 @pytest.mark.slow
-def test_a_peer_that_never_acknowledges_gets_one_window() -> None:
+def test_sending_stops_after_one_flow_control_window_until_the_peer_acks() -> None:
     async def work() -> None:
         async with cluster("zone") as zone:
             one = session(zone)
@@ -144,7 +144,7 @@ def receiving(test: Callable[[TestCluster, Session], Any]) -> None:
     run(work())
 
 
-def test_events_that_the_receiver_cannot_use_are_refused_and_both_sides_know() -> None:
+def test_invalid_or_unknown_resources_are_rejected_and_reported_while_valid_ones_apply() -> None:
     async def refuses(zone: TestCluster, one: Session) -> None:
         good = Change("Mesh", "", "default", value(MESH))
         unknown, broken = Change("FutureKind", "", "x", b"{}"), Change("MeshTimeout", "default", "t", b"[")
@@ -163,7 +163,7 @@ def test_events_that_the_receiver_cannot_use_are_refused_and_both_sides_know() -
 
 
 @pytest.mark.slow
-def test_a_commit_that_exceeds_a_transaction_is_divided() -> None:
+def test_an_oversized_commit_is_applied_in_several_transactions() -> None:
     async def divides(zone: TestCluster, one: Session) -> None:
         changes = [Change("MeshTimeout", "default", f"t{n}", value(timeout(f"t{n}"))) for n in range(2_500)]
         one.received(message(Commit(9, tuple(changes[:100])), counted=True), 0.0)
@@ -177,7 +177,7 @@ def test_a_commit_that_exceeds_a_transaction_is_divided() -> None:
     receiving(divides)
 
 
-def test_a_status_that_a_controller_wrote_meanwhile_is_kept() -> None:
+def test_applying_a_synced_resource_preserves_a_concurrently_written_status() -> None:
     service = {"type": "MeshMultiZoneService", "mesh": "default", "name": "web"}
     ports = {"selector": {"meshService": {"matchLabels": {"a": "b"}}}, "ports": [{"port": 80}]}
     status = {"addresses": [{"hostname": "web.mesh"}]}
@@ -205,7 +205,7 @@ def test_a_status_that_a_controller_wrote_meanwhile_is_kept() -> None:
     receiving(keeps)
 
 
-def test_a_mesh_is_deleted_with_everything_in_it() -> None:
+def test_a_synced_mesh_deletion_also_deletes_the_resources_in_that_mesh() -> None:
     async def deletes(zone: TestCluster, one: Session) -> None:
         mesh = Change("Mesh", "", "default", value(MESH))
         policy = Change("MeshTimeout", "default", "t1", value(timeout("t1")))
@@ -220,7 +220,7 @@ def test_a_mesh_is_deleted_with_everything_in_it() -> None:
     receiving(deletes)
 
 
-def test_only_one_replica_applies_the_events() -> None:
+def test_a_session_is_superseded_when_another_replica_takes_over_the_sync() -> None:
     async def notices(zone: TestCluster, one: Session) -> None:
         other = session(zone)
         other.received(message(HELLO), 0.0)

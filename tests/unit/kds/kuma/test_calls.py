@@ -114,7 +114,7 @@ async def test_zone_changes_sync_to_global_and_a_reconnect_rewrites_nothing() ->
 
 
 @pytest.mark.slow
-async def test_a_zone_that_lost_its_store_deletes_only_what_the_operator_allows() -> None:
+async def test_deletions_from_a_zone_that_lost_its_store_require_operator_confirmation() -> None:
     async with sides() as (zone, central):
         names = [f"t{number}" for number in range(20)]
         await zone.put(*(timeout(name) for name in names))
@@ -133,7 +133,7 @@ async def test_a_zone_that_lost_its_store_deletes_only_what_the_operator_allows(
 
 
 @pytest.mark.slow
-async def test_a_copy_whose_mesh_comes_later_is_stored_then() -> None:
+async def test_a_resource_synced_before_its_mesh_is_stored_once_the_mesh_exists() -> None:
     async with sides() as (zone, central):
         await zone.put({"type": "Mesh", "name": "late"}, timeout("a"), timeout("b") | {"mesh": "late"})
         async with connected(zone, central) as copies:
@@ -160,7 +160,7 @@ async def test_a_copy_that_cannot_be_decoded_is_reported_until_it_is_corrected()
             assert not copies.refused
 
 
-async def test_a_resource_of_global_is_not_overwritten() -> None:
+async def test_a_zone_resource_cannot_overwrite_a_global_resource_of_the_same_name() -> None:
     async with sides() as (zone, central):
         await zone.put(timeout("a"))
         async with connected(zone, central):
@@ -174,7 +174,7 @@ async def test_a_resource_of_global_is_not_overwritten() -> None:
 
 
 @pytest.mark.slow
-async def test_long_lists_are_handled_in_steps() -> None:
+async def test_large_resource_lists_sync_completely_in_batches() -> None:
     async with sides() as (zone, central):
         names = [f"t{number}" for number in range(250)]
         await zone.put(*(timeout(name) for name in names))

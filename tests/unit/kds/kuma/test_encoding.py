@@ -103,7 +103,7 @@ def test_a_hand_encoded_response_equals_the_protobuf_encoding() -> None:
     assert len(serialize(message)) == len(data)
 
 
-def test_a_copy_is_encoded_once_for_all_zones() -> None:
+def test_an_unchanged_resource_reuses_its_cached_encoding() -> None:
     encoder, copy = Encoder(), mesh()
     first = encoder.encode(copy)
     assert encoder.encode(copy) is first
@@ -155,7 +155,7 @@ def test_decode_errors_name_the_kind_resource_and_reason(
 
 
 @pytest.mark.slow
-def test_damaged_resources_are_refused_one_by_one() -> None:
+def test_corrupt_resource_bytes_raise_only_undecodable_resource_errors() -> None:
     """Any other exception would end the call."""
     random = Random(1)
     for (kind, _), versions in known_copies().items():
@@ -204,7 +204,7 @@ def test_the_insight_of_a_dataplane_is_read_from_the_status_as_well() -> None:
     assert decode("DataplaneInsight", entry) == insight
 
 
-def test_a_faulty_field_is_named() -> None:
+def test_a_decode_error_names_the_invalid_field_path() -> None:
     document = {"name": "t", "mesh": "default", "spec": {"targetRef": {"kind": "Mesh"}}}
     (entry,) = sent(from_document(document, kind="MeshTimeout"))
     entry.resource.value = entry.resource.value.replace(b'"Mesh"', b'"Nope"')
@@ -212,7 +212,7 @@ def test_a_faulty_field_is_named() -> None:
         decode("MeshTimeout", entry)
 
 
-def test_every_kind_that_travels_has_the_form_that_kuma_expects() -> None:
+def test_every_synced_kind_uses_the_wire_format_that_kuma_expects() -> None:
     flat = {name for name, kind in KINDS.items() if kind.kds and not kind.wrapped}
     assert flat - {
         "AccessRole",

@@ -49,6 +49,6 @@ def test_generated_descriptors_match_the_proto_files(proto: Path) -> None:
     assert fields == set().union(*(described(message_class(top).DESCRIPTOR) for top in tops))
 
 
-def test_bytes_of_another_message_are_refused() -> None:
+def test_parsing_bytes_of_the_wrong_protobuf_type_raises_value_error() -> None:
     with pytest.raises(ValueError, match="DeltaDiscoveryRequest"):
         parse(DeltaRequest, b"\xff")

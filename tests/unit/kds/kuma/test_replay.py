@@ -31,7 +31,7 @@ REFUSED = {
 @pytest.mark.slow
 @pytest.mark.parametrize("rpc", [DOWN, UP])
 @pytest.mark.parametrize("name", STORIES)
-def test_our_side_sends_what_kuma_sent(name: str, rpc: str) -> None:
+def test_replaying_a_recorded_kuma_session_sends_the_same_messages_as_kuma(name: str, rpc: str) -> None:
     for lines in calls(name, rpc):
         if all(line.is_kuma for line in lines if "nonce" in (line.message or {})):
             side = Answerer(lines)
@@ -42,7 +42,7 @@ def test_our_side_sends_what_kuma_sent(name: str, rpc: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("rpc", [DOWN, UP])
 @pytest.mark.parametrize("name", STORIES)
-def test_our_side_stores_what_kuma_sends(name: str, rpc: str) -> None:
+def test_replaying_a_recorded_kuma_session_stores_the_received_resources(name: str, rpc: str) -> None:
     for lines in calls(name, rpc):
         # A zone gets the meshes from Global.
         side = Subscriber(rpc, lines[0].zone, Store(MESH) if rpc == DOWN else Store(MESH, SECOND))

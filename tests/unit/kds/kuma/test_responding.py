@@ -20,7 +20,7 @@ def changed(name: str, value: str = "2") -> Resource:
     return resource("MeshTimeout", name, value)
 
 
-def test_the_first_response_is_complete_and_later_ones_have_differences() -> None:
+def test_the_first_response_has_all_resources_and_later_ones_only_deltas() -> None:
     side = Global(MESH, A, B)
     assert side.receive("MeshTimeout") == ["MeshTimeout a b"]
     assert side.receive("MeshTimeout", "1") == []
@@ -38,7 +38,7 @@ def test_there_is_no_response_before_the_view_is_complete() -> None:
     assert side.put(MESH, A) == ["Mesh default", "MeshTimeout a"]
 
 
-def test_a_store_without_resources_says_nothing_until_it_has_one() -> None:
+def test_an_empty_store_sends_no_response_until_it_has_a_resource() -> None:
     """The peer would take an empty answer for the order to delete everything."""
     side = Global()
     assert side.receive("MeshTimeout") == []
@@ -46,14 +46,14 @@ def test_a_store_without_resources_says_nothing_until_it_has_one() -> None:
     assert side.put(MESH) == ["MeshTimeout"]
 
 
-def test_kinds_that_are_not_carried_are_not_answered() -> None:
+def test_requests_for_kinds_that_are_not_synced_get_no_response() -> None:
     side = Global(MESH)
     assert side.receive("CircuitBreaker") == []
     assert side.receive("Dataplane") == []
     assert side.receive("MeshRetry") == ["MeshRetry"]
 
 
-def test_changes_are_merged_while_a_response_is_unanswered() -> None:
+def test_changes_are_coalesced_until_the_previous_response_is_acked() -> None:
     side = Global(MESH, A, B)
     side.receive("MeshTimeout")
     assert side.put(changed("a")) == []
@@ -74,7 +74,7 @@ def test_a_change_reverted_before_the_ack_is_not_sent() -> None:
     assert side.put(B) == ["MeshTimeout b"]
 
 
-def test_a_response_for_another_kind_does_not_wait() -> None:
+def test_an_unacked_response_does_not_block_responses_for_other_kinds() -> None:
     side = Global(MESH, A)
     side.receive("MeshTimeout")
     side.receive("Secret")
@@ -99,7 +99,7 @@ def test_a_refused_resource_is_sent_again_only_when_it_changes() -> None:
 
 
 @pytest.mark.parametrize("invalid", ["c", "af", "abcdefg"])
-def test_the_refused_resources_of_a_response_are_found(invalid: str) -> None:
+def test_a_nacked_response_is_bisected_to_identify_the_rejected_resources(invalid: str) -> None:
     side = Global(MESH, *(resource("MeshTimeout", name) for name in "abcdefg"))
     responses, nonce = side.receive("MeshTimeout"), 0
     while responses:
@@ -116,7 +116,7 @@ def test_the_refused_resources_of_a_response_are_found(invalid: str) -> None:
     assert side.session.refused == len(invalid) - 1
 
 
-def test_the_search_for_a_refused_resource_sends_nothing_that_is_outdated() -> None:
+def test_bisecting_a_nacked_response_sends_no_stale_resources() -> None:
     side = Global(MESH, A, B, C)
     side.receive("MeshTimeout")
     side.put(changed("a"))
@@ -126,7 +126,7 @@ def test_the_search_for_a_refused_resource_sends_nothing_that_is_outdated() -> N
     assert side.receive("MeshTimeout", "3") == []
 
 
-def test_a_refusal_without_a_nonce_is_not_a_new_subscription() -> None:
+def test_a_nack_without_a_nonce_does_not_trigger_a_full_resend() -> None:
     """Otherwise everything would be sent, refused, and sent again."""
     side = Global(MESH, A)
     side.receive("MeshTimeout")
@@ -143,13 +143,13 @@ def test_an_ack_with_a_stale_nonce_does_not_release_the_next_response() -> None:
     assert side.receive("MeshTimeout", "2") == ["MeshTimeout c"]
 
 
-def test_a_second_first_request_is_answered_completely() -> None:
+def test_a_repeated_initial_request_gets_all_resources_again() -> None:
     side = Global(MESH, A, B)
     side.receive("MeshTimeout")
     assert side.receive("MeshTimeout") == ["MeshTimeout a b"]
 
 
-def test_a_peer_that_says_what_it_has_is_sent_the_differences() -> None:
+def test_a_peer_with_initial_resource_versions_is_sent_only_the_delta() -> None:
     side = Global(MESH, A, B)
     first = DeltaResponse.FromString(side.session.receive(request("MeshTimeout"), 0.0)[0].data)
     has = {each.name: each.version for each in first.resources}
@@ -171,7 +171,7 @@ def test_a_change_that_does_not_fit_into_one_message_is_sent_in_several() -> Non
     assert sorted(sent) == [f"t{number}" for number in range(10)]
 
 
-def test_a_first_response_that_is_too_large_is_not_sent_and_reported() -> None:
+def test_an_oversized_initial_response_is_withheld_and_reported_as_a_problem() -> None:
     """Half of it would delete the other half at the peer: Kuma 2.14.3 does so, and makes them anew with the rest."""
     many = [changed(f"t{number}") for number in range(9)]
     side = Global(MESH, *many, message_bytes_max=2_000)
@@ -183,12 +183,12 @@ def test_a_first_response_that_is_too_large_is_not_sent_and_reported() -> None:
     assert not list(side.session.problems())
 
 
-def test_garbage_is_refused() -> None:
+def test_an_unparsable_discovery_request_fails_the_stream() -> None:
     with pytest.raises(CallRefused, match="DeltaDiscoveryRequest"):
         Global(MESH).session.receive(b"\xff\xff", 0.0)
 
 
-def test_the_lag_is_that_of_the_oldest_unanswered_response() -> None:
+def test_lag_is_the_age_of_the_oldest_unacked_response() -> None:
     side = Global(MESH, A)
     side.receive("MeshTimeout")
     side.now = 5.0
@@ -198,14 +198,14 @@ def test_the_lag_is_that_of_the_oldest_unanswered_response() -> None:
     assert side.session.lag(7.0) == (1, 2.0)
 
 
-def test_nonces_count_over_all_kinds() -> None:
+def test_nonces_come_from_one_counter_shared_by_all_kinds() -> None:
     side = Global(MESH, A)
     nonces = [side.session.receive(request(kind), 0.0)[0].nonce for kind in ("Mesh", "MeshTimeout", "Secret")]
     assert nonces == ["1", "2", "3"]
     assert readable([]) == []
 
 
-def test_resources_of_kinds_that_the_peer_does_not_have_are_reported() -> None:
+def test_resources_of_kinds_that_the_peer_does_not_subscribe_to_are_reported_as_withheld() -> None:
     """A zone of Kuma 3.0 does not ask for MeshGateways."""
     side = Global(MESH, resource("MeshGateway", "edge"))
     node = make_node("east", instance="east-1", version="3.0.1")

@@ -91,7 +91,7 @@ def test_an_undecodable_resource_is_refused_and_the_others_are_handed_over() -> 
     assert (side.received, side.refused) == (2, 1)
 
 
-def test_a_kind_that_was_not_requested_is_refused_and_ends_nothing() -> None:
+def test_a_response_for_an_unrequested_kind_is_nacked_without_closing_the_stream() -> None:
     side = session()
     for kind in ("Secret", "Future"):
         nack = request_of([e for e in side.receive(response(kind, "9", "global", [])) if isinstance(e, Send)])
@@ -101,6 +101,6 @@ def test_a_kind_that_was_not_requested_is_refused_and_ends_nothing() -> None:
     assert side.waiting == {"MeshTimeout"}
 
 
-def test_garbage_is_refused() -> None:
+def test_an_unparsable_discovery_response_fails_the_stream() -> None:
     with pytest.raises(CallRefused, match="DeltaDiscoveryResponse"):
         session().receive(b"\xff\xff")

@@ -129,7 +129,7 @@ def test_a_zone_neither_changes_nor_deletes_what_another_has(protocol: str, kind
     assert east.view.get(*stored.key) == replace(stored, version=1)
 
 
-def test_a_namespace_does_not_take_the_name_of_another_zone(protocol: str) -> None:
+def test_a_crafted_namespace_cannot_hijack_the_hashed_resource_name_of_another_zone(protocol: str) -> None:
     """Whichever comes first."""
     honest, steered = (
         copy("MeshService", "cart", "east2"),
@@ -147,7 +147,7 @@ def test_a_zone_reclaims_its_resource_name_from_another_zones_misnamed_copy(prot
     assert [each.zone for each in west.view.list("MeshService")] == ["west"]
 
 
-def test_two_zones_cannot_write_one_name_at_the_same_time() -> None:
+def test_creating_a_synced_resource_has_an_absence_precondition_against_concurrent_zones() -> None:
     sent, batch = copy("MeshService", "cart"), Batch(View.of([MESH]), FromZone("east"))
     batch.receive(sent, lambda *_: Age())
     assert batch.units[0].preconditions == [Absent(Key(*sent.key))]
@@ -173,7 +173,7 @@ def test_only_one_of_two_resources_with_colliding_synced_names_is_sent_to_zones(
     ]
 
 
-def test_global_can_compute_the_name_of_an_insight() -> None:
+def test_global_accepts_the_hashed_insight_name_of_a_namespaced_dataplane() -> None:
     proxy = replace(copy("Dataplane", "web", labels={NAMESPACE: "shop"}), name="web")
     insight = decode({"type": "DataplaneInsight", "name": "web"})
     sent = ToGlobal("east").convert(insight, View.of([proxy, insight]))
@@ -194,7 +194,7 @@ def test_the_number_of_resources_is_limited_for_each_zone(protocol: str) -> None
     assert east.send(third) == ""
 
 
-def test_the_bytes_are_limited_also_for_a_resource_that_grows(protocol: str) -> None:
+def test_the_zone_byte_quota_also_rejects_an_update_that_grows_a_resource(protocol: str) -> None:
     small, large = (copy("Dataplane", "a", labels={"a": "a" * size}) for size in (1, 200))
     east = of_zone(protocol, permitted(max_bytes=len(encode_value(small)) + 100))
     assert east.send(small) == ""
@@ -218,7 +218,7 @@ def test_some_kinds_are_limited_to_a_tenth_of_the_zone_budget(
     assert east.send(copy("Dataplane", "web")) == ""
 
 
-def test_the_ports_and_names_of_services_are_limited_in_however_few_resources(protocol: str) -> None:
+def test_the_zone_quota_limits_service_ports_and_names_regardless_of_resource_count(protocol: str) -> None:
     def service(ports: int) -> Resource:
         return copy("MeshService", "wide", spec={"ports": [{"port": 1 + n} for n in range(ports)]})
 
@@ -273,7 +273,7 @@ def test_a_local_ingress_address_is_withheld_from_zones_on_other_hosts_by_defaul
         assert isinstance(NORTH.convert(sent, View.of([*apart, permitted(local_addresses=True)])), Resource)
 
 
-def test_a_service_cannot_have_the_name_of_another_cluster() -> None:
+def test_an_ingress_service_named_like_another_envoy_cluster_is_not_forwarded_to_zones() -> None:
     usual = ["cart", "system_shop_svc_80"]
     names = [*usual, "default_cart__west_msvc_80", "kri_msvc_default_west__cart_80", "localhost:8080"]
     offers = [{"mesh": "default", "instances": 1, "tags": {"kuma.io/service": name}} for name in names]
@@ -285,7 +285,7 @@ def test_a_service_cannot_have_the_name_of_another_cluster() -> None:
     assert "'default_cart__west_msvc_80' is left out" in next(list_withheld(view, "east")).reason
 
 
-def test_other_zones_get_no_addresses_or_host_names_of_a_service() -> None:
+def test_vips_and_hostnames_are_stripped_from_services_synced_to_other_zones() -> None:
     status = {"vips": [{"ip": "241.0.0.1"}], "addresses": [{"hostname": "bank.svc.mesh.local"}]}
     passed = NORTH.convert(copy("MeshService", "cart", status=status), View.empty())
     assert isinstance(passed, Resource) and not passed.status.vips and not passed.status.addresses
@@ -305,7 +305,7 @@ WITH_KEYS: dict[str, dict[str, Any]] = {
 }
 
 
-def test_no_key_in_free_text_leaves_a_zone() -> None:
+def test_private_keys_in_free_text_fields_are_stripped_before_sync_to_global() -> None:
     """test_outgoing.py has the kinds with fields for keys."""
     sent = {kind for kind in KINDS if Kds.ZONE_TO_GLOBAL in KINDS[kind].kds and may_hold_keys(kind)}
     assert sent == {*WITH_KEYS, "MeshIdentity", "MeshExternalService", "MeshGateway"}
@@ -348,7 +348,7 @@ def of_global(kind: str, name: str, mesh: str = "") -> Resource:
     ],
     ids=lambda each: f"{each.kind}-{each.name}",
 )
-def test_global_neither_creates_nor_takes_over_what_is_local(protocol: str, sent: Resource) -> None:
+def test_global_cannot_create_or_overwrite_zone_local_resources(protocol: str, sent: Resource) -> None:
     assert Connection(protocol, FromGlobal(), [MESH]).send(sent)
     if sent.kind != "Mesh":
         own = replace(sent, labels={})

@@ -120,7 +120,9 @@ def is_copy(stored: Resource | None, where: str) -> bool:
 @pytest.mark.slow
 @given(STEPS)
 @settings(max_examples=120, deadline=None)
-def test_random_changes_converge(steps: list[tuple[str, str, str, str, bool]]) -> None:
+def test_global_and_zone_stores_converge_after_random_changes(
+    steps: list[tuple[str, str, str, str, bool]],
+) -> None:
     zones: dict[str, list[Resource]] = {name: [] for name in CLUSTERS[1:]}
     clusters = Clusters([written(GLOBAL, MESH)], zones, RECEIVERS)
     clusters.settle()

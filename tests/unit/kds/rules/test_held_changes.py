@@ -58,7 +58,7 @@ def test_a_new_write_is_held_only_if_it_builds_on_changes_lost_in_a_restore(
     assert bool(hold.summary()) is not flows
 
 
-def test_a_new_revocation_is_added_to_those_that_the_backup_lacks() -> None:
+def test_revocations_from_a_restored_peer_are_merged_with_the_stored_list() -> None:
     hold = behind()
     kept = hold.admit(secret(REVOKED.name, b"a,c"), REVOKED, VIEW, Age())
     assert kept is not None and kept.spec.value() == b"a,b,c"
@@ -83,7 +83,7 @@ def test_global_keeps_the_lost_ca_of_a_zone_until_its_removal_is_confirmed() -> 
     assert hold.admit(sent, kept, VIEW, Age()) is sent
 
 
-def test_global_holds_a_retired_ca_that_comes_back_with_a_zone() -> None:
+def test_global_blocks_a_retired_ca_resent_by_a_restored_zone() -> None:
     trust = zone_trust("west", "retired")
     hold = LinkHold(from_global=False)
     hold.begin(is_behind=True)

@@ -90,7 +90,7 @@ def test_an_unacceptable_synced_resource_is_rejected_with_the_reason(
     assert reason in refused.reason
 
 
-def test_a_zone_takes_over_equal_secrets_that_it_had() -> None:
+def test_an_identical_local_secret_is_replaced_by_the_copy_synced_from_global() -> None:
     """It was started alone, and its keys were copied to Global when it joined."""
     assert FromGlobal().stored_as(secret(GLOBAL), secret({})) == secret(GLOBAL)
 
@@ -105,7 +105,7 @@ def test_a_zone_keeps_the_status_that_it_computed() -> None:
     assert FromGlobal().stored_as(changed, stored) == replace(changed, status=stored.status)
 
 
-def test_global_stores_the_status() -> None:
+def test_global_stores_status_changes_synced_from_a_zone() -> None:
     stored = resource("MeshService", EAST, spec={"ports": [{"port": 80}]}, status={})
     ready = resource("MeshService", EAST, spec={"ports": [{"port": 80}]}, status={"tls": {"status": "Ready"}})
     assert FromZone("east", any_name=True).stored_as(ready, stored) == ready
@@ -147,7 +147,9 @@ TAGS = {"kuma.io/service": "web", "kuma.io/zone": "west"}
         ),
     ],
 )
-def test_a_zone_cannot_speak_for_another(kind: str, sent: dict[str, Any], stored: dict[str, Any]) -> None:
+def test_zone_names_in_a_received_resource_are_overwritten_with_the_sending_zone(
+    kind: str, sent: dict[str, Any], stored: dict[str, Any]
+) -> None:
     new = FromZone("east", any_name=True).stored_as(resource(kind, WEST, **sent), None)
     assert isinstance(new, Resource)
     assert new.labels == EAST
@@ -187,7 +189,7 @@ def test_a_synced_mesh_keeps_its_kuma_compatibility_version(
     )
 
 
-def test_meshes_that_global_never_had_wait_for_the_operator() -> None:
+def test_deleting_a_zone_mesh_that_global_never_had_requires_confirmation() -> None:
     stored = View.of([resource("Mesh", GLOBAL, "shared"), resource("Mesh", {}, "own")])
     sent = Message("Mesh", [resource("Mesh", GLOBAL, "shared")], is_complete=True)
     copies = ReceivedCopies(FromGlobal())

@@ -46,7 +46,7 @@ def test_mesh_and_key_overwrites_from_an_unknown_global_are_held(known: bool) ->
         assert (stored.key in {change.key for change in result.changes}) is known
 
 
-def test_an_unknown_global_deletes_nothing_but_adds() -> None:
+def test_an_unknown_global_can_add_resources_but_its_deletions_require_confirmation() -> None:
     new = replace(TIMEOUT, name="t2")
     copies, _ = of_global(is_known=False)
     result = copies.reconcile(VIEW, complete("MeshTimeout", new))
@@ -74,7 +74,7 @@ def test_the_removal_of_a_mesh_with_proxies_waits_for_the_operator() -> None:
     assert [change.key for change in copies.retry(VIEW, "Mesh", allowed=1).changes] == [MESH.key]
 
 
-def test_running_proxies_switch_mtls_in_steps() -> None:
+def test_a_synced_mtls_change_starts_a_staged_rollout_only_if_the_mesh_has_proxies() -> None:
     changes = (
         ReceivedCopies(FromGlobal()).reconcile(VIEW, complete("Mesh", resource("Mesh", "default"))).changes
     )
@@ -89,7 +89,7 @@ def test_running_proxies_switch_mtls_in_steps() -> None:
     )
 
 
-def test_a_kind_that_the_new_release_of_global_lacks_is_kept() -> None:
+def test_resources_of_a_kind_removed_in_kuma_3_0_are_kept_when_global_upgrades() -> None:
     """Kuma 3.0 answers for a removed kind as if all of its resources had been deleted."""
     gateway = resource("MeshGateway", "edge", selectors=[{"match": {"kuma.io/service": "edge"}}])
     rules, stored = FromGlobal(), View.of([MESH, gateway])
@@ -99,7 +99,7 @@ def test_a_kind_that_the_new_release_of_global_lacks_is_kept() -> None:
     assert list(rules.owned("Mesh", stored)) == [MESH]
 
 
-def test_keys_for_tokens_of_zone_proxies_are_kept() -> None:
+def test_zone_token_keys_are_kept_when_a_kuma_3_0_global_stops_sending_them() -> None:
     """Kuma 3.0 does not send them any more, and ingresses and egresses still use such tokens."""
     key = replace(
         decode({"type": "GlobalSecret", "name": "zone-token-signing-public-key-1", "data": "AA=="}),
@@ -125,7 +125,7 @@ def test_deletions_in_a_mesh_with_proxies_are_held_with_the_mesh_deletion() -> N
     assert copies.reconcile(view, complete("MeshTimeout", kept)).held is not None
 
 
-def test_a_mesh_is_held_while_something_in_it_is() -> None:
+def test_a_mesh_deletion_is_blocked_while_deletions_inside_it_await_confirmation() -> None:
     other = resource("Mesh", "other")
     view, copies = View.of([MESH, TIMEOUT, other]), ReceivedCopies(FromGlobal(), held=("MeshTimeout",))
     copies.reconcile(view, complete("Mesh", other))
@@ -143,7 +143,7 @@ def test_a_global_that_is_behind_does_not_delete_the_ca_in_use() -> None:
 
 
 @pytest.mark.slow
-def test_a_copy_that_the_log_cannot_store_is_refused_alone() -> None:
+def test_an_oversized_synced_resource_is_rejected_without_blocking_others() -> None:
     large = resource("Secret", "large", data="A" * (2 << 20))
     result = ReceivedCopies(FromGlobal()).reconcile(View.of([MESH]), Message("Secret", (large, KEY)))
     assert [each.name for each in result.refused] == ["large"]

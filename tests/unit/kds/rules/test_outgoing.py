@@ -148,7 +148,7 @@ def test_kinds_that_the_receiver_did_not_subscribe_to_are_withheld() -> None:
     assert isinstance(to_global.convert(resource("ZoneIngress"), EMPTY), Withheld)
 
 
-def test_an_insight_has_the_name_of_its_proxy() -> None:
+def test_a_dataplane_and_its_insight_sync_under_the_same_hashed_name() -> None:
     """Also if only the proxy has the label of a namespace."""
     labels = {"k8s.kuma.io/namespace": "demo"}
     observed = decode({"type": "DataplaneInsight", "name": "a"})
@@ -159,7 +159,7 @@ def test_an_insight_has_the_name_of_its_proxy() -> None:
     assert found["Dataplane"][0].name == found["DataplaneInsight"][0].name
 
 
-def test_an_insight_follows_the_name_of_its_proxy() -> None:
+def test_an_insight_is_resynced_when_the_hashed_name_of_its_dataplane_changes() -> None:
     observed = decode({"type": "DataplaneInsight", "name": "a"})
     moved = resource("Dataplane", {"k8s.kuma.io/namespace": "demo"})
     view = View.of([resource("Dataplane"), observed])
@@ -173,7 +173,7 @@ def test_an_insight_follows_the_name_of_its_proxy() -> None:
     assert [key.kind for key in ToGlobal("west").affected(view, after, changes)] == ["Dataplane"]
 
 
-def test_counters_that_change_all_the_time_do_not_travel() -> None:
+def test_subscription_generation_counters_are_zeroed_in_synced_insights() -> None:
     subscription = {"id": "1", "generation": 7}
     copy = ToGlobal("west").convert(
         decode({"type": "DataplaneInsight", "name": "a", "subscriptions": [subscription]}), EMPTY
@@ -189,7 +189,7 @@ def changed(rules: OutgoingRules, view: View, *resources: Resource) -> tuple[set
     return {copy.display_name for copy in found.copies}, {key.kind for key in found.removed}
 
 
-def test_a_disabled_zone_shares_nothing() -> None:
+def test_services_and_ingresses_of_a_disabled_zone_are_removed_from_other_zones() -> None:
     shared = [resource("MeshService", OF_EAST), resource("ZoneIngress", OF_EAST, "ingress")]
     off, on = resource("Zone", name="east", enabled=False), resource("Zone", name="east")
     enabled = View.of([*shared, on, resource("MeshTimeout", OF_GLOBAL)])

@@ -163,14 +163,14 @@ def test_a_target_name_without_a_namespace_gets_the_policys_namespace_label() ->
     ]
 
 
-def test_the_parts_of_a_renamed_policy_have_different_names() -> None:
+def test_the_halves_of_a_split_policy_get_distinct_names_based_on_its_display_name() -> None:
     """One that was taken over from Kubernetes has another name there."""
     whole = policy("MeshTimeout", {"to": [TO], "from": [FROM]}, **{"display-name": "shown"})
     copies = all_copies(ToZone(kuma_3_0("north")), "MeshTimeout", View.of([whole])).copies
     assert [copy.display_name for copy in copies] == ["shown", "shown" + INBOUND_PART]
 
 
-def test_a_policy_for_both_directions_arrives_as_two() -> None:
+def test_a_policy_with_inbound_and_outbound_rules_is_split_in_two_for_kuma_3_0() -> None:
     both = policy("MeshTimeout", {"to": [TO], "from": [FROM]}, origin="global")
     zone, view = ToZone(kuma_3_0("north")), View.of([both])
     first, second = all_copies(zone, "MeshTimeout", view).copies

@@ -50,7 +50,7 @@ def spec_of(copy: Outgoing) -> Json:
     ],
 )
 @pytest.mark.parametrize("rules", [WEST, ToZone(kuma_2_14("west")), ToZone(kuma_3_0("west"))])
-def test_every_way_to_name_a_target_becomes_labels_of_the_zone(
+def test_producer_policy_targets_are_rewritten_to_labels_scoped_to_the_origin_zone(
     rules: ToZone, target: Json, more: Json
 ) -> None:
     (entry,) = spec_of(rules.convert(timeout(target), VIEW))["to"]
@@ -65,7 +65,7 @@ def test_every_way_to_name_a_target_becomes_labels_of_the_zone(
         ({"labels": {"app": "bank"}, "port": 80}, {"app": "bank", "kuma.io/zone": "east"}),
     ],
 )
-def test_backends_and_mirrors_only_match_services_of_the_zone(ref: Json, selected: Json) -> None:
+def test_producer_route_backends_and_mirrors_are_scoped_to_the_origin_zone(ref: Json, selected: Json) -> None:
     ref = {"kind": "MeshService", **ref}
     expected = {"kind": "MeshService", "labels": selected, "port": 80, "weight": 1}
     routed = spec_of(WEST.convert(route(backendRefs=[ref]), VIEW))["to"][0]["rules"][0]["default"]
@@ -125,7 +125,7 @@ def test_an_unconfined_producer_policy_is_withheld_and_ignored_if_received(
     assert item_of(source).spec, "in its own zone it applies as it was written"
 
 
-def test_a_target_must_exist_in_the_zone_and_the_copy_follows_it() -> None:
+def test_a_producer_policy_is_synced_only_while_its_target_exists_in_the_origin_zone() -> None:
     """Another zone has a service of that name and namespace all the time."""
     source, own = timeout(WEB | {"name": "bank_shop_svc_80"}), service("bank")
     without, _ = VIEW.with_changes(2, [(source.key, source)])
@@ -138,7 +138,7 @@ def test_a_target_must_exist_in_the_zone_and_the_copy_follows_it() -> None:
     assert copy.key in changed_copies(WEST, added, removed, changes).removed
 
 
-def test_the_operator_allows_a_zone_to_have_producers() -> None:
+def test_producer_policies_are_synced_only_after_an_operator_allows_them_for_the_zone() -> None:
     source = timeout(WEB)
     before = View.of([service("web"), source])
     withheld = WEST.convert(source, before)

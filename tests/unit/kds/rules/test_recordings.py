@@ -56,7 +56,7 @@ def stored(line: Line, sent: Resource) -> Resource:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", STORIES)
-def test_copies_are_equal_to_those_of_kuma(name: str) -> None:
+def test_converted_resources_equal_those_in_recorded_kuma_kds_traffic(name: str) -> None:
     zones = receivers(name)
     for line, sent in sent_resources(name):
         if (name, sent.kind, sent.display_name) in DIFFERENT or sent.kind == "GlobalSecret":

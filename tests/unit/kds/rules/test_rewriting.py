@@ -133,7 +133,7 @@ def test_kinds_removed_in_kuma_3_0_are_withheld_from_it(kind: str) -> None:
     assert kind in withheld.reason
 
 
-def test_the_fields_that_a_mesh_loses_are_reported() -> None:
+def test_mesh_fields_dropped_for_kuma_3_0_are_reported_as_withheld() -> None:
     mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
     mesh = decode({"type": "Mesh", "name": "m", "mtls": mtls, "routing": {"zoneEgress": True}} | EXCLUSIVE)
     view = View.of([mesh])

@@ -37,12 +37,12 @@ def clusters() -> Clusters:
     return found
 
 
-def test_global_has_the_copies_that_kuma_has(clusters: Clusters) -> None:
+def test_the_global_store_after_sync_matches_the_one_recorded_from_kuma(clusters: Clusters) -> None:
     assert {each.key: each for each in clusters.top.view} == stored("global")
 
 
 @pytest.mark.parametrize("zone", ZONES)
-def test_a_zone_has_the_copies_that_kuma_has(clusters: Clusters, zone: str) -> None:
+def test_a_zone_store_after_sync_matches_the_one_recorded_from_kuma(clusters: Clusters, zone: str) -> None:
     """Each zone computes the status itself."""
     assert content(clusters.zones[zone].view) == content(View.of(stored(zone).values()))
 

@@ -68,6 +68,6 @@ def table() -> Iterator[str]:
         yield from lines(", ".join(sorted(set(names))), dict(shared))
 
 
-def test_the_documentation_shows_the_table() -> None:
+def test_the_documented_field_ownership_table_matches_the_code() -> None:
     text = "\n".join(table())
     assert text in PAGE.read_text(), f"put this into docs/operations/zones.md:\n{text}"

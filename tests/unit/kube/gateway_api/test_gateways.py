@@ -123,7 +123,7 @@ def test_each_listener_serves_the_routes_that_attach_to_it(mode: str, tmp_path: 
 
 
 @pytest.mark.slow
-def test_a_server_name_belongs_to_the_most_specific_listener_and_the_oldest_route(tmp_path: Path) -> None:
+def test_an_sni_is_routed_by_the_most_specific_listener_and_then_the_oldest_route(tmp_path: Path) -> None:
     wide = listener("wide", 443, "TLS", hostname="*.example.com", tls=PASSTHROUGH, allowedRoutes=FROM_ALL)
     private = listener("private", 443, "TLS", hostname="admin.example.com", tls=PASSTHROUGH)
     names = ["a.example.com", "admin.example.com", "*.example.com"]
@@ -243,7 +243,7 @@ def test_a_working_gateway_has_no_unresolved_references() -> None:
 
 
 @pytest.mark.parametrize("address", ["10.96.0.2", "None"])
-def test_a_service_of_the_mesh_never_gets_endpoints_in_plain_text(address: str) -> None:
+def test_a_meshed_backend_gets_no_plaintext_endpoint_record(address: str) -> None:
     made = of(*MANUAL, service("web", address), to("web"))
     assert [each.kind for each in made.resources] == ["MeshHTTPRoute", "MeshGateway"]
     assert made.conditions("r")["ResolvedRefs"]["status"] == "True"
@@ -277,7 +277,7 @@ def requiring(operator: str, *values: str) -> Json:
         (requiring("in", "bank"), False),
     ],
 )
-def test_a_route_of_another_namespace_needs_the_consent_of_the_listener(
+def test_a_cross_namespace_route_attaches_only_if_the_listener_allows_its_namespace(
     allowed: Json, is_admitted: bool
 ) -> None:
     made = of(gateway(listener(allowedRoutes=allowed)), to("pay", namespace="bank"))
@@ -297,13 +297,15 @@ def test_a_route_of_another_namespace_needs_the_consent_of_the_listener(
         (to("web", hostnames=["example.com"]), "NoMatchingListenerHostname"),
     ],
 )
-def test_a_route_without_a_listener_says_why(obj: Json, reason: str) -> None:
+def test_a_route_that_matches_no_listener_is_not_accepted_and_gives_the_reason(
+    obj: Json, reason: str
+) -> None:
     made = of(gateway(listener(hostname="*.example.com")), obj)
     assert made.conditions("r")["Accepted"]["reason"] == reason
     assert [each.kind for each in made.resources] == ["MeshGateway"]
 
 
-def test_a_backend_needs_a_grant_even_in_the_namespace_of_the_gateway() -> None:
+def test_a_cross_namespace_backend_needs_a_reference_grant_even_in_the_gateway_namespace() -> None:
     guest = to("web", namespace="bank")
     guest["spec"]["rules"][0]["backendRefs"][0]["namespace"] = "shop"
     shared = gateway(listener(allowedRoutes=FROM_ALL))
@@ -372,7 +374,7 @@ def test_an_invalid_listener_leaves_the_others_in_effect(invalid: list[Json], re
     assert made.refusals["edge"].startswith("listener a: ")
 
 
-def test_a_listener_that_would_have_to_validate_clients_is_not_served() -> None:
+def test_a_listener_that_requires_client_certificate_validation_is_not_served() -> None:
     validation = {"frontend": {"default": {"validation": {"caCertificateRefs": [{"name": "ca"}]}}}}
     assert served_ports(of(gateway(https(), listener(), tls=validation), tls_secret(PAIR))) == [80]
 
@@ -414,7 +416,7 @@ def test_only_a_valid_and_granted_secret_is_copied(
     assert [each.kind for each in made.resources] == expected
 
 
-def test_without_the_option_only_secrets_of_the_system_namespace_are_used() -> None:
+def test_without_the_gateway_secrets_option_only_system_namespace_secrets_are_used() -> None:
     refused = of(gateway(https()), tls_secret(PAIR), environ=GATEWAYS)
     assert not refused.resources and "set the chart's value gatewaySecrets" in refused.refusals["edge"]
     of_system = [gateway(https(namespace="kuma-system")), tls_secret(PAIR, namespace="kuma-system")]
@@ -423,7 +425,7 @@ def test_without_the_option_only_secrets_of_the_system_namespace_are_used() -> N
     assert served_ports(of(*of_system, granted, environ=GATEWAYS)) == [443]
 
 
-def test_a_failed_renewal_leaves_the_last_valid_certificate_in_use() -> None:
+def test_an_invalid_tls_secret_update_keeps_the_last_valid_certificate() -> None:
     copy, _ = of(gateway(https()), tls_secret(PAIR)).resources
     made = of(gateway(https()), tls_secret(Pair(PAIR.certificate, b"")), stored=(copy,))
     assert (served_ports(made), made.kept) == ([443], [copy.key])
@@ -431,7 +433,7 @@ def test_a_failed_renewal_leaves_the_last_valid_certificate_in_use() -> None:
     assert not of(gateway(https()), stored=(copy,)).kept
 
 
-def test_a_route_with_too_many_host_names_takes_nothing_from_other_routes() -> None:
+def test_a_tlsroute_with_too_many_hostnames_is_rejected_without_affecting_other_routes() -> None:
     shared = listener("shared", 443, "TLS", tls=PASSTHROUGH, allowedRoutes=FROM_ALL)
     private = listener("private", 8443, "TLS", tls=PASSTHROUGH)
     many = [f"h{number}.example.com" for number in range(1024)]
@@ -444,14 +446,14 @@ def test_a_route_with_too_many_host_names_takes_nothing_from_other_routes() -> N
     assert made.refusals["edge"].startswith("listener shared: the TLSRoute bank/greedy is not served")
 
 
-def test_listeners_that_are_full_of_host_names_fit_into_a_mesh_gateway() -> None:
+def test_listeners_with_the_maximum_number_of_hostnames_are_all_served() -> None:
     listeners = [listener(f"l{port}", port, "TLS", tls=PASSTHROUGH) for port in (443, 8443)]
     names = [f"h{number}.example.com" for number in range(499)]
     made = of(gateway(*listeners), to("web", kind="TLSRoute", hostnames=names))
     assert (len(served_ports(made)), made.refusals) == (1000, {})
 
 
-def test_a_gateway_cannot_replace_a_resource_of_the_operator() -> None:
+def test_a_gateway_does_not_overwrite_a_user_written_resource_of_the_same_name() -> None:
     made = of(gateway(https()), tls_secret(PAIR), stored=(secret("gateway-certificate.site.shop", b"key"),))
     assert not made.resources and "already exists" in made.refusals["edge"]
 
@@ -466,7 +468,7 @@ def test_a_gateway_does_not_take_the_pods_of_a_gateway_instance_with_the_same_se
     assert [found and found.meta.name for found in selected] == ["public", "gateway-edge.shop"]
 
 
-def test_a_gateway_whose_service_name_is_taken_says_so() -> None:
+def test_a_service_name_conflict_is_reported_in_the_gateway_programmed_condition() -> None:
     made = of(gateway(listener()), service("gateway-edge", "10.96.0.9"))
     assert "another Service has the name gateway-edge" in made.refusals["edge"]
     assert by_type(made.patches["edge"]["status"])["Programmed"]["message"] == made.refusals["edge"]

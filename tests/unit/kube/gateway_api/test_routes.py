@@ -94,7 +94,7 @@ def test_route_weights_and_timeouts_apply_to_clients_in_other_namespaces(mode: s
 
 
 @pytest.mark.slow
-def test_requests_for_an_invalid_backend_fail() -> None:
+def test_the_share_of_requests_for_an_invalid_backend_gets_status_500() -> None:
     rules = [rule("/gone", to("gone")), rule("/none"), rule("/zero", to("web", weight=0))]
     found = routes(route("r", *rules, rule("/", to("next", weight=3), to("gone"))))
     assert [outcome(found, f"/{each}/") for each in ("gone", "none", "zero")] == [500, 500, 500]
@@ -248,7 +248,7 @@ def test_a_route_that_cannot_work_is_not_accepted(obj: Json, reason: str, messag
 
 
 @pytest.mark.slow
-def test_a_request_that_matches_no_rule_has_no_route() -> None:
+def test_no_catch_all_envoy_route_is_added_for_unmatched_requests() -> None:
     found = routes(route("r", rule("/api", to("next"))))
     assert [each["match"] for each in found] == [{"path": "/api"}, {"prefix": "/api/"}]
 
@@ -280,7 +280,7 @@ def test_the_last_valid_version_of_an_invalid_route_stays_in_effect(rules: list[
     assert after.conditions("r")["Accepted"]["message"] == after.refusals["r"]
 
 
-def test_an_invalid_edit_does_not_let_a_route_outlast_its_grant() -> None:
+def test_the_last_valid_version_of_a_route_is_dropped_when_its_reference_grant_is_removed() -> None:
     valid = route("r", rule("/", to("pay", namespace="bank")))
     invalid = route("r", rule("/", to("web"), filters=[CORS]))
     assert edited(valid, invalid, grant("bank", "pay"))[1].kept
@@ -299,7 +299,7 @@ def test_the_parents_of_other_controllers_are_left_alone() -> None:
     assert detached.patches["r"]["status"]["parents"] == theirs
 
 
-def test_the_policies_of_a_producer_can_apply_in_other_zones() -> None:
+def test_policies_generated_from_a_producer_route_are_valid_for_cross_zone_sync() -> None:
     made = of(
         route("a." * 100 + "b", rule("/", to("next"), to("gone"), timeouts={"request": "1s"}))
     ).resources

@@ -20,7 +20,9 @@ from cp.http_errors import Problem, not_found
         (["application/json;q=1, application/problem+json;q=0"], "application/problem+json"),
     ],
 )
-def test_errors_are_problem_json_for_clients_that_name_it(accept: list[str], content_type: str) -> None:
+def test_errors_use_the_problem_json_content_type_only_if_the_accept_header_lists_it(
+    accept: list[str], content_type: str
+) -> None:
     headers = [("Accept", value) for value in accept]
     request = make_mocked_request("GET", "/meshes/shop", headers=headers)
     response = to_response(not_found("Could not retrieve a resource"), request)

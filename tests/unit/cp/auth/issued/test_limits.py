@@ -32,7 +32,7 @@ def check(token: IssuedToken, *earlier: IssuedToken, user: User = ANN) -> None:
     check_limits(CONFIG, view, user, token, NOW)
 
 
-def test_a_builtin_role_has_limits_in_every_security_profile() -> None:
+def test_token_issuance_limits_apply_to_users_with_a_builtin_role_in_every_security_profile() -> None:
     assert has_limits(CONFIG, View.empty(), User("ann", (group_of("mesh-owner", "default", ""),)))
     assert not has_limits(CONFIG, View.empty(), ANN)
 
@@ -45,7 +45,7 @@ def test_a_user_token_does_not_outlast_its_issuers_token() -> None:
 
 
 @pytest.mark.parametrize("issuer", ["ann", "oidc"])
-def test_a_user_token_cannot_pass_for_another_persons_login(issuer: str) -> None:
+def test_issuing_a_user_token_with_a_name_reserved_for_logins_is_rejected(issuer: str) -> None:
     check_delegation(User("oidc:jane"), None, user_token("oidc:jane"), NOW)
     with pytest.raises(Problem, match="reserved"):
         check_delegation(User(issuer), None, user_token("oidc:jane"), NOW)
@@ -65,7 +65,7 @@ def test_a_token_beyond_a_limit_is_refused(token: IssuedToken, reason: str) -> N
         check(token)
 
 
-def test_only_the_usable_tokens_of_the_same_user_count() -> None:
+def test_the_per_user_token_limit_counts_only_still_valid_tokens_of_that_user() -> None:
     check(user_token("ann:ci"), user_token(), user_token(issuers=("bob",)), user_token(valid_s=-NOW))
     with pytest.raises(Problem, match="more than 2"):
         check(

@@ -37,14 +37,14 @@ def test_a_record_is_revoked_by_name_or_issuer_in_the_list_of_its_type() -> None
     assert is_revoked(RECORD, Revocations().with_issuer("global/ann", 2000))
 
 
-def test_the_issuers_in_the_claims_count_only_for_a_token_of_this_cluster() -> None:
+def test_issuer_chain_claims_are_trusted_only_for_tokens_issued_by_this_cluster() -> None:
     issued_here = replace(RECORD, issuers=("bob",))
     assert descends_from(issued_here, "ann")
     assert not descends_from(issued_here, "eve")
     assert not descends_from(RECORD, "ann")
 
 
-def test_a_token_counts_as_unusable_only_if_its_key_is_known_to_be_gone() -> None:
+def test_a_signing_key_counts_as_removed_only_for_tokens_whose_key_is_known_to_be_gone() -> None:
     with_key = view_of([key_document(ZONE, PEM)])
     record = with_signing_key(with_key, RECORD, TOKEN)
     assert not is_key_removed(with_key, record)

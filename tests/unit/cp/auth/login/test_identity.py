@@ -65,7 +65,7 @@ def test_login_is_rejected_if_the_claims_map_to_no_user(changed: dict[str, Any])
         mapped_user(SETTINGS, JANE | changed)
 
 
-def test_no_account_has_the_name_of_the_administrator() -> None:
+def test_oidc_user_names_are_prefixed_so_that_they_cannot_impersonate_the_admin() -> None:
     user = mapped_user(replace(SETTINGS, username_claim="sub"), {"sub": "mesh-system:admin", "groups": "ops"})
     assert user == User("oidc:mesh-system:admin", ("a",))
 
@@ -84,6 +84,6 @@ def test_an_encryption_key_verifies_no_id_token() -> None:
 
 
 @pytest.mark.parametrize("skew_s", [-60, 60])
-def test_the_clocks_may_differ_by_a_minute(skew_s: int) -> None:
+def test_id_token_verification_tolerates_a_minute_of_clock_skew(skew_s: int) -> None:
     future = 2**40  # only the given time counts, not the system's
     assert verified_claims(SETTINGS, signed(iat=future, nbf=future, exp=future), KEYS, future + skew_s)

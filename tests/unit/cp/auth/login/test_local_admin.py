@@ -11,7 +11,7 @@ from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin
 NOW = 1_700_000_000
 
 
-def test_only_the_current_token_is_valid_and_only_on_its_machine() -> None:
+def test_only_the_current_local_admin_token_is_accepted_and_only_from_the_same_host() -> None:
     admin = LocalAdmin()
     assert not admin.refusal(admin.token, NOW, is_same_machine=True)
     assert admin.refusal(admin.token, NOW, is_same_machine=False)
@@ -19,7 +19,7 @@ def test_only_the_current_token_is_valid_and_only_on_its_machine() -> None:
         assert admin.refusal(other, NOW, is_same_machine=True)
 
 
-def test_a_session_ends_at_its_expiry_or_with_its_replica() -> None:
+def test_a_local_admin_session_is_invalid_after_expiry_or_a_replica_restart() -> None:
     admin = LocalAdmin()
     session = admin.redeem(admin.new_code("", NOW + 60, is_reusable=True), NOW)
     assert not admin.refusal(session, NOW + SESSION_S - 1, is_same_machine=False)
@@ -27,7 +27,7 @@ def test_a_session_ends_at_its_expiry_or_with_its_replica() -> None:
     assert LocalAdmin().refusal(session, NOW, is_same_machine=True)
 
 
-def test_a_link_gives_its_own_user_until_it_expires() -> None:
+def test_a_login_link_redeems_to_its_user_token_unless_expired_or_unknown() -> None:
     admin = LocalAdmin()
     code = admin.new_code("user-token", NOW + 60, is_reusable=True)
     assert admin.redeem(code, NOW) == "user-token"

@@ -44,7 +44,7 @@ def responses(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, Any]]:
 
 
 @pytest.mark.usefixtures("responses")
-async def test_the_user_info_completes_the_id_token() -> None:
+async def test_claims_missing_from_the_id_token_are_taken_from_the_userinfo_endpoint() -> None:
     assert await Provider(SETTINGS).finish("code") == User("oidc:jane@example.com", ("a",))
 
 

@@ -87,7 +87,7 @@ def test_scrape_target_from_mesh_metrics_has_all_inbound_tags_as_labels() -> Non
     }
 
 
-def test_a_change_of_one_proxy_costs_one_derivation() -> None:
+def test_changing_one_proxy_recomputes_only_its_scrape_targets() -> None:
     proxies = [dataplane(f"web-{number}", service="web") for number in range(20)]
     before = view_of([mesh(**OLD), *proxies])
     discovery = settled(before)

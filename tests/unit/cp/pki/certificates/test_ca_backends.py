@@ -37,7 +37,7 @@ def test_a_mesh_without_mtls_has_no_ca_backend() -> None:
     assert backend_of(view_of([]), "m", read_file) is None
 
 
-def test_a_builtin_authority_is_in_secrets_with_kumas_names() -> None:
+def test_a_builtin_ca_is_loaded_from_secrets_with_kuma_compatible_names() -> None:
     kept = [secret("m.ca-builtin-cert-ca-1", b"cert"), secret("m.ca-builtin-key-ca-1", b"key")]
     rotation = {"rotation": {"expiration": "1h"}}
     found = backend_of(with_backend("builtin", more=kept, dpCert=rotation), "m", read_file)
@@ -56,7 +56,7 @@ def test_certificate_lifetime_defaults_to_a_day_and_has_a_minimum() -> None:
     assert short is not None and short.leaf_lifetime_s == 10
 
 
-def test_a_provided_authority_is_where_the_user_says() -> None:
+def test_a_provided_ca_is_loaded_from_its_configured_data_source() -> None:
     inline = base64.b64encode(b"inline").decode()
     for source, value in (
         ({"secret": "s"}, b"from a secret"),

@@ -41,7 +41,7 @@ def pair() -> Pair:
     return new_ca("default", 1_700_000_000.0, 1e8, key_type="ecdsa")
 
 
-async def test_a_certificate_names_services_and_tags_and_comes_with_its_authority(
+async def test_a_proxy_gets_a_certificate_with_service_and_tag_uri_sans_and_the_mesh_ca(
     world: World, pair: Pair
 ) -> None:
     await world.authority(pair)
@@ -64,7 +64,9 @@ async def test_a_certificate_names_services_and_tags_and_comes_with_its_authorit
     found.verify_directly_issued_by(x509.load_pem_x509_certificate(pair.certificate))
 
 
-async def test_a_proxy_that_is_there_first_waits_for_the_authority(world: World, pair: Pair) -> None:
+async def test_a_proxy_that_connects_before_the_ca_exists_gets_a_certificate_once_it_is_created(
+    world: World, pair: Pair
+) -> None:
     await world.put({"type": "Mesh", "name": "default", "mtls": MTLS})
     opened = Opened(world)
     assert "default.ca-builtin-cert-ca-1" in world.issuer.problems["default"]
@@ -86,7 +88,7 @@ async def test_a_new_ca_reissues_all_certificates(world: World, pair: Pair) -> N
 
 
 @pytest.mark.slow
-async def test_a_very_large_key_keeps_no_other_mesh_waiting(
+async def test_slow_signing_with_a_large_ca_key_does_not_delay_certificates_of_other_meshes(
     world: World, pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its signatures take so long that a thousand proxies of one mesh would stop the others for minutes."""
@@ -167,7 +169,7 @@ async def test_failed_issuance_is_retried(world: World, pair: Pair) -> None:
     assert await opened.certificate()
 
 
-async def test_an_authority_in_files_issues_once_they_are_read(
+async def test_a_file_based_ca_issues_certificates_only_from_the_data_source_directory(
     world: World, pair: Pair, tmp_path: Path
 ) -> None:
     (tmp_path / "ca.pem").write_bytes(pair.certificate)
@@ -209,7 +211,9 @@ async def test_a_malformed_ca_is_reported_as_a_problem(world: World) -> None:
     assert "PEM" in world.issuer.problems["default"]
 
 
-async def test_an_authority_of_an_unknown_curve_keeps_no_other_mesh_waiting(world: World, pair: Pair) -> None:
+async def test_a_ca_with_an_unsupported_curve_is_reported_and_does_not_block_other_meshes(
+    world: World, pair: Pair
+) -> None:
     der = x509.load_pem_x509_certificate(pair.certificate).public_bytes(Encoding.DER)
     p256, other = bytes.fromhex("06082a8648ce3d030107"), bytes.fromhex("06082a811ccf5501822d")
     odd = Pair(ssl.DER_cert_to_PEM_cert(der.replace(p256, other)).encode(), pair.key)

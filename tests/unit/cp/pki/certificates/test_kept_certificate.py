@@ -30,7 +30,7 @@ def test_generated_server_certificate_is_restored_into_a_new_data_directory(tmp_
     assert restored[1].stat().st_mode & 0o777 == 0o600
 
 
-def test_nothing_is_kept_of_certificates_that_the_operator_has(tmp_path: Path) -> None:
+def test_an_operator_provided_server_certificate_is_neither_backed_up_nor_restored(tmp_path: Path) -> None:
     cert, key = server_files(config(tmp_path / "a"))
     given = {"RAFTMESH_GENERAL_TLS_CERT_FILE": str(cert), "RAFTMESH_GENERAL_TLS_KEY_FILE": str(key)}
     assert kept_certificate(config(tmp_path / "b", **given)) is None

@@ -22,7 +22,7 @@ def test_a_federated_zone_generates_no_ca() -> None:
         assert len(list(absent(view, "default"))) == needs
 
 
-def test_the_control_plane_has_a_certificate_for_admin_interfaces() -> None:
+def test_the_client_certificate_for_envoy_admin_has_the_san_kuma_cp() -> None:
     bundle = admin_bundle(1_700_000_000.0)
     client = x509.load_pem_x509_certificate(admin_client(bundle, 1_700_000_000.0).certificate)
     client.verify_directly_issued_by(x509.load_pem_x509_certificate(split_pem(bundle).certificates[0]))

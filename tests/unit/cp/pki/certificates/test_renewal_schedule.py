@@ -41,7 +41,7 @@ def test_a_certificate_is_due_once_its_mesh_has_a_ca(signer: Signer) -> None:
     assert due(schedule, 0) == []  # it is being issued
 
 
-def test_an_ingress_without_a_name_is_never_due(signer: Signer) -> None:
+def test_no_certificate_is_scheduled_for_an_ingress_without_a_name(signer: Signer) -> None:
     """No certificate can be issued for it, and each attempt would be logged as an error."""
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
@@ -63,7 +63,7 @@ def test_renewal_is_due_at_half_the_certificate_lifetime(signer: Signer) -> None
     assert schedule.next_renewal_s() == 100
 
 
-def test_a_certificate_that_ends_with_its_authority_is_not_renewed_without_end(signer: Signer) -> None:
+def test_a_certificate_capped_by_ca_expiry_causes_no_renewal_loop(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     entry = schedule.open(identity("a"))
@@ -150,7 +150,7 @@ def test_a_closed_entry_is_not_renewed(signer: Signer) -> None:
     assert due(schedule, 200) == [] and schedule.issuers == frozenset()
 
 
-def test_proxies_that_left_are_not_kept_until_their_renewal(signer: Signer) -> None:
+def test_disconnected_proxies_are_freed_from_the_schedule_before_their_renewal_time(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
     staying, left = schedule.open(identity("a")), weakref.WeakSet[Entry]()

@@ -33,7 +33,7 @@ def config(settings: dict[str, str], **more: str) -> Config:
     return load(None, settings | more).config
 
 
-def test_the_certificate_of_a_replica_serves_its_clients_too(
+def test_the_raft_certificate_is_the_default_server_certificate(
     settings: dict[str, str], tmp_path: Path
 ) -> None:
     loaded = config(settings)
@@ -42,7 +42,9 @@ def test_the_certificate_of_a_replica_serves_its_clients_too(
     assert trust_anchors(loaded, cert) == (tmp_path / "raft" / "ca.pem").read_bytes()
 
 
-def test_a_configured_certificate_comes_first(settings: dict[str, str], tmp_path: Path) -> None:
+def test_a_configured_server_certificate_takes_precedence_over_the_raft_certificate(
+    settings: dict[str, str], tmp_path: Path
+) -> None:
     create_ca(tmp_path / "other")
     cert = issue(tmp_path / "other", "web")
     files = {
@@ -70,7 +72,7 @@ def test_clients_trust_the_root_above_an_intermediate(settings: dict[str, str], 
     assert trust_anchors(config(settings), tmp_path / "tls.crt") == root
 
 
-def test_a_self_signed_certificate_that_clients_trust_is_kept(
+def test_an_existing_self_signed_server_certificate_is_preferred_to_the_raft_certificate(
     settings: dict[str, str], tmp_path: Path
 ) -> None:
     """A replica of an earlier release has one, although it has a certificate of its cluster."""
@@ -82,7 +84,7 @@ def test_a_self_signed_certificate_that_clients_trust_is_kept(
 @pytest.mark.parametrize(
     ("asked", "is_additional"), [("OLD.mesh", True), ("localhost", False), (None, False)]
 )
-def test_proxies_that_ask_for_its_name_get_the_additional_certificate(
+def test_the_additional_server_certificate_is_selected_by_sni(
     tmp_path: Path, asked: str | None, is_additional: bool
 ) -> None:
     pair = self_signed("old", ["old.mesh"], time.time())

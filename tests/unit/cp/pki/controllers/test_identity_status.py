@@ -57,7 +57,7 @@ def generated() -> list[Resource]:
 
 
 @pytest.mark.slow
-def test_a_generated_authority_is_trusted_until_its_identity_is_deleted() -> None:
+def test_a_mesh_identity_generates_a_ca_and_mesh_trust_that_are_deleted_with_it() -> None:
     view = judged(identity(), *generated())
     assert conditions(view) == [
         ("Provider", "True", "ProviderInitialized"),
@@ -73,7 +73,7 @@ def test_a_generated_authority_is_trusted_until_its_identity_is_deleted() -> Non
     assert [each.kind for each in reconciled(without)] == ["Mesh"]
 
 
-def test_imported_keys_wait_for_their_identity() -> None:
+def test_imported_ca_secrets_without_a_mesh_identity_are_deleted_only_after_a_grace_period() -> None:
     view = judged(*generated(), trust(DOMAIN, ROOT.certificate))
     assert len(view.list("Secret")) == 2
     assert {each.kind for each in reconciled(view, UNUSED_KEY_S)} == {"Mesh", "MeshTrust"}
@@ -122,7 +122,7 @@ def test_an_identity_stays_in_use_when_its_ca_becomes_invalid() -> None:
     assert is_in_use(found) and not is_ready(found) and view.list("MeshTrust")
 
 
-def test_an_edit_keeps_the_trust_domain_and_the_old_authority() -> None:
+def test_changing_the_ca_of_an_identity_keeps_its_trust_domain_and_trusts_both_cas() -> None:
     other = root()
     with_key = inline(Pair(other.certificate + other.key, other.key))
     view = edited(
@@ -134,7 +134,7 @@ def test_an_edit_keeps_the_trust_domain_and_the_old_authority() -> None:
 
 
 @pytest.mark.parametrize("label", ["k8s.kuma.io/namespace", "kuma.io/display-name"])
-def test_the_trust_goes_with_an_identity_whose_kri_cannot_be_parsed(label: str) -> None:
+def test_a_mesh_trust_is_deleted_with_its_identity_even_if_the_kri_is_unparsable(label: str) -> None:
     view = judged(identity(bundled=inline(ROOT)) | {"labels": {label: "a_b"}})
     without, _ = view.with_changes(9, [(view.list("MeshIdentity")[0].key, None)])
     assert view.list("MeshTrust") and not reconciled(without).list("MeshTrust")

@@ -14,7 +14,7 @@ from raftstore.types import Key
 KEY, KEY_ID, DATA_KEY = Key("Secret", "default", "a"), "0123456789abcdef", bytes(range(32))
 
 
-def test_a_value_of_the_first_release_can_be_read() -> None:
+def test_ciphertext_from_the_first_release_decrypts_and_encryption_is_randomized() -> None:
     stored = bytes.fromhex(
         "c1010123456789abcdef5729ffff9272608b5bc8b7bea74304e659d7985594acedf02d1042f6f9ef50a784"
     )
@@ -32,7 +32,7 @@ def test_decryption_fails_for_a_tampered_value_or_under_another_record_key() -> 
             decrypt(key, value, DATA_KEY)
 
 
-def test_the_largest_value_still_fits() -> None:
+def test_the_largest_allowed_value_stays_within_the_record_size_limit_when_encrypted() -> None:
     value = base64.b64encode(os.urandom(VALUE_BYTES_MAX))[:VALUE_BYTES_MAX]
     stored = encrypt(KEY, value, KEY_ID, DATA_KEY)
     assert len(stored) <= VALUE_BYTES_MAX and decrypt(KEY, stored, DATA_KEY) == value

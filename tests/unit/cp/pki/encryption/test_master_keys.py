@@ -11,7 +11,7 @@ from tests.support.cp.pki.encryption.workers import OLD
 from tests.support.cp.pki.external.servers import environ_with
 
 
-def test_keys_are_neither_beside_the_data_nor_given_to_joining_replicas() -> None:
+def test_master_keys_are_rejected_inside_the_data_dir_and_excluded_from_shared_settings() -> None:
     with pytest.raises(SettingsError, match=r"must not be in raft\.dataDir"):
         load(None, {"RAFTMESH_ENCRYPTION_KEY_FILE": "/var/lib/raftmesh/key"})
     environ = environ_with(corp={"command": ["/bin/true"]}) | {"RAFTMESH_ENCRYPTION_KEY": OLD}

@@ -35,7 +35,7 @@ def test_key_rotation_resumes_after_a_restart_at_any_step_with_only_the_new_mast
     run(scenario())
 
 
-def test_a_rotation_does_not_undo_a_write() -> None:
+def test_re_encryption_during_key_rotation_does_not_overwrite_a_concurrent_write() -> None:
     async def scenario() -> None:
         log = MemoryStore()
         one = Follower(log, OLD)

@@ -42,7 +42,9 @@ def test_a_new_store_encrypts_secrets_from_the_first_write_transparently_to_read
 @pytest.mark.parametrize(
     ("keys", "message"), [((), "have none"), ((NEW,), "have local:"), (("abc",), "32 bytes")]
 )
-def test_without_the_key_there_is_no_view_and_no_write(keys: tuple[str, ...], message: str) -> None:
+def test_without_the_master_key_the_store_is_not_ready_and_rejects_writes(
+    keys: tuple[str, ...], message: str
+) -> None:
     async def scenario() -> None:
         log = MemoryStore()
         await Follower(log, OLD).put(secret("a"))
@@ -83,7 +85,7 @@ def test_plain_text_of_a_lagging_worker_is_refused_and_purged() -> None:
 
 
 @pytest.mark.parametrize("request_id", ["short", "x" * 128])
-def test_a_write_with_a_dropped_key_is_repeated_and_applied_once(request_id: str) -> None:
+def test_a_write_encrypted_with_a_retired_data_key_is_retried_and_applied_once(request_id: str) -> None:
     async def scenario() -> None:
         log = MemoryStore()
         lagging, leader = Follower(log, OLD), Follower(log, OLD)

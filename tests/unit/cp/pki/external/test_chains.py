@@ -57,7 +57,7 @@ WRONG = {
 }
 
 
-def test_a_chain_is_valid_while_all_its_certificates_are() -> None:
+def test_a_certificate_chain_expires_with_its_earliest_expiring_certificate() -> None:
     leaf = verify_chain(LEAF + ROOT + MIDDLE, KEYS["leaf"], [URI], ROOT, NOW)
     assert (leaf.pair.certificate, leaf.not_after_s) == (LEAF + MIDDLE, NOW + 500)
     assert verify_chain(LEAF + MIDDLE, KEYS["leaf"], [URI], MIDDLE, NOW).pair.certificate == LEAF
@@ -70,14 +70,14 @@ def test_invalid_certificate_chains_are_rejected_with_the_reason(case: str) -> N
         verify_chain(answer, KEYS["leaf"], [URI], ROOT, NOW)
 
 
-def test_a_root_may_forbid_intermediates() -> None:
+def test_a_chain_that_exceeds_the_path_length_of_its_root_is_rejected() -> None:
     with pytest.raises(ExternalError, match="does not chain"):
         verify_chain(
             LEAF + MIDDLE, KEYS["leaf"], [URI], made("root", "root", x509.BasicConstraints(True, 0)), NOW
         )
 
 
-def test_the_top_of_a_chain_is_trusted() -> None:
+def test_the_topmost_ca_certificate_of_a_bundle_becomes_the_trust_anchor() -> None:
     assert roots_of(MIDDLE + ROOT, NOW) == roots_of(ROOT + MIDDLE, NOW) == ROOT
     assert roots_of(MIDDLE, NOW) == MIDDLE
     with pytest.raises(ExternalError, match="valid CA certificate"):

@@ -13,7 +13,7 @@ store_created 1.7e9
 """
 
 
-def test_kumas_counters_are_sums_and_times_of_creation_are_left_out() -> None:
+def test_counters_are_exported_as_monotonic_otlp_sums_without_created_series() -> None:
     (metric,) = metrics_data(TEXT, Resource({}), 1, 2).resource_metrics[0].scope_metrics[0].metrics
     (point,) = metric.data.data_points
     assert (metric.name, metric.data.is_monotonic) == ("xds_responses_sent", True)

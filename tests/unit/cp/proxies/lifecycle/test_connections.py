@@ -32,7 +32,7 @@ async def test_connection_counts_xds_responses_and_sent_and_removed_resources() 
     assert document["types"][CLUSTER]["lastError"] == "bad"
 
 
-async def test_the_newest_stream_of_a_node_is_the_one_that_counts() -> None:
+async def test_only_the_newest_stream_of_a_node_is_reported_as_changed() -> None:
     connections = Connections()
     old, new = opened(connections, "web", "web")
     connections.stream_effect(old, ACKED)

@@ -121,7 +121,7 @@ def test_control_plane_restart_does_not_reset_the_cleanup_timer_of_an_offline_pr
     assert rig.next()[0] == DELAYS.dataplane_age_s - 48 * HOUR_S
 
 
-def test_an_old_insight_does_not_take_a_new_dataplane_with_it() -> None:
+def test_a_stale_insight_does_not_cause_early_deletion_of_a_new_dataplane() -> None:
     since_ms = NOON_MS - 30 * DAY_MS
     rig = Rig(proxy(version=9), insight(ended_ms=since_ms, modified_ms=since_ms, registered=5))
     assert rig.next()[0] == DELAYS.dataplane_age_s
@@ -133,7 +133,7 @@ def test_an_orphaned_insight_is_deleted_even_if_its_stream_seems_open() -> None:
     assert deleted(attempt) == {"DataplaneInsight"}
 
 
-def test_nothing_of_another_zone_is_touched() -> None:
+def test_proxies_synced_from_another_zone_are_never_cleaned_up() -> None:
     rig = Rig(proxy(), insight(registered=5, ended_ms=NOON_MS), zone="west")
     rig.view = View.of(
         [
@@ -155,7 +155,9 @@ def is_marked_unreachable(attempt: Attempt | None) -> bool:
 
 
 @pytest.mark.parametrize("registered", [None, 5])
-def test_a_proxy_that_left_without_a_deregistration_is_marked_not_deleted(registered: int | None) -> None:
+def test_a_proxy_that_disconnects_without_deregistering_is_marked_unreachable_and_kept(
+    registered: int | None,
+) -> None:
     at, attempt = Rig(proxy(), insight(registered=registered, ended_ms=NOON_MS, deregisters=False)).next()
     assert at == DELAYS.deregistration_s / 2
     assert is_marked_unreachable(attempt)
@@ -233,7 +235,7 @@ def test_the_last_proxy_gets_a_grace_period_after_the_others_reconnect() -> None
     assert deleted(attempt) == {"Dataplane", "DataplaneInsight"}
 
 
-def test_holds_can_be_switched_off() -> None:
+def test_with_mass_deletion_protection_off_unreachable_proxies_are_deleted_after_retention() -> None:
     assert unreachable_among(0, 3, delays=replace(DELAYS, holds=False)).next()[0] == DELAYS.retention_s
 
 

@@ -36,12 +36,12 @@ def test_drain_transaction_has_a_precondition_on_the_remaining_ready_instance() 
     assert txn is not None and "api-2" in repr(txn.preconditions)
 
 
-def test_a_misspelled_name_is_an_error() -> None:
+def test_draining_an_unknown_dataplane_is_an_error() -> None:
     with pytest.raises(Problem, match="has no Dataplane"):
         plan_drain(view_of([mesh()]), FIRST, DrainRequest(False), "ada")
 
 
-def test_a_drain_outlasts_its_dataplane_but_not_its_mesh() -> None:
+def test_a_drain_record_survives_dataplane_deletion_but_not_mesh_deletion() -> None:
     record = DRAINED.document(DrainedInstance("default", "api-1"), "1")
     assert not outdated_drains(view_of([mesh(), record]))
     assert outdated_drains(view_of([record]))

@@ -49,7 +49,9 @@ def stored(world: World) -> Any:
 
 @pytest.mark.parametrize("at", [0, 1])
 @pytest.mark.parametrize("fixed_address", ["", "10.0.0.1"])
-def test_a_clone_does_not_displace_a_proxy_that_answers(at: int, fixed_address: str) -> None:
+def test_a_duplicate_from_another_host_is_rejected_while_the_original_proxy_responds(
+    at: int, fixed_address: str
+) -> None:
     async def story() -> None:
         async with World(2) as world:
             original = await connect(world, machine(1))
@@ -65,7 +67,7 @@ def test_a_clone_does_not_displace_a_proxy_that_answers(at: int, fixed_address: 
     run(story())
 
 
-def test_a_clone_does_not_win_while_the_original_changes_its_replica() -> None:
+def test_a_duplicate_is_rejected_while_the_original_proxy_reconnects_to_another_replica() -> None:
     async def story() -> None:
         async with World(2) as world:
             for at in (0, 1):
@@ -78,7 +80,7 @@ def test_a_clone_does_not_win_while_the_original_changes_its_replica() -> None:
     run(story())
 
 
-def test_the_health_checks_of_a_clone_do_not_count() -> None:
+def test_the_health_check_stream_of_a_duplicate_proxy_is_rejected() -> None:
     async def story() -> None:
         async with World() as world:
             await connect(world, machine(1))
@@ -92,7 +94,7 @@ def test_the_health_checks_of_a_clone_do_not_count() -> None:
 
 
 @pytest.mark.parametrize("at", [0, 1])
-def test_a_proxy_moves_away_from_a_machine_that_lost_power(at: int) -> None:
+def test_a_new_host_takes_over_a_dataplane_if_the_original_host_stops_responding(at: int) -> None:
     async def story() -> None:
         async with World(2) as world:
             (await connect(world, machine(1))).answers_pings = False
@@ -106,7 +108,9 @@ def test_a_proxy_moves_away_from_a_machine_that_lost_power(at: int) -> None:
 
 
 @pytest.mark.parametrize("fixed_address", ["", "10.0.0.1"])
-def test_an_original_that_was_only_unreachable_gets_its_place_back(fixed_address: str) -> None:
+def test_the_original_proxy_reclaims_its_dataplane_from_a_duplicate_when_it_reconnects(
+    fixed_address: str,
+) -> None:
     async def story() -> None:
         async with World(2) as world:
             original = await connect(world, machine(1))
@@ -147,7 +151,7 @@ def test_dataplane_reverts_to_that_of_the_older_stream_when_the_newer_stream_clo
         (DUPLICATE_VALID_S + 1, {"disconnectTime": "2026-01-01T00:00:00Z"}, Step.ADMIT),
     ],
 )
-def test_retry_of_a_rejected_duplicate_depends_on_the_recorded_rejection(
+def test_a_duplicate_stays_rejected_until_its_recorded_rejection_expires(
     age_s: float, fields: Mapping[str, Any], step: Step
 ) -> None:
     refused_ms = int(time.time()) * 1000

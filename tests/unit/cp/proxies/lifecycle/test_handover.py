@@ -32,7 +32,7 @@ def service(world: World) -> str:
 
 
 @pytest.mark.parametrize("at", [0, 1])
-def test_a_replaced_envoy_reconnects_and_leaves_without_a_write(at: int) -> None:
+def test_reconnect_and_exit_of_a_replaced_envoy_do_not_rewrite_the_dataplane(at: int) -> None:
     async def story() -> None:
         async with World(2) as world:
             old = await connect(world, OLD)
@@ -62,7 +62,7 @@ def test_dataplane_reverts_to_the_old_envoy_if_its_replacement_disconnects(at: i
     run(story())
 
 
-def test_the_proxy_keeps_its_traffic_while_the_old_envoy_has_no_stream() -> None:
+def test_inbound_ports_stay_available_if_the_new_envoy_connects_while_the_old_is_disconnected() -> None:
     async def story() -> None:
         async with World() as world:
             (await connect(world, OLD)).cut()

@@ -93,7 +93,7 @@ def test_a_draining_envoy_is_marked_unready_but_a_starting_or_busy_one_is_not() 
     assert states(rig.report(drained, 15)) == ["NotReady"]
 
 
-def test_an_old_result_is_not_written() -> None:
+def test_a_stale_health_check_result_is_not_written() -> None:
     """Another replica may have newer ones by then."""
     rig = Rig()
     rig.core.report(rig.key, BAD, 5)

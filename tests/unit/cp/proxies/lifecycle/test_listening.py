@@ -45,7 +45,7 @@ def refusal(name: str) -> str:
     return f"Error adding/updating listener(s) {name}: cannot bind"
 
 
-def test_a_proxy_listens_when_it_has_accepted_its_listeners_and_their_routes() -> None:
+def test_a_proxy_counts_as_listening_only_after_it_acks_its_listeners_and_routes() -> None:
     book = Playbook(delta()) >> Put(LDS, f"{INBOUND}@1") >> Put(RDS, "r@1")
     assert book >> Subscribe(LDS) << Response(LDS, f"{INBOUND}@1")
     assert not shown(book.session).has_started
@@ -68,7 +68,7 @@ def test_a_proxy_listens_when_it_has_accepted_its_listeners_and_their_routes() -
         (LDS, OUTBOUND, set()),
     ],
 )
-def test_a_rejection_closes_the_ports_that_need_the_resource(
+def test_a_nack_marks_the_ports_that_depend_on_the_rejected_resource_as_closed(
     service: str, name: str, ports: set[int]
 ) -> None:
     book = Playbook(delta()) >> Put(service, f"{name}@1") >> Subscribe(service)
@@ -78,7 +78,7 @@ def test_a_rejection_closes_the_ports_that_need_the_resource(
     assert not shown(book.session).refused
 
 
-def test_rejected_updates_close_no_port_also_after_a_change_of_replica() -> None:
+def test_a_nacked_update_of_a_running_listener_marks_no_port_closed_even_after_a_reconnect() -> None:
     moved = Playbook(delta()) >> Put(LDS, f"{INBOUND}@1") >> Subscribe(LDS, has=f"{INBOUND}@1")
     for book in (served(delta(), LDS, f"{INBOUND}@1"), moved):
         for version in (2, 3):

@@ -23,7 +23,7 @@ def joined(insight: DataplaneInsight, stream: str, now: str = "t1") -> Dataplane
     return record_connect(insight, DiscoverySubscription(id=stream, connect_time=now), now)
 
 
-def test_a_stream_whose_control_plane_died_is_closed_by_the_next() -> None:
+def test_a_new_subscription_sets_the_disconnect_time_of_one_left_open_by_a_dead_control_plane() -> None:
     first, second = joined(joined(DataplaneInsight(), "a"), "b", "t9").subscriptions
     assert first.disconnect_time == "t9"
     assert not second.disconnect_time

@@ -55,7 +55,7 @@ def test_a_proxy_is_registered_with_a_subscription() -> None:
     run(story())
 
 
-def test_a_proxy_that_is_registered_while_it_waits_is_checked_like_any_other() -> None:
+def test_token_tags_are_checked_against_a_dataplane_created_while_its_proxy_waits() -> None:
     """By name alone: what its token's tags have to be compared with comes later."""
 
     async def story() -> None:
@@ -128,7 +128,7 @@ def test_a_self_registered_proxy_is_deleted_after_the_deregistration_delay() -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("at", [0, 1])
-def test_a_proxy_that_comes_back_stays(at: int) -> None:
+def test_a_proxy_that_reconnects_within_the_deregistration_delay_is_not_deleted(at: int) -> None:
     async def story() -> None:
         async with World(2) as world:
             (await served(world)).cut()
@@ -220,7 +220,9 @@ def test_a_reconnect_does_not_rewrite_an_unchanged_dataplane() -> None:
         (node(mesh="nowhere"), "nowhere"),
     ],
 )
-def test_a_bad_node_is_refused_with_the_reason(who: NodeInfo, said: str) -> None:
+def test_an_invalid_xds_node_is_rejected_with_invalid_argument_and_the_reason(
+    who: NodeInfo, said: str
+) -> None:
     async def story() -> None:
         async with World() as world:
             client = world.connect_as(who)
@@ -261,7 +263,7 @@ def test_insight_is_deleted_with_its_dataplane() -> None:
     run(story())
 
 
-def test_zone_proxies_come_and_go_like_others() -> None:
+def test_a_zone_egress_is_registered_on_connect_and_deleted_after_disconnect() -> None:
     async def story() -> None:
         networking = {"address": "127.0.0.1", "port": 10002}
         brought = {"type": "ZoneEgress", "name": "out", "networking": networking}
@@ -302,7 +304,7 @@ def test_a_dataplane_registered_under_an_earlier_release_is_deleted_on_disconnec
 
 
 @pytest.mark.slow
-def test_proxies_have_time_to_come_back_from_when_there_is_a_quorum() -> None:
+def test_the_reconnect_grace_period_starts_only_when_quorum_is_regained() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
             await served(world)
@@ -345,7 +347,7 @@ def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_unreachable
 
 
 @pytest.mark.slow
-def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptureFixture) -> None:
+def test_no_dataplane_is_deleted_while_all_proxies_are_unreachable(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         async with World(unreachable=UnreachableProxies(retention=60.0)) as world:
             names = {f"web-{number}" for number in range(5)}

@@ -21,7 +21,7 @@ from raftstore.port import Member
 from tests.support.cp.proxies.server.balance import SETTLE_S, insight
 
 
-def test_only_the_newest_open_stream_of_a_proxy_counts() -> None:
+def test_per_instance_stream_counts_include_only_the_newest_open_stream_of_each_proxy() -> None:
     view = View.of(
         [
             insight("a", "h-cp-1-10"),

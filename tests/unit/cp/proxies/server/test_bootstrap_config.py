@@ -10,7 +10,7 @@ def test_paths_of_sockets_stay_within_what_unix_allows() -> None:
     assert len(socket_path("/" + "x" * 200, "kuma-al", "web-1", "default")) <= 107
 
 
-def test_an_ip_needs_no_name_resolution() -> None:
+def test_the_xds_cluster_is_static_for_ips_and_strict_dns_for_hostnames() -> None:
     def kind(*hosts: str) -> str:
         addresses = [(host, 5678) for host in hosts]
         parameters = Parameters("m", "n", "s", addresses, b"", admin=Admin("127.0.0.1", 9901))

@@ -31,7 +31,7 @@ def reported(at: str = "10.0.0.1", **more: str) -> dict[str, Any]:
     }
 
 
-def test_the_address_is_the_one_that_the_proxy_reported() -> None:
+def test_admin_requests_go_over_tls_to_the_address_that_the_proxy_reported() -> None:
     assert target(reported()) == AdminTarget("10.0.0.1", 9902, tls=True, proxy=WEB)
     assert target(reported("::1")) == AdminTarget("::1", 9902, tls=True, proxy=WEB)
 
@@ -43,14 +43,14 @@ def test_the_address_of_the_listener_is_tried_before_the_source_of_the_stream(so
 
 
 @pytest.mark.parametrize("address", ["169.254.169.254", "127.0.0.2", "0.0.0.0", "::ffff:127.0.0.1"])
-def test_a_stored_dataplane_does_not_lead_to_the_machine_of_the_replica(address: str) -> None:
+def test_a_dataplane_address_cannot_direct_admin_requests_to_the_control_plane_host(address: str) -> None:
     found = target(reported(), address=address, advertisedAddress=address, admin={"port": 80})
     assert (found.host, found.others, found.tls) == ("10.0.0.1", (), True)
     with pytest.raises(Problem, match="to which replicas do not connect"):
         target(reported("127.0.0.1"), address=address, admin={"port": 80})
 
 
-def test_a_loopback_address_of_another_machine_is_named_as_the_cause() -> None:
+def test_admin_request_error_explains_that_a_remote_proxy_has_a_loopback_address() -> None:
     with pytest.raises(
         Problem, match=r"networking.address is 127.0.0.1, but the proxy is connected from 10.0.0.1"
     ):

@@ -74,11 +74,13 @@ def test_ordinary_addresses_are_admitted() -> None:
 @pytest.mark.parametrize(
     ("setting", "sources"), [("fromLoopback", ["::1"]), ("never", []), ("always", ["::1", OWN])]
 )
-def test_the_setting_says_who_may_register_a_local_address(setting: str, sources: list[str]) -> None:
+def test_a_setting_controls_which_source_addresses_may_register_a_host_local_address(
+    setting: str, sources: list[str]
+) -> None:
     document = proxy(address="127.0.0.1")
     assert [each for each in ("::1", OWN) if is_admitted(document, each, setting)] == sources
 
 
-def test_a_name_server_cannot_make_an_address_local_later() -> None:
+def test_loopback_dns_results_are_dropped_except_for_localhost() -> None:
     assert without_local("web.test", lambda name: ["127.0.0.1", "10.0.0.8", "::1"]) == ["10.0.0.8"]
     assert without_local("localhost", lambda name: ["127.0.0.1"]) == ["127.0.0.1"]

@@ -218,7 +218,7 @@ def test_a_proxy_registers_only_the_service_and_type_of_its_token(
 
 
 @pytest.mark.slow
-def test_labels_and_tags_beyond_the_token_are_left_out() -> None:
+def test_labels_and_tags_not_granted_by_the_token_are_stripped_on_registration() -> None:
     async def story(plane: Plane) -> None:
         labels = {"app": "bank", WORKLOAD: "bank", "kuma.io/display-name": "bank-1", "tier": "front"}
         sent = sidecar(labels=labels, team="bank", version="v1")
@@ -275,7 +275,7 @@ def test_registration_is_rejected_if_a_selector_uses_a_label_missing_from_the_to
 
 @pytest.mark.slow
 @pytest.mark.parametrize("token", [claims("web-1"), dataplane_claims("web-1", "default", {}, ""), bound(V1)])
-def test_a_proxy_does_not_replace_what_an_operator_wrote(token: Json) -> None:
+def test_self_registration_does_not_overwrite_an_operator_written_dataplane(token: Json) -> None:
     async def story(plane: Plane) -> None:
         await plane.put(sidecar(labels={"app": "shop"}))
         before = plane.stored()
@@ -286,7 +286,7 @@ def test_a_proxy_does_not_replace_what_an_operator_wrote(token: Json) -> None:
     play(story)
 
 
-def test_a_zone_ingress_neither_names_services_nor_replaces_what_an_operator_wrote() -> None:
+def test_a_zone_ingress_cannot_set_available_services_or_overwrite_an_operator_written_resource() -> None:
     async def story(plane: Plane) -> None:
         ingress = {"type": "ZoneIngress", "name": "a", "networking": {"address": "10.0.0.1", "port": 1}}
         await plane.put(ingress)
@@ -324,7 +324,7 @@ def test_a_stream_ends_when_its_dataplane_becomes_another_service() -> None:
     play(story)
 
 
-def test_a_proxy_does_not_inherit_what_another_token_registered() -> None:
+def test_a_token_cannot_use_a_dataplane_that_another_token_registered_with_more_tags() -> None:
     async def story(plane: Plane) -> None:
         weak = await plane.connect(claims(service="web"), sidecar())
         assert not await plane.refusal(bound(V1), V1)
@@ -336,7 +336,7 @@ def test_a_proxy_does_not_inherit_what_another_token_registered() -> None:
     play(story)
 
 
-def test_a_proxy_restarts_at_once_with_a_token_for_other_tags() -> None:
+def test_a_restarted_proxy_can_immediately_register_new_tags_with_a_matching_token() -> None:
     async def story(plane: Plane) -> None:
         await plane.connect(bound(V1), V1)
         later = sidecar(version="v2")
@@ -348,7 +348,7 @@ def test_a_proxy_restarts_at_once_with_a_token_for_other_tags() -> None:
     play(story)
 
 
-def test_a_token_without_a_name_does_not_take_that_of_another_proxy() -> None:
+def test_a_nameless_token_cannot_register_under_the_name_of_another_proxy() -> None:
     async def story(plane: Plane) -> None:
         await plane.put(sidecar("bank-1", "bank"))
         await plane.put(service(dataplaneRef={"name": "vault"}))
@@ -363,7 +363,9 @@ def test_a_token_without_a_name_does_not_take_that_of_another_proxy() -> None:
 @pytest.mark.parametrize(
     ("setting", "admitted"), [("newTokens", ["old"]), ("allTokens", []), ("none", ["new", "old"])]
 )
-def test_the_setting_says_which_tokens_are_unbound(setting: str, admitted: list[str]) -> None:
+def test_unbound_tokens_are_admitted_and_reported_according_to_the_token_binding_setting(
+    setting: str, admitted: list[str]
+) -> None:
     async def story(plane: Plane) -> None:
         await plane.connect(dataplane_claims("old", "default", {}, ""), sidecar("old", "bank"))
         await plane.connect(claims("new"), sidecar("new", "bank"))
@@ -394,7 +396,7 @@ def test_one_token_registers_a_limited_number_of_proxies_and_bytes() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("labels", [{"app": "bank"}, {}])
 @pytest.mark.parametrize(("by_operator", "any_name"), [(False, True), (False, False), (True, False)])
-def test_a_token_for_a_service_does_not_take_a_proxy_without_one(
+def test_a_service_token_cannot_take_over_a_dataplane_that_has_no_service(
     labels: Json, by_operator: bool, any_name: bool
 ) -> None:
     async def story(plane: Plane) -> None:

@@ -68,7 +68,7 @@ async def test_a_missing_or_malformed_token_or_resource_is_rejected() -> None:
     await admission(RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE="none").admit(node(dataplane()), {})
 
 
-async def test_zone_proxies_show_a_zone_token() -> None:
+async def test_a_zone_proxy_without_a_valid_zone_token_is_rejected() -> None:
     ingress = NodeInfo(".zi-1", metadata={"dataplane.proxyType": "ingress"})
     await admission().admit(ingress, zone_token("default", "ingress"))
     await admission().admit(ingress, zone_token("", "ingress", "egress"))

@@ -138,7 +138,7 @@ def test_a_mesh_revocation_list_stored_as_a_global_secret_also_closes_streams() 
     run(work())
 
 
-def test_a_zone_ends_the_streams_of_a_key_that_global_has_removed() -> None:
+def test_a_zone_closes_proxy_streams_when_global_removes_their_token_signing_key() -> None:
     async def work() -> None:
         world = World()
         public = key_document(KEYS, public_pem(PEM).encode()) | {"name": f"{KEYS.public_prefix}-1"}
@@ -153,7 +153,7 @@ def test_a_zone_ends_the_streams_of_a_key_that_global_has_removed() -> None:
 
 
 @pytest.mark.parametrize("reason", ["revoked", "no signing key"])
-def test_a_stream_outlives_its_token_but_not_a_revocation(reason: str) -> None:
+def test_an_open_stream_survives_token_expiry_but_is_closed_on_revocation(reason: str) -> None:
     async def work() -> None:
         world, given = World(), token(600)
         wire = await world.connect(given)
@@ -169,7 +169,7 @@ def test_a_stream_outlives_its_token_but_not_a_revocation(reason: str) -> None:
     run(work())
 
 
-def test_the_stream_ends_with_its_token_if_the_settings_say_so() -> None:
+def test_a_stream_is_closed_at_token_expiry_if_configured() -> None:
     async def work() -> None:
         world = World(**CLOSING)
         short, long = await world.connect(token(600)), await world.connect(token(6000))
@@ -181,7 +181,7 @@ def test_the_stream_ends_with_its_token_if_the_settings_say_so() -> None:
     run(work())
 
 
-def test_streams_that_ended_are_forgotten_long_before_their_tokens_end() -> None:
+def test_closed_streams_are_removed_from_the_token_watch_before_their_tokens_expire() -> None:
     async def work() -> None:
         world = World()
         await world.connect(token(6000))
@@ -192,7 +192,7 @@ def test_streams_that_ended_are_forgotten_long_before_their_tokens_end() -> None
     run(work())
 
 
-def test_the_end_of_a_token_is_seen_after_the_machine_slept() -> None:
+def test_a_token_that_expired_during_host_suspend_closes_its_stream() -> None:
     async def work() -> None:
         world = World(**CLOSING)
         wire = await world.connect(token(6000))
@@ -216,7 +216,7 @@ def test_token_expiry_is_ignored_when_authentication_is_off(expires: float) -> N
     run(work())
 
 
-def test_without_authentication_tokens_end_nothing() -> None:
+def test_no_stream_is_closed_for_its_token_when_authentication_is_off() -> None:
     async def work() -> None:
         world, given = World(KUMA_DP_SERVER_AUTHN_DP_PROXY_TYPE="none"), token(60)
         wire = await world.connect(given)
@@ -262,7 +262,7 @@ def test_token_id_is_returned_only_for_a_validly_signed_proxy_token() -> None:
 @pytest.mark.parametrize(
     ("label", "claim", "stays"), [("web", "", True), ("bank", "bank", True), ("bank", "", False)]
 )
-def test_a_token_of_one_service_gets_no_identity_of_another_workload(
+def test_a_stream_closes_if_its_spiffe_id_would_name_a_workload_that_its_token_does_not_grant(
     label: str, claim: str, stays: bool
 ) -> None:
     async def work() -> None:

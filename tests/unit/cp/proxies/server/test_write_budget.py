@@ -4,7 +4,7 @@ from cp.proxies.server.runner_reports import CONDITION_WRITES_PER_S, PROXY_WRITE
 from mesh.resource import ResourceKey
 
 
-def test_a_runner_that_floods_leaves_writes_for_the_others() -> None:
+def test_one_proxy_flooding_condition_reports_cannot_exhaust_the_shared_write_rate_limit() -> None:
     budget = WriteBudget()
     flooding, *others = (ResourceKey("DataplaneInsight", "default", f"web-{number}") for number in range(100))
     assert sum(budget.take(flooding, 0) for _ in range(100)) == PROXY_WRITES_AT_ONCE

@@ -44,7 +44,7 @@ async def test_only_proxies_with_rejected_resources_have_a_rejection_series() ->
     assert series == [f'xds_resources_rejected{{dataplane="bad",mesh="default",type_url="{LISTENER}"}} 1.0']
 
 
-async def test_a_flood_of_refusals_is_cut_off() -> None:
+async def test_the_number_of_rejected_resource_metric_series_is_capped() -> None:
     metrics, connections = Metrics(), Connections()
     XdsMetrics(metrics, connections)
     for each in opened(connections, *map(str, range(xds_metrics.REJECTING_SERIES_MAX + 5))):

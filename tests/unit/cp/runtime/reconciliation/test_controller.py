@@ -109,7 +109,7 @@ def test_existing_and_new_resources_are_reconciled() -> None:
 
 
 @pytest.mark.parametrize("fault", [("has_quorum", False), ("is_down", True)])
-def test_a_leader_without_a_quorum_or_a_store_stops_and_later_starts_from_scratch(
+def test_a_controller_stops_when_quorum_or_the_store_is_lost_and_restarts_on_recovery(
     fault: tuple[str, bool],
 ) -> None:
     events: list[str] = []
@@ -184,7 +184,9 @@ def test_a_failing_key_backs_off_and_does_not_delay_others(
     assert ("did not finish within 5 s" in caplog.text) == (failure == "hangs")
 
 
-def test_an_expected_failure_is_only_a_warning_once_it_lasts(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_expected_failure_is_silent_at_first_and_logs_a_warning_if_it_persists(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async def scenario(world: World) -> None:
         world.start(reconcile=lambda *_: _raises(RetryLater("the CA is unavailable")))
         await world.create("a")
@@ -227,7 +229,7 @@ def test_a_write_whose_response_is_lost_is_repeated_as_the_same_request() -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_progress", [False, True])
-def test_repeated_writes_are_delayed_unless_they_are_progress(is_progress: bool) -> None:
+def test_repeated_writes_for_one_key_back_off_unless_marked_as_progress(is_progress: bool) -> None:
     def reconcile(context: Context, key: ResourceKey, view: View, now: float) -> Result:
         writes = label(context, key, view, now)
         return writes._replace(is_progress=is_progress) if isinstance(writes, Writes) else None

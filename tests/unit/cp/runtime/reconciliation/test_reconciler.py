@@ -108,7 +108,7 @@ def test_failed_writes_are_retried_with_backoff(error: StoreError) -> None:
     assert 0.0 < pauses[0] < 1.0 < pauses[-1] < 10.0
 
 
-def test_an_unknown_outcome_is_asked_for_again_as_the_same_request() -> None:
+def test_a_write_with_an_unknown_outcome_is_retried_with_the_same_transaction() -> None:
     rig = Rig()
     rig.want("a")
     (attempt,) = rig.step()
@@ -118,7 +118,7 @@ def test_an_unknown_outcome_is_asked_for_again_as_the_same_request() -> None:
     assert again.txn == attempt.txn
 
 
-def test_a_precondition_that_fails_does_not_hold_up_the_others_nor_fill_the_log() -> None:
+def test_a_key_whose_precondition_keeps_failing_backs_off_without_blocking_other_keys() -> None:
     rig, now, writes = Rig(), 0.0, 0
     rig.want("good", "bad", "fine")
     (attempt,) = rig.step()
@@ -155,7 +155,7 @@ def test_an_oversized_transaction_is_split_by_key() -> None:
     assert sorted(map(names, rig.step())) == [["a"], ["b"]]
 
 
-def test_transactions_are_bounded() -> None:
+def test_many_writes_are_split_into_transactions_of_at_most_the_batch_size() -> None:
     rig = Rig()
     rig.want(*(f"{number:03}" for number in range(3 * BATCH_MAX)))
     written = [names(each) for _ in range(4) for each in rig.step()]
@@ -198,7 +198,7 @@ def test_writes_beyond_the_rate_limit_are_batched_into_one_later_transaction() -
     assert list(map(names, rig.step(0.25))) == [["c", "d", "e"]]
 
 
-def test_the_pace_does_not_slow_down_a_backlog() -> None:
+def test_full_batches_are_not_delayed_by_the_write_rate_limit() -> None:
     rig = Rig(TokenBucket(rate=4, burst=1))
     rig.want(*map(str, range(3 * BATCH_MAX)))
     assert [len(rig.step()) for _ in range(3)] == [1, 1, 1]

@@ -16,7 +16,7 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-async def test_work_starts_again_if_the_leadership_returns_while_it_stops() -> None:
+async def test_a_leader_task_restarts_if_leadership_returns_during_its_shutdown() -> None:
     leadership, may_stop, starts = Leadership(LEADING), asyncio.Event(), list[None]()
 
     async def work() -> None:

@@ -33,7 +33,7 @@ def test_an_item_added_during_processing_is_requeued_when_done() -> None:
     assert queue.take(0) == ["a"]
 
 
-def test_an_item_waits_for_the_earliest_of_its_times() -> None:
+def test_an_item_scheduled_several_times_is_due_at_the_earliest_time() -> None:
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a", 10)
     queue.add("a", 20)
@@ -42,7 +42,7 @@ def test_an_item_waits_for_the_earliest_of_its_times() -> None:
     assert (queue.next_s(), queue.take(5), queue.take(30)) == (5, ["a"], [])
 
 
-def test_pauses_double_and_are_forgotten_after_a_success() -> None:
+def test_retry_backoff_doubles_and_resets_after_a_success() -> None:
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     now, pauses = 0.0, []
@@ -60,7 +60,7 @@ def test_pauses_double_and_are_forgotten_after_a_success() -> None:
 
 
 @pytest.mark.parametrize("when", ["before the failure", "after the failure"])
-def test_a_change_brings_a_retry_forward_but_never_without_a_pause(when: str) -> None:
+def test_re_adding_a_failed_item_shortens_its_backoff_to_the_minimum(when: str) -> None:
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     now = 0.0
@@ -151,7 +151,7 @@ def test_random_queue_operations_never_lose_or_duplicate_an_item_or_skip_its_bac
     assert len(played.queue) == len(played.under_way)
 
 
-def test_an_item_that_is_often_brought_forward_leaves_no_timers_behind() -> None:
+def test_rescheduling_an_item_many_times_does_not_leak_timers() -> None:
     queue: WorkQueue[str] = WorkQueue()
     queue.add("earlier", 100)
     for _ in range(1000):

@@ -46,12 +46,12 @@ def without_effect(path: str) -> bool:
 
 
 @pytest.mark.slow
-def test_each_setting_is_read_or_named_as_without_effect() -> None:
+def test_every_setting_is_used_by_the_code_or_declared_as_having_no_effect() -> None:
     assert {path for path, _, _ in settings_of(Config)} >= set(SCHEMA.settings)
     assert sorted(path for path in unread(Config, sources()) if not without_effect(path)) == []
 
 
-def test_an_unread_setting_is_found_although_its_name_is_common() -> None:
+def test_the_unused_setting_check_is_not_fooled_by_an_unrelated_attribute_of_the_same_name() -> None:
     log = msgspec.defstruct("Log", [("level", str), ("path", str)])
     root = msgspec.defstruct("Config", [("log", log)])
     source = "def start(config: Config, request):\n    log = config.log\n    return log.level, request.path"
@@ -66,7 +66,7 @@ def test_a_settings_file_of_kuma_is_accepted(line: str) -> None:
     assert any("store.postgres" in warning and "no effect" in warning for warning in loaded.warnings)
 
 
-def test_variables_of_kuma_have_an_effect_or_are_named() -> None:
+def test_kuma_environment_variables_are_applied_or_cause_a_warning() -> None:
     environ = {
         "KUMA_DP_SERVER_HDS_CHECK_TIMEOUT": "7s",
         "KUMA_STORE_POSTGRES_HOST": "db",

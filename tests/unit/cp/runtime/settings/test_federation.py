@@ -37,13 +37,13 @@ def test_a_zone_is_federated_by_its_settings_or_a_stored_join_record() -> None:
     assert not is_federated(GLOBAL, JOINED)
 
 
-def test_the_record_of_a_newer_release_keeps_the_zone_federated() -> None:
+def test_a_join_record_written_by_a_newer_release_keeps_the_zone_federated() -> None:
     newer = record('{"addresses": 5}')
     assert GLOBAL_LINK.get(newer) == GlobalLink(())
     assert is_federated(ALONE, newer)
 
 
-def test_a_zone_that_joined_takes_meshes_and_their_keys_from_global() -> None:
+def test_a_federated_zone_rejects_mesh_writes_and_generates_no_mesh_keys() -> None:
     check_writable(KINDS["Mesh"], ALONE, View.empty())
     with pytest.raises(Problem) as refused:
         check_writable(KINDS["Mesh"], ALONE, JOINED)

@@ -19,7 +19,7 @@ def problems(tmp_path: Path, text: str = "", environ: dict[str, str] | None = No
     return [line.replace(str(file), "FILE") for line in caught.value.problems]
 
 
-def test_defaults_are_kumas() -> None:
+def test_default_settings_use_the_kuma_ports() -> None:
     config = load(None, {}).config
     assert config == Config()
     assert (config.api_server.http.port, config.api_server.https.port) == (5681, 5682)
@@ -96,14 +96,16 @@ def test_all_invalid_settings_are_reported_together_with_their_source_and_allowe
         ("", {"RAFTMESH_RAFT_NODEID": ""}, "RAFTMESH_RAFT_NODEID: no such setting; did you mean RAFTMESH_RAFT_NODE_ID"),
     ],
 )  # fmt: skip
-def test_a_wrong_setting_is_named(tmp_path: Path, text: str, environ: dict[str, str], expected: str) -> None:
+def test_the_error_for_an_invalid_setting_names_the_setting_and_the_reason(
+    tmp_path: Path, text: str, environ: dict[str, str], expected: str
+) -> None:
     """expected: the setting at the beginning, then what else the message must name, separated by " … "."""
     setting, *parts = expected.split(" … ")
     lines = [line for line in problems(tmp_path, text, environ) if line.startswith(setting)]
     assert any(all(part in line for part in parts) for line in lines)
 
 
-def test_files_for_meshes_are_kept_apart_from_the_replicas_own(tmp_path: Path) -> None:
+def test_data_source_dir_must_be_absolute_and_separate_from_replica_directories(tmp_path: Path) -> None:
     (tmp_path / "tls" / "meshes").mkdir(parents=True)
     (tmp_path / "meshes").mkdir()
 
@@ -132,7 +134,9 @@ def test_files_for_meshes_are_kept_apart_from_the_replicas_own(tmp_path: Path) -
         ("MULTIZONE_ZONE_KDS_AUTH_TOKEN_PATH", "multizone.zone.kds.auth.tokenPath"),
     ],
 )
-def test_no_credential_may_be_among_the_files_for_meshes(tmp_path: Path, variable: str, setting: str) -> None:
+def test_data_source_dir_is_rejected_if_it_contains_a_control_plane_credential(
+    tmp_path: Path, variable: str, setting: str
+) -> None:
     environ = {
         "RAFTMESH_GENERAL_DATA_SOURCE_DIR": str(tmp_path),
         f"RAFTMESH_{variable}": str(tmp_path / "key"),

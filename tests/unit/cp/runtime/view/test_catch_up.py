@@ -88,7 +88,7 @@ def test_a_replica_that_never_had_a_quorum_rejects_streams_with_the_reason() -> 
     run(work())
 
 
-def test_when_the_quorum_was_lost_later_a_configured_proxy_only_gets_certificates() -> None:
+def test_after_quorum_loss_a_reconnecting_proxy_gets_only_certificates_until_quorum_returns() -> None:
     async def work() -> None:
         store = MemoryStore()
         async with catching_up(store) as (catch_up, live):
@@ -110,7 +110,7 @@ def test_when_the_quorum_was_lost_later_a_configured_proxy_only_gets_certificate
     run(work())
 
 
-def test_a_worker_without_streams_notices_that_it_is_cut_off_but_not_an_election() -> None:
+def test_an_idle_worker_detects_lasting_quorum_loss_but_ignores_a_brief_election() -> None:
     async def work() -> None:
         store = MemoryStore()
         async with catching_up(store, checks=True) as (_, live):
@@ -131,7 +131,7 @@ def test_a_worker_without_streams_notices_that_it_is_cut_off_but_not_an_election
     run(work())
 
 
-def test_one_late_check_cuts_no_worker_off_but_a_lasting_lag_does() -> None:
+def test_a_worker_is_marked_stale_by_persistent_lag_but_not_by_one_late_check() -> None:
     async def work() -> None:
         store = Quorum()
         async with catching_up(store, checks=True) as (_, live):

@@ -30,7 +30,7 @@ class Replica:
 
 
 @OFFSETS
-def test_a_replica_takes_the_time_of_the_majority_and_says_so(
+def test_a_replica_with_a_skewed_clock_adopts_the_majority_time_and_logs_it_once(
     offset_s: float, caplog: pytest.LogCaptureFixture
 ) -> None:
     wrong, right = Replica(offset_s), Replica()
@@ -42,7 +42,7 @@ def test_a_replica_takes_the_time_of_the_majority_and_says_so(
 
 
 @OFFSETS
-def test_a_jump_has_no_effect_even_before_the_next_comparison_or_without_peers(offset_s: float) -> None:
+def test_a_system_clock_jump_does_not_change_cluster_time_even_without_peers(offset_s: float) -> None:
     replica = Replica()
     replica.hears(0, 0)
     replica.offset_s, replica.elapsed_s = offset_s, 60.0
@@ -52,7 +52,7 @@ def test_a_jump_has_no_effect_even_before_the_next_comparison_or_without_peers(o
 
 
 @OFFSETS
-def test_a_tie_is_decided_by_a_replica_that_has_seen_a_majority(offset_s: float) -> None:
+def test_of_two_disagreeing_clocks_the_one_previously_confirmed_by_a_majority_wins(offset_s: float) -> None:
     wrong = Replica(offset_s)
     wrong.hears(0)
     assert wrong.clock.bounds() == tuple(sorted((NOW_S, NOW_S + offset_s)))

@@ -34,7 +34,7 @@ def filled(*indexes: int, **limits: int) -> History:
     return history
 
 
-def test_the_state_at_an_index_is_after_the_last_commit_not_later() -> None:
+def test_history_lookup_returns_the_state_of_the_latest_commit_at_or_before_the_index() -> None:
     history = filled(3, 7, 9)
     assert [history.at(index).index for index in (0, 2, 3, 6, 7, 8, 9, 100)] == [0, 0, 3, 3, 7, 7, 9, 9]
 
@@ -46,7 +46,7 @@ def test_history_returns_only_commits_after_the_given_index() -> None:
     assert list(history.after(9)) == []
 
 
-def test_beyond_the_window_the_answer_is_compacted() -> None:
+def test_reading_an_index_older_than_the_retained_history_raises_compacted() -> None:
     history = filled(*range(1, 101), commits_max=10)
     assert len(history) == 10
     assert history.base_index == 90
@@ -58,7 +58,7 @@ def test_beyond_the_window_the_answer_is_compacted() -> None:
         assert caught.value.first_index == 90
 
 
-def test_bytes_are_bounded_too_but_the_last_commit_stays() -> None:
+def test_history_evicts_commits_over_its_byte_limit_but_keeps_the_latest() -> None:
     history = History(view(0), bytes_max=20_000)
     for index in range(1, 6):
         history.append(commit(index, 1000), view(index))

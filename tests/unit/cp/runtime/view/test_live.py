@@ -80,7 +80,7 @@ def live() -> LiveView:
     return LiveView(MemoryStore())
 
 
-async def test_nothing_is_ready_before_the_snapshot_is_whole(live: LiveView) -> None:
+async def test_the_view_is_not_ready_until_the_snapshot_is_complete(live: LiveView) -> None:
     live.fold(SnapshotStart(5, 1))
     live.fold(SnapshotChunk((record("a", 3),)))
     assert not live.ready
@@ -102,7 +102,7 @@ async def test_a_commit_is_applied_atomically_and_once(live: LiveView) -> None:
     assert len(told.calls) == 1
 
 
-async def test_a_bookmark_moves_the_index(live: LiveView) -> None:
+async def test_a_bookmark_advances_the_view_index_and_wakes_waiters(live: LiveView) -> None:
     snapshot(live, 3)
     waiting = asyncio.create_task(live.wait_for(9, 60.0))
     await asyncio.sleep(0)

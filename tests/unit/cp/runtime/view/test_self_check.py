@@ -131,7 +131,9 @@ async def test_a_lost_record_is_still_detected_after_later_writes(checked: Check
 
 
 @pytest.mark.slow
-async def test_nothing_written_meanwhile_is_taken_for_a_difference(checked: Checked) -> None:
+async def test_concurrent_writes_cause_no_false_inconsistency_between_view_and_store(
+    checked: Checked,
+) -> None:
     await checked.put(*(mesh(f"m{n}") for n in range(1000)))
 
     async def write() -> None:
@@ -147,7 +149,7 @@ async def test_nothing_written_meanwhile_is_taken_for_a_difference(checked: Chec
     assert checked.metric("view_checks_total") > 1
 
 
-async def test_records_of_other_releases_are_no_differences(checked: Checked) -> None:
+async def test_records_written_by_other_releases_are_not_reported_as_inconsistent(checked: Checked) -> None:
     """One is written in another way, one has a field of tomorrow, one cannot be read here."""
     await checked.put(mesh("known"))
     await checked.put_values({"spaces": b'{"spec": {}}', "new": b'{"spec":{},"tomorrow":1}', "odd": b"?"})
@@ -230,7 +232,7 @@ def test_a_stalled_feed_is_reopened(caplog: pytest.LogCaptureFixture) -> None:
     assert "view stopped at index" in caplog.text
 
 
-def test_a_check_ends_if_the_store_answers_but_sends_no_snapshot() -> None:
+def test_a_check_fails_as_unavailable_if_the_store_sends_no_snapshot() -> None:
     async def scenario(checked: Checked, store: Slow) -> None:
         store.silent = store.stays_silent = True
         await checked.put_values({"a": value_of(mesh("a"))})
@@ -245,7 +247,7 @@ def test_a_check_ends_if_the_store_answers_but_sends_no_snapshot() -> None:
     in_virtual_time(scenario)
 
 
-def test_a_process_that_was_stopped_does_not_take_its_feed_for_lost() -> None:
+def test_a_process_pause_is_not_mistaken_for_a_stalled_store_feed() -> None:
     """Time went on meanwhile; the events are there, but have not been read."""
 
     async def scenario(checked: Checked, store: Slow) -> None:

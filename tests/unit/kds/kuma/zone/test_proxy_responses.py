@@ -58,7 +58,7 @@ def request(cls: type[Any], name: str, kind: str = "Dataplane", **fields: Any) -
     )
 
 
-def test_requests_are_answered_in_parallel() -> None:
+def test_envoy_admin_requests_run_concurrently_with_time_and_size_limits() -> None:
     names = ("slow", "silent", "quick", "absent", "large")
     found = answers(messages.CONFIGS, *(request(messages.ConfigRequest, name) for name in names))
     by_id = {response.request_id: (at, response) for at, response in found}
@@ -79,6 +79,6 @@ def test_stats_options_are_forwarded_and_non_proxy_kinds_rejected() -> None:
     assert "Secret" in second.error
 
 
-def test_garbage_ends_the_stream() -> None:
+def test_an_unparsable_envoy_admin_request_fails_the_stream() -> None:
     with pytest.raises(CallRefused):
         answers(messages.STATS, b"\xff\xff")
