@@ -173,7 +173,7 @@ async def test_kubectl_shows_all_errors_and_a_namespace_can_go(
     await kubectl("delete", "namespace", scene.shop, "--timeout=120s")
 
 
-async def test_a_route_gets_its_conditions_beside_those_of_another_controller(scene: Scene) -> None:
+async def test_route_status_updates_preserve_the_conditions_of_another_controller(scene: Scene) -> None:
     await install_gateway_api(scene.cluster)
     await label(scene, INJECTED | {"kuma.io/mesh": scene.mesh})
     edge, here = {"group": GROUP, "kind": "Gateway", "name": "edge"}, {"namespace": scene.shop}

@@ -161,7 +161,7 @@ def test_helm_and_the_cli_render_the_same_objects_with_valid_settings(case: str)
     assert load_tree(json.loads(settings)).raft.stateful_set.name
 
 
-def test_scaling_changes_no_pod() -> None:
+def test_changing_the_replica_count_does_not_change_the_pod_template() -> None:
     texts = ["\n".join(render(parse_assignments(f"controlPlane.replicas={n}"), "a")) for n in (1, 3)]
     assert texts[0].replace("replicas: 1\n", "replicas: 3\n") == texts[1]
 
@@ -220,7 +220,7 @@ def _nulls(values: dict[str, Any]) -> dict[str, Any]:
     return nulls
 
 
-def test_null_empties_every_map_and_list() -> None:
+def test_null_map_and_list_values_render_as_empty_in_helm_and_the_cli() -> None:
     enabled = {"installCrds": False, "ingress": {"enabled": True}, "nodeAgent": {"enabled": True}}
     values = merged(_nulls(default_values()), enabled)
     of_helm = helm(values=json.dumps(values))
@@ -284,7 +284,7 @@ def test_the_network_policy_opens_each_port_only_to_its_clients() -> None:
     }
 
 
-def test_by_default_teams_only_read_and_viewers_see_no_keys() -> None:
+def test_default_rbac_roles_are_read_only_and_hide_kinds_with_keys_from_viewers() -> None:
     def granted(role: str) -> set[tuple[str, str]]:
         label = f"rbac.authorization.k8s.io/aggregate-to-{role}"
         rules = [
@@ -304,7 +304,7 @@ def test_by_default_teams_only_read_and_viewers_see_no_keys() -> None:
     assert {("get", "meshidentities"), ("get", "meshexternalservices")} <= granted("admin") - granted("view")
 
 
-def test_the_alerts_are_those_of_the_project() -> None:
+def test_the_charts_prometheus_rule_matches_the_bundled_alerts_file() -> None:
     rule = objects(helm(values=PLATFORM).stdout)["PrometheusRule", "mesh-system", "mesh"]
     assert rule["spec"] == yaml.safe_load((ROOT / "raftmesh/cli/observability/alerts.yaml").read_text())
     assert rule["metadata"]["labels"]["release"] == "prometheus"
@@ -334,7 +334,7 @@ def in_parent(directory: Path, values: dict[str, Any]) -> dict[tuple[str, ...], 
     return objects(subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout)
 
 
-def test_a_parent_chart_shares_its_global_values(tmp_path: Path) -> None:
+def test_global_values_of_a_parent_chart_apply_to_the_subchart(tmp_path: Path) -> None:
     image = {"registry": "example.com", "repository": "shop", "tag": "7", "pullSecrets": []}
     shared = {"domain": "example.com", "image": image, "imagePullSecrets": [{"name": "pull"}]}
     own = {

@@ -64,7 +64,7 @@ async def starting_pod(cluster: Kubernetes, namespace: str, name: str, address: 
             return str((await response.json())["metadata"]["uid"])
 
 
-async def test_only_the_namespace_of_a_waiting_pod_of_this_node_is_changed(
+async def test_node_agent_installs_iptables_rules_only_in_waiting_pods_on_its_own_node(
     api_server: Kubernetes, tmp_path: Path
 ) -> None:
     served, unlisted = await api_server.namespace("served"), await api_server.namespace("unlisted")

@@ -193,7 +193,7 @@ async def test_mesh_resources_track_a_pod_from_creation_to_deletion(
         await zone.sees("no insight is left", lambda view: not view.get("DataplaneInsight", "default", name))
 
 
-async def test_only_the_own_token_of_a_pod_gives_its_identity(
+async def test_a_proxy_authenticates_as_a_pod_only_with_that_pods_service_account_token(
     objects: Cluster, store: MemoryStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every token that a hostile peer can get, under the name of the victim, with every request of a proxy."""

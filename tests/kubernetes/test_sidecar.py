@@ -130,7 +130,7 @@ async def test_events_and_doctor_say_why_a_pod_has_no_sidecar(zone: Kubernetes) 
     assert of_pod["status"] == "error"
 
 
-async def test_the_ca_is_kept_in_each_namespace(zone: Kubernetes) -> None:
+async def test_the_ca_config_map_is_kept_up_to_date_in_each_namespace(zone: Kubernetes) -> None:
     namespace = await meshed_namespace(zone)
     created, _ = await admitted(zone, namespace, pod("web"))
     variables = {each["name"]: each.get("value") for each in created["spec"]["initContainers"][1]["env"]}

@@ -42,7 +42,9 @@ async def with_policies(scene: Scene, *names: str, **environ: str) -> Follower:
     return cp
 
 
-async def test_objects_are_copied_in_any_order_validated_and_given_a_status(scene: Scene) -> None:
+async def test_custom_resources_sync_to_the_store_in_any_order_and_get_a_validation_status(
+    scene: Scene,
+) -> None:
     cp, policy = await scene.start(), scene.policy("slow")
     await scene.apply(policy)
     await scene.until_condition(policy, "Accepted", "MeshNotFound")
@@ -123,7 +125,9 @@ async def test_rest_api_cannot_modify_resources_that_are_sourced_from_kubernetes
     assert (await cp.delete(path)).status == 200
 
 
-async def test_an_api_server_that_is_away_or_forbids_a_list_deletes_nothing(scene: Scene) -> None:
+async def test_synced_resources_are_kept_while_the_api_server_is_unreachable_or_forbids_listing(
+    scene: Scene,
+) -> None:
     await scene.apply(of_system := scene.policy("global", scene.system))
     cp = await with_policies(scene, "stays", "goes")
     heal = scene.cut()
@@ -293,7 +297,7 @@ async def test_what_a_restored_etcd_lacks_is_held(scene: Scene, tmp_path: Path) 
     assert cp.stored(*scene.key("old")) and cp.stored(*scene.key("again"))
 
 
-async def test_a_global_and_a_zone_on_kubernetes_exchange_their_copies(scene: Scene) -> None:
+async def test_resources_sync_between_a_global_and_a_zone_on_kubernetes(scene: Scene) -> None:
     """Both are in one cluster here, each with another system namespace."""
     await scene.apply(scene.the_mesh(), of_global := scene.policy("of-global", scene.system))
     top = await scene.start(

@@ -33,7 +33,12 @@ def run(request: pytest.FixtureRequest, machines_directory: Path) -> Run:
             chosen["case"]: UNSUPPORTED[chosen["case"]] for chosen in selected(request, test_unsupported)
         },
         examples=[chosen["rule"] for chosen in selected(request, test_unsupported_config_is_reported)],
-        stops=[chosen["case"] for chosen in selected(request, test_zone_proxies_stop)],
+        stops=[
+            chosen["case"]
+            for chosen in selected(
+                request, test_no_call_fails_while_a_redundant_zone_proxy_shuts_down_gracefully
+            )
+        ],
     )
     return asyncio.run(play(plan, machines_directory))
 
@@ -54,5 +59,5 @@ def test_unsupported_config_is_reported(run: Run, rule: Rule) -> None:
 
 
 @pytest.mark.parametrize("case", [parameter(case, is_long=False) for case in STOPS])
-def test_zone_proxies_stop(run: Run, case: Case) -> None:
+def test_no_call_fails_while_a_redundant_zone_proxy_shuts_down_gracefully(run: Run, case: Case) -> None:
     run.check(case)

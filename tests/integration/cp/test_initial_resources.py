@@ -43,7 +43,9 @@ async def events(api: Api) -> list[dict[str, Any]]:
     return found
 
 
-async def test_an_existing_default_mesh_keeps_its_services_by_tags(make_api: ApiFactory) -> None:
+async def test_an_upgrade_does_not_enable_mesh_services_on_an_existing_default_mesh(
+    make_api: ApiFactory,
+) -> None:
     store = MemoryStore()
     await until(await make_api(store, **EVERYTHING), WANTED)
     upgraded = await make_api(store, **EVERYTHING, RAFTMESH_DEFAULTS_MESH_SERVICES_MODE="Exclusive")
@@ -73,7 +75,9 @@ async def test_three_replicas_create_everything_once(make_api: ApiFactory) -> No
     assert with_it == POLICIES | {("Mesh", "default"), ("Secret", "dataplane-token-signing-key-default-1")}
 
 
-async def test_the_admin_token_is_good(make_api: ApiFactory) -> None:
+async def test_the_initial_admin_token_has_the_admin_identity_and_is_valid_for_ten_years(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(**EVERYTHING)
     await until(api, WANTED)
     stored = api.worker.live.view.get("GlobalSecret", "", "admin-user-token")
@@ -150,7 +154,7 @@ async def test_skip_settings_omit_their_default_resources(
     assert not there & missing
 
 
-async def test_kinds_of_policies_can_be_left_out(make_api: ApiFactory) -> None:
+async def test_a_new_mesh_gets_no_default_policies_of_the_kinds_that_it_skips(make_api: ApiFactory) -> None:
     api = await make_api()
     mesh = {"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["MeshTimeout", "MeshRetry"]}
     assert (await api.put("/meshes/m", mesh)).status == 201

@@ -20,7 +20,7 @@ def assert_not_called(server: socket.socket) -> None:
 
 
 @pytest.mark.parametrize("bound", ["127.0.0.1", "0.0.0.0", *(["::"] if has_ipv6() else [])])
-def test_a_listener_is_found_without_a_connection(bound: str) -> None:
+def test_a_listening_application_is_detected_without_connecting_to_it(bound: str) -> None:
     family = socket.AF_INET6 if bound == "::" else socket.AF_INET
     with socket.create_server((bound, 0), family=family, dualstack_ipv6=bound == "::") as server:
         port = server.getsockname()[1]

@@ -91,13 +91,17 @@ async def test_bootstrap_is_retried_after_404(certificate: Certificate) -> None:
 
 
 @pytest.mark.parametrize("status", [400, 403, 422])
-async def test_a_final_refusal_ends_at_once_with_the_reason(certificate: Certificate, status: int) -> None:
+async def test_a_non_retryable_bootstrap_rejection_fails_immediately_with_the_reason(
+    certificate: Certificate, status: int
+) -> None:
     async with control_plane(certificate, answering(b"token required", status)) as address:
         with pytest.raises(BootstrapRefused, match="token required"):
             await fetch_bootstrap(options(certificate, address), "1.40.0", time.monotonic)
 
 
-async def test_without_any_control_plane_it_says_why_for_each(certificate: Certificate) -> None:
+async def test_bootstrap_error_lists_the_failure_of_each_unreachable_control_plane(
+    certificate: Certificate,
+) -> None:
     dead = ("https://localhost:1", "https://localhost:2")
     with pytest.raises(NoControlPlane, match=r"localhost:1.*localhost:2"):
         await fetch_bootstrap(options(certificate, *dead, timeout_s=0.0), "1.40.0", time.monotonic)
@@ -118,7 +122,7 @@ async def test_a_control_plane_of_another_ca_is_not_trusted(
             await fetch_bootstrap(asked, "1.40.0", time.monotonic)
 
 
-async def test_a_control_plane_that_may_come_back_is_waited_for(
+async def test_an_untrusted_certificate_is_not_fatal_while_another_control_plane_is_only_unreachable(
     certificate: Certificate, tmp_path: Path
 ) -> None:
     stranger = make_certificate(tmp_path)
@@ -145,7 +149,9 @@ async def test_bootstrap_against_the_api_port_fails_immediately_and_names_the_ri
             await fetch_bootstrap(options(certificate, address, timeout_s=60.0), "1.40.0", time.monotonic)
 
 
-async def test_a_port_without_tls_is_named_at_once(certificate: Certificate) -> None:
+async def test_bootstrap_against_a_plaintext_port_fails_immediately_and_names_the_right_port_setting(
+    certificate: Certificate,
+) -> None:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(1)
         writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -165,7 +171,7 @@ async def test_a_persistently_rejected_token_fails_the_bootstrap(certificate: Ce
             await fetch_bootstrap(options(certificate, address, timeout_s=1e9), "1.40.0", lambda: next(now))
 
 
-async def test_an_endless_bootstrap_is_refused(certificate: Certificate) -> None:
+async def test_a_bootstrap_response_over_the_size_limit_is_rejected(certificate: Certificate) -> None:
     async with control_plane(certificate, answering(b"x" * (BOOTSTRAP_BYTES_MAX + 1), 200)) as address:
         with pytest.raises(BootstrapRefused, match=str(BOOTSTRAP_BYTES_MAX)):
             await fetch_bootstrap(options(certificate, address), "1.40.0", time.monotonic)
@@ -193,13 +199,13 @@ async def test_bootstrap_request_has_the_proxy_identity_resource_and_features(
     assert "feature-delta-grpc" in body["features"]  # type: ignore[operator]
 
 
-def test_a_proxy_without_a_file_sends_no_resource() -> None:
+def test_bootstrap_request_omits_the_dataplane_and_ca_if_none_is_configured() -> None:
     request = bootstrap_request(Options(cp_addresses=("https://a:1",), name="n", mesh="m"), "a", "1.40.0")
     assert "dataplaneResource" not in request
     assert "caCert" not in request
 
 
-def test_an_admin_port_is_offered_unless_it_is_set_to_zero() -> None:
+def test_bootstrap_request_has_the_configured_or_a_free_admin_port_and_none_if_set_to_zero() -> None:
     def offered(port: int | None) -> object:
         made = Options(cp_addresses=("https://a:1",), name="n", mesh="m", admin_port=port)
         with with_admin_port(made) as completed:
@@ -210,7 +216,7 @@ def test_an_admin_port_is_offered_unless_it_is_set_to_zero() -> None:
     assert isinstance(free := offered(None), int) and free > 0
 
 
-def test_the_admin_port_is_none_that_the_dataplane_names() -> None:
+def test_the_automatic_admin_port_avoids_ports_declared_in_the_dataplane() -> None:
     """They are free until Envoy starts. It refused an outbound whose port the admin listener had got."""
     first, last = map(int, EPHEMERAL.read_text().split())
     named = [port for port in range(first, last + 1) if port % 10 != 1]
@@ -222,7 +228,7 @@ def test_the_admin_port_is_none_that_the_dataplane_names() -> None:
 
 
 @pytest.mark.parametrize(("delays_s", "expected"), [("60 60 2", (b"new", 2)), ("60 60 4", (b"cached", 3))])
-def test_a_runner_with_a_cache_waits_three_seconds(
+def test_the_cached_bootstrap_is_used_if_no_control_plane_answers_within_three_seconds(
     delays_s: str, expected: tuple[bytes, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In virtual time, with three control planes that answer after these delays."""

@@ -29,7 +29,7 @@ def test_the_bundled_envoy_is_found_and_tells_its_version() -> None:
     assert envoy_version(find_envoy("")).startswith("1.40.")
 
 
-def test_a_binary_that_is_not_there_is_named() -> None:
+def test_a_missing_envoy_binary_raises_an_error_with_its_path() -> None:
     with pytest.raises(BadInput, match="/nowhere/envoy"):
         find_envoy("/nowhere/envoy")
 
@@ -55,7 +55,7 @@ async def test_an_envoy_starts_serves_and_drains(tmp_path: Path) -> None:
 
 
 @pytest.mark.envoy
-async def test_an_envoy_that_is_stopped_can_write_no_core_dump(tmp_path: Path) -> None:
+async def test_core_dumps_are_disabled_for_envoy_when_it_is_being_stopped(tmp_path: Path) -> None:
     config = write_bootstrap(tmp_path, bootstrap(tmp_path))
     admin = Admin(admin_address(bootstrap(tmp_path)))
     stopping: asyncio.Future[float] = asyncio.get_running_loop().create_future()
@@ -98,7 +98,9 @@ async def test_an_envoy_that_was_killed_is_started_again(tmp_path: Path) -> None
 
 
 @pytest.mark.envoy
-async def test_an_envoy_that_cannot_live_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_supervisor_gives_up_on_an_envoy_that_keeps_exiting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("dp.runner.BACKOFF_MAX_S", 0.01)
     config = tmp_path / "bad.yaml"
     config.write_text("static_resources: {clusters: [{name: 1, type: NO_SUCH_TYPE}]}")

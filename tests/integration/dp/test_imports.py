@@ -22,7 +22,7 @@ print(*sys.modules)
 
 
 @pytest.mark.slow
-def test_a_runner_imports_only_what_every_proxy_needs() -> None:
+def test_importing_the_runner_loads_no_unneeded_or_optional_modules() -> None:
     imported = subprocess.check_output([sys.executable, "-c", START], text=True)
     assert (NEEDLESS | ON_DEMAND) & set(imported.split()) == set()
 

@@ -251,7 +251,7 @@ async def test_runner_exits_after_sigterm_once_connections_have_drained(proxy: P
 
 @pytest.mark.slow
 @pytest.mark.long
-async def test_a_crash_is_reported_once_and_fails_tests(proxy: Proxy) -> None:
+async def test_an_envoy_crash_is_logged_once_and_detected_by_the_test_harness(proxy: Proxy) -> None:
     runner = await proxy.run()
     aborted = proxy.envoy()
     forbid_core_dump(aborted)
@@ -266,7 +266,7 @@ async def test_a_crash_is_reported_once_and_fails_tests(proxy: Proxy) -> None:
     (proxy.directory / "envoy.log").unlink()
 
 
-async def test_a_second_signal_ends_a_drain(proxy: Proxy) -> None:
+async def test_a_second_signal_cuts_the_drain_short_and_stops_envoy(proxy: Proxy) -> None:
     runner = await proxy.run()
     asking = await proxy.slow_request()
     runner.send_signal(signal.SIGTERM)
@@ -298,7 +298,9 @@ async def is_closing(proxy: Proxy) -> bool:
 
 
 @pytest.mark.slow
-async def test_in_a_pod_the_hook_waits_for_callers_and_their_open_requests(proxy: Proxy) -> None:
+async def test_the_prestop_hook_waits_until_requests_have_stopped_arriving_and_completed(
+    proxy: Proxy,
+) -> None:
     async def ask(path: str) -> Response:
         return await request_async(Address(port=proxy.probes), "GET", path, timeout_s=PATIENCE_S)
 
@@ -340,7 +342,9 @@ async def test_envoy_goes_on_when_its_runner_is_killed(proxy: Proxy) -> None:
 
 
 @pytest.mark.slow
-async def test_envoy_is_adopted_after_the_replicas_have_announced_a_ca(proxy: Proxy, tmp_path: Path) -> None:
+async def test_a_restarted_runner_adopts_the_running_envoy_after_a_control_plane_ca_update(
+    proxy: Proxy, tmp_path: Path
+) -> None:
     proxy.access_flags = ["--discover-replicas", f"--ca-cert-file={proxy.ca_path}", f"--state-dir={tmp_path}"]
     proxy.announced_ca = proxy.ca_path.read_text() + Path(make_certificate(tmp_path).cert_path).read_text()
     runner = await proxy.run("--keep-envoy")

@@ -16,7 +16,7 @@ def test_free_ports_are_distinct_and_bindable() -> None:
             assert server.getsockname()[1] == port
 
 
-def test_a_port_is_not_given_again_while_its_listener_is_still_to_come() -> None:
+def test_an_allocated_port_is_not_allocated_again_while_still_unbound() -> None:
     assert len({port for _ in range(100) for port in free_ports(10)}) == 1000
 
 
@@ -36,7 +36,7 @@ def test_too_few_free_ports_raises_an_error() -> None:
         free_among([free_port()], 2)
 
 
-def test_parts_of_the_range_share_no_port(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_partitions_of_the_port_range_do_not_overlap(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(PART, "0/100")
     first = free_ports(50)
     monkeypatch.setenv(PART, "1/100")

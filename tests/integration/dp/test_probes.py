@@ -109,11 +109,11 @@ def test_idle_connections_of_one_client_do_not_keep_out_another(application: int
         )
 
 
-def test_an_unanswered_lifecycle_hook_gets_no_response() -> None:
+def test_a_lifecycle_hook_to_an_unreachable_application_is_closed_without_a_response() -> None:
     assert PROXY.respond(Request("/1/stop", {"x-kuma-probes-hook": "preStop"})) is NO_RESPONSE
 
 
-def test_only_a_declared_scrape_gets_a_body_and_the_client_does_not_choose_its_host() -> None:
+def test_probe_proxy_returns_bodies_only_for_declared_metrics_paths_and_ignores_the_clients_host() -> None:
     def answer(asked: Request) -> ServerResponse:
         if asked.path == "/metrics":
             return ServerResponse(307, headers={"Location": "/metrics/"})
@@ -130,7 +130,7 @@ def test_only_a_declared_scrape_gets_a_body_and_the_client_does_not_choose_its_h
         assert PROXY.respond(scrape).body == "UNKNOWN\n"
 
 
-def test_a_redirect_is_followed_unless_the_client_could_have_chosen_its_target() -> None:
+def test_http_probe_follows_redirects_unless_the_caller_set_the_host_header() -> None:
     def answer(asked: Request) -> ServerResponse:
         return (
             ServerResponse(302, headers={"Location": "/next"}) if asked.path == "/" else ServerResponse(500)

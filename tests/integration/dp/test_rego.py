@@ -22,7 +22,7 @@ def check_with_schema(url: str, rule: str = "allow if input.user") -> None:
     check_modules(OPA, [Module("a", rego)], 30)
 
 
-def test_a_schema_is_not_fetched() -> None:
+def test_compiling_rego_does_not_fetch_a_schema_url_from_an_annotation() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.setblocking(False)
         check_with_schema(f"http://127.0.0.1:{server.getsockname()[1]}/schema.json")
@@ -30,11 +30,11 @@ def test_a_schema_is_not_fetched() -> None:
             server.accept()
 
 
-def test_a_schema_file_is_not_opened(tmp_path: Path) -> None:
+def test_compiling_rego_does_not_open_a_schema_file_from_an_annotation(tmp_path: Path) -> None:
     check_with_schema((tmp_path / "absent.json").as_uri(), "allow { input.user }")
 
 
-def test_a_module_with_annotations_is_still_compiled(tmp_path: Path) -> None:
+def test_compile_errors_are_still_reported_for_a_module_with_annotations(tmp_path: Path) -> None:
     with pytest.raises(RegoError, match="line 6: undefined function"):
         check_with_schema((tmp_path / "absent.json").as_uri(), "allow if absent(1)")
 
@@ -44,7 +44,7 @@ PLATFORM = Module("platform", "package platform\nsetting(name) := opa.runtime()[
 
 @pytest.mark.slow
 @pytest.mark.parametrize("call", ["opa.runtime()", "http.send({})", 'data.platform.setting("config")'])
-def test_a_sandboxed_module_has_no_io(call: str, tmp_path: Path) -> None:
+def test_a_sandboxed_module_that_calls_io_builtins_fails_to_compile(call: str, tmp_path: Path) -> None:
     tenant = Module("tenant", f"package tenant\nallow if {call}")
     write_bundle(OPA, [PLATFORM, tenant], tmp_path / "trusted")
     with pytest.raises(RegoError, match=r"tenant: line 2: undefined function .*trustedNamespaces"):
@@ -52,7 +52,7 @@ def test_a_sandboxed_module_has_no_io(call: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_the_agent_runs_a_sandboxed_module_only_without_io(
+async def test_opa_agent_rejects_a_sandboxed_module_with_io_builtins_and_loads_one_without(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     agent = Agent(OPA, tmp_path_factory.mktemp("opa"))

@@ -34,7 +34,9 @@ def backend(world: World) -> str:
     return str(world.worker.live.view.list("Mesh")[0].spec.mtls.enabled_backend)
 
 
-async def test_plans_write_nothing(world: World, capsys: Output) -> None:
+async def test_identity_commands_without_yes_print_their_plan_and_change_nothing(
+    world: World, capsys: Output
+) -> None:
     assert await command(world.api, "migrate-identity") == 0
     assert (
         "spiffe://default/web -> spiffe://default.default.mesh.local/workload/web" in capsys.readouterr().out
@@ -46,7 +48,9 @@ async def test_plans_write_nothing(world: World, capsys: Output) -> None:
     assert not world.worker.live.view.list("MeshIdentity") and backend(world) == "ca-1"
 
 
-async def test_a_paused_rollout_is_shown_and_checked_again(world: World, capsys: Output) -> None:
+async def test_a_paused_migration_shows_in_status_blocks_rotation_and_is_revalidated_on_resume(
+    world: World, capsys: Output
+) -> None:
     await carry_out(world.api, "migrate-identity", "--until=trust")
     assert await command(world.api, "status") == 0
     assert "is under way: step 2 of 5" in capsys.readouterr().out
@@ -67,7 +71,9 @@ async def test_a_manually_reverted_ca_rotation_step_is_repeated(world: World) ->
         await apply(world, mesh(**MTLS, **SERVICES))
 
 
-async def test_a_ca_that_is_given_too_late_is_not_ignored_silently(world: World, capsys: Output) -> None:
+async def test_rotate_ca_warns_that_a_ca_supplied_in_mid_rotation_is_not_used(
+    world: World, capsys: Output
+) -> None:
     await carry_out(world.api, "rotate-ca", "--until=trust")
     await command(world.api, "rotate-ca")
     assert "not used" not in capsys.readouterr().err

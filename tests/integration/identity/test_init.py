@@ -24,7 +24,7 @@ class Initialized(Migrating):
 
 @pytest.mark.process
 @pytest.mark.envoy
-async def test_the_first_calls_have_mtls() -> None:
+async def test_after_mesh_init_proxies_have_identities_and_plaintext_is_rejected() -> None:
     with tempfile.TemporaryDirectory(prefix="identity-") as directory:
         mesh = Initialized(Path(directory))
         try:
@@ -49,7 +49,7 @@ async def test_mesh_init_creates_a_mesh_with_mtls_and_is_idempotent(api: Api, cl
         ({"RAFTMESH_MODE": "global"}, "If a zone is connected without `raftmesh zone join`"),
     ],
 )
-async def test_other_zones_are_mentioned_only_where_they_can_exist(
+async def test_mesh_init_suggests_trust_zones_only_in_a_multizone_deployment(
     make_api: ApiFactory, cli: Cli, settings: dict[str, str], advice: str
 ) -> None:
     ran = await cli("mesh", "init", "--mesh=shop", api=await make_api(**settings))

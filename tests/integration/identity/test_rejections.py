@@ -25,7 +25,7 @@ class Shop(Services):
 
 
 @pytest.mark.parametrize("issuer", ["Mesh", "MeshIdentity"])
-async def test_a_rejected_cluster_does_not_hold_up_a_rotation(issuer: str) -> None:
+async def test_ca_rotation_completes_although_envoy_rejects_a_cluster(issuer: str) -> None:
     # These clusters provide no load balancer.
     patch = {"operation": "Patch", "match": {"origin": "outbound"}, "value": "lbPolicy: CLUSTER_PROVIDED"}
     with tempfile.TemporaryDirectory(prefix="reject-") as directory:

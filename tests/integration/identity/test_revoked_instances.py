@@ -155,7 +155,7 @@ async def test_a_revoked_server_gets_no_requests_and_holds_up_no_rotation(shop: 
     assert {(await shop.request(shop.ports.backend)).text for _ in range(10)} == {"v1"}
 
 
-async def test_a_revocation_outlasts_the_control_plane_and_harms_nobody_else(shop: Shop) -> None:
+async def test_only_the_revoked_proxy_is_denied_even_while_the_control_plane_is_down(shop: Shop) -> None:
     await shop.start({"meshServices": {"mode": "Exclusive"}, **MTLS})
     stolen = await shop.another_web("web-2")
     assert await raftmesh(shop, "revoke", "dataplane", "web-2") == 0

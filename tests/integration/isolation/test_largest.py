@@ -198,12 +198,12 @@ def test_a_stored_oversized_resource_cannot_grow_and_doctor_reports_it() -> None
     assert [check.message.partition(" in ")[0] for check in _oversized(view)] == ["MeshPassthrough p"]
 
 
-def test_the_documents_of_a_request_share_the_limit_of_values() -> None:
+def test_the_limit_on_parsed_values_applies_to_all_documents_of_a_request_together() -> None:
     with pytest.raises(Problem, match="exceeds the limit"):
         check_document([0] * 10, check_document([0] * (DOCUMENT_NODES_MAX - 10)))
 
 
-async def test_a_costly_request_leaves_the_event_loop_and_ends_at_its_budget() -> None:
+async def test_an_expensive_request_runs_in_a_thread_and_gets_422_when_over_budget() -> None:
     def work(units: int) -> int:
         spend(units)
         return threading.get_ident()

@@ -160,7 +160,7 @@ async def test_costly_existing_policies_are_quarantined_instead_of_the_newly_con
     assert connect_timeout(stream) == "2s"
 
 
-async def test_a_dataplane_is_blamed_and_not_the_policies_that_select_it(world: World) -> None:
+async def test_a_faulty_dataplane_is_quarantined_instead_of_the_policies_that_select_it(world: World) -> None:
     stream = await world.connect()
     await world.connect(dataplane("other") | {"labels": {"bug": "overrun"}})
     await world.put(timeout("newer", 2))
@@ -217,7 +217,9 @@ async def test_an_unreproducible_failure_quarantines_nothing(world: World) -> No
     assert await world.failed(0) == {}
 
 
-async def test_an_error_is_reported_while_it_lasts_and_quarantines_nothing(world: World) -> None:
+async def test_a_config_generation_exception_is_reported_until_fixed_without_quarantining_the_policy(
+    world: World,
+) -> None:
     stream = await world.connect()
     await world.put(timeout("t", 7))
     await world.failed(0)
@@ -230,7 +232,9 @@ async def test_an_error_is_reported_while_it_lasts_and_quarantines_nothing(world
     await world.failed(0)
 
 
-async def test_a_write_of_a_generator_that_is_too_large_is_reported(world: World) -> None:
+async def test_an_oversized_generated_resource_is_reported_and_others_are_still_generated(
+    world: World,
+) -> None:
     world.store.too_large = "MeshService"
     generating = run_controller(generators.CONTROLLER, world.store, world.live, world.breakers)
     world.tasks.append(asyncio.create_task(generating))

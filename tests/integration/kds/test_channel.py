@@ -57,7 +57,9 @@ async def test_the_certificate_is_verified_unless_that_is_skipped(ports: tuple[i
         await open_channel(GlobalAddress(url))
 
 
-async def test_a_mistaken_address_is_reported_at_once(ports: tuple[int, int, bytes]) -> None:
+async def test_an_invalid_or_unreachable_global_url_raises_an_error_with_the_cause(
+    ports: tuple[int, int, bytes],
+) -> None:
     _, plain, _ = ports
     for url, named in (
         (f"grpcs://127.0.0.1:{plain}", "TLS"),

@@ -28,7 +28,7 @@ class EndsWhileWriting:
         raise CallRefused("UNAUTHENTICATED", "the token is revoked")
 
 
-async def test_a_stream_that_ends_during_its_first_message_gets_its_status() -> None:
+async def test_the_client_gets_the_grpc_status_of_a_stream_aborted_during_its_first_write() -> None:
     server = GlobalServer(EndsWhileWriting())
     port = await server.start("127.0.0.1:0")
     try:

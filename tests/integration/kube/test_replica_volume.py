@@ -16,7 +16,9 @@ async def start(path: Path) -> Replica:
     return await Replica.start(StoreConfig("cp-0", str(path), cluster_id="c", join=True))
 
 
-async def test_the_founder_leads_and_reuses_no_index_of_an_earlier_cluster(tmp_path: Path) -> None:
+async def test_the_bootstrapping_replica_leads_and_starts_above_the_log_indexes_of_earlier_clusters(
+    tmp_path: Path,
+) -> None:
     assert volume.examine(tmp_path) == (Holds.EMPTY, "")
     volume.found_cluster(tmp_path, "c", "cp-0", 1)
     replica = await start(tmp_path)
@@ -41,7 +43,7 @@ async def test_a_rebuild_that_was_interrupted_does_not_vote_and_counts_as_empty(
     assert any((tmp_path / DISCARDED / "snapshots").iterdir())
 
 
-def test_data_that_cannot_be_read_is_not_taken_for_an_empty_volume(tmp_path: Path) -> None:
+def test_an_unreadable_volume_is_classified_as_damaged_instead_of_empty(tmp_path: Path) -> None:
     for name, pattern in (("snapshot", "snapshots/*"), ("meta", "meta.json")):
         volume.found_cluster(tmp_path / name, "c", "cp-0", 0)
         next((tmp_path / name).glob(pattern)).write_bytes(b"other bytes")

@@ -82,7 +82,7 @@ async def test_admin_listener_serves_only_readiness_without_the_control_plane_ce
             await response.text()
 
 
-async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
+async def test_private_keys_appear_only_in_sds_resources(mesh: Services) -> None:
     """So no patch can copy one to a field that statistics show; the external service still gets its certificate."""
     server, client = (self_signed("a", ["a.test"], time.time(), is_client=each) for each in (False, True))
     (mesh.directory / "server.pem").write_bytes(server.certificate + server.key)
@@ -124,7 +124,7 @@ async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
             assert bool(with_keys) == (type_url == SECRET), with_keys
 
 
-async def test_a_proxy_cannot_pass_the_admin_listener_of_another_for_its_own(mesh: Services) -> None:
+async def test_an_admin_request_fails_if_the_listener_belongs_to_a_different_proxy(mesh: Services) -> None:
     await eventually(lambda: reachable(mesh), "the admin listener serves")
     target = target_of(mesh.worker.live.view, stored(mesh, "Dataplane"))
     of_other_mesh = replace(target, proxy=target.proxy._replace(mesh="other"))

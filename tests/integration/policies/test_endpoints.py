@@ -84,7 +84,9 @@ async def set_state(mesh: Services, name: str, state: str) -> None:
     assert outcome.applied
 
 
-async def test_meshhealthcheck_does_not_keep_an_instance_that_is_not_ready(mesh: Services) -> None:
+async def test_an_unready_instance_gets_no_traffic_even_if_it_passes_active_health_checks(
+    mesh: Services,
+) -> None:
     """By default, Envoy goes on calling a removed endpoint for as long as it passes its checks."""
     mesh.apps["v1"].forget()
     async with mesh.policy("MeshHealthCheck", {"to": [{**TO_BACKEND, "default": PROBED}]}):

@@ -13,7 +13,7 @@ from xds.types import CLUSTER
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
 
-def test_envoy_accepts_the_admitted_operators(tmp_path: Path) -> None:
+def test_envoy_accepts_every_access_log_operator_that_validation_allows(tmp_path: Path) -> None:
     headers = []
     for name, syntax in OPERATORS.items():
         example = f"{name}({syntax.example})"

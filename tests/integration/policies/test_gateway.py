@@ -142,7 +142,7 @@ async def test_requests_from_outside_take_the_routes_of_the_gateway(edge: Edge) 
     await answered(edge, 404, edge.http, "/elsewhere")
 
 
-async def test_tls_ends_at_the_gateway(edge: Edge) -> None:
+async def test_the_gateway_terminates_tls_and_serves_https_requests(edge: Edge) -> None:
     context = ssl.create_default_context(cafile=edge.certificate)
 
     async def served() -> bool:
@@ -196,7 +196,7 @@ async def test_cross_mesh_gateway_admits_proxies_of_another_mesh(edge: Edge) -> 
     assert await edge.proxies["edge"].stat("ssl.handshake$") > 0
 
 
-async def test_another_mesh_follows_the_rotation_of_an_authority(edge: Edge) -> None:
+async def test_no_cross_mesh_gateway_request_fails_during_a_ca_rotation(edge: Edge) -> None:
     await answered(edge, 200, edge.visit, host=DOOR_HOST)
     visitor, statuses = edge.proxies["visitor"], set()
     handshakes = await visitor.stat("ssl.handshake$")
@@ -220,7 +220,7 @@ async def test_cross_mesh_gateway_denies_a_revoked_proxy_of_another_mesh(edge: E
     await answered(edge, 200, edge.visit, host=DOOR_HOST)
 
 
-async def test_policies_of_one_listener_are_for_it_alone(edge: Edge) -> None:
+async def test_a_rate_limit_on_one_gateway_listener_does_not_affect_the_others(edge: Edge) -> None:
     limit = {"local": {"http": {"requestRate": {"num": 1, "interval": "300s"}}}}
     target = {"kind": "MeshGateway", "name": "edge", "tags": {"port": "http"}}
     spec = {"targetRef": target, "to": [{**TO_MESH, "default": limit}]}
@@ -232,7 +232,7 @@ async def test_policies_of_one_listener_are_for_it_alone(edge: Edge) -> None:
     await answered(edge, 200, edge.http)
 
 
-async def test_a_gateway_speaks_the_version_of_tls_on_which_the_mesh_insists(edge: Edge) -> None:
+async def test_a_gateway_still_reaches_backends_when_the_mesh_enforces_a_tls_version(edge: Edge) -> None:
     default = {"tlsVersion": {"min": "TLS13", "max": "TLS13"}}
     async with edge.policy("MeshTLS", {"from": [{**TO_MESH, "default": default}]}):
 

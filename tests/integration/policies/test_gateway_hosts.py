@@ -66,7 +66,9 @@ async def edge(directory: Path) -> AsyncIterator[Gateway]:
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-async def test_requests_take_their_route(edge: Gateway, case: Case) -> None:
+async def test_gateway_requests_match_the_expected_route_for_their_hostname(
+    edge: Gateway, case: Case
+) -> None:
     port = edge.ports[case.name]
 
     async def served() -> bool:

@@ -32,12 +32,12 @@ async def test_a_destination_has_few_statistics_until_it_is_called(mesh: Service
     assert await web.stat(rf"^cluster\.{cluster}\.upstream_rq_(total|200)$") == 2
 
 
-async def test_an_inbound_has_all_statistics(mesh: Services) -> None:
+async def test_an_inbound_listener_keeps_its_downstream_request_stats(mesh: Services) -> None:
     found = await mesh.proxies["backend-v1"].stats(r"^http\.localhost_\d+\.downstream_rq_(2xx|timeout)$")
     assert len(found) == 2
 
 
-async def test_a_stopping_runner_sees_the_connections_of_its_application(mesh: Services) -> None:
+async def test_reduced_stats_still_let_the_runner_count_open_application_connections(mesh: Services) -> None:
     async def are_open(count: int) -> bool:
         _, text = await mesh.proxies["web"].admin.request(
             "GET", r"/stats?filter=^listener\..*\.downstream_cx_active$"

@@ -183,7 +183,7 @@ async def post(mesh: Services, content_type: str, body: Any) -> int:
         return response.status
 
 
-async def test_the_input_is_that_of_the_envoy_plugin(mesh: Services) -> None:
+async def test_opa_input_has_the_same_fields_as_in_the_opa_envoy_plugin(mesh: Services) -> None:
     async with inputs_of(mesh, maxSize=32) as inputs:
         quoted, lie = (
             'a"b\\c","input":{',
@@ -225,7 +225,7 @@ async def test_the_input_is_that_of_the_envoy_plugin(mesh: Services) -> None:
         assert (await mesh.request(mesh.ports.v1, "/public/..%2Fadmin")).status == 400
 
 
-async def test_grpc_calls_are_decided_and_fail_closed(mesh: Services) -> None:
+async def test_opa_authorizes_grpc_calls_and_fails_closed(mesh: Services) -> None:
     rego = """package calls
 allow if [input.parsed_path[0], input.attributes.request.http.headers["content-type"]] == ["a", "application/grpc"]"""
     await write(mesh, modules(rego), {"kind": "Dataplane", "labels": {"app": "backend"}})
@@ -242,7 +242,7 @@ allow if [input.parsed_path[0], input.attributes.request.http.headers["content-t
     assert not await arrives("v2", "/a")
 
 
-async def test_a_client_cannot_set_the_options_of_the_check(mesh: Services) -> None:
+async def test_a_clients_x_envoy_headers_do_not_reach_opa(mesh: Services) -> None:
     async with inputs_of(mesh) as inputs:
         await mesh.request(mesh.ports.v1, x_forwarded_for="10.0.0.1", x_envoy_option="1")
         assert "x-envoy-option" not in inputs[-1]["attributes"]["request"]["http"]["headers"]
@@ -341,7 +341,9 @@ async def test_on_agent_failure_allow_covers_failures_but_not_broken_policies(me
         assert (await mesh.request(mesh.ports.v1, "/a")).status == 403
 
 
-async def test_a_proxy_without_opa_fails_closed_and_is_named(mesh: Services) -> None:
+async def test_a_proxy_without_opa_denies_all_requests_and_is_named_in_a_write_warning(
+    mesh: Services,
+) -> None:
     planned = await write(mesh, modules(only("a")), AT_V2, "?dryRun=true")
     assert "selects proxies without OPA, which deny all requests: backend-v2" in planned["text"]
     assert "does not check traffic that is not HTTP" in planned["text"]
@@ -392,7 +394,7 @@ async def test_agent_config_loads_a_bundle(mesh: Services) -> None:
         await enforce(mesh, {"agentConfig": {"secret": "config"}}, {"/bundled": 200, "/a": 403})
 
 
-async def test_clients_without_mtls_and_those_of_a_gateway_are_checked(mesh: Services) -> None:
+async def test_opa_also_authorizes_plaintext_clients_and_gateway_requests(mesh: Services) -> None:
     permissive = {"targetRef": AT_V1, "rules": [{"default": {"mode": "Permissive"}}]}
     async with mesh.policy("MeshTLS", permissive):
         await write(mesh, modules(only("a")))

@@ -84,7 +84,7 @@ async def test_meshratelimit_answers_429(mesh: Services) -> None:
     await reaches(mesh, 200, mesh.ports.v1)
 
 
-async def test_meshcircuitbreaker_refuses_what_exceeds_its_limits(mesh: Services) -> None:
+async def test_meshcircuitbreaker_rejects_requests_over_its_limits_as_overloaded(mesh: Services) -> None:
     release = asyncio.Event()
 
     async def held(seen: Seen) -> web.Response:
@@ -138,7 +138,9 @@ async def _failing(seen: Seen) -> web.Response:
     return web.Response(status=500)
 
 
-async def test_meshfaultinjection_aborts(mesh: Services) -> None:
+async def test_meshfaultinjection_aborts_requests_before_they_reach_the_targeted_application(
+    mesh: Services,
+) -> None:
     conf = {"http": [{"abort": {"httpStatus": 418, "percentage": 100}}]}
     async with mesh.policy("MeshFaultInjection", {**AT_V1, "rules": [{"default": conf}]}):
         reply = await reaches(mesh, 418, mesh.ports.v1)

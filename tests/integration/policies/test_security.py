@@ -66,7 +66,7 @@ async def statuses(mesh: Services, wanted: tuple[int, int]) -> None:
     await eventually(answered, f"the backends answer {wanted}")
 
 
-async def test_traffic_is_encrypted(mesh: Services) -> None:
+async def test_an_mtls_inbound_rejects_plaintext_and_accepts_mesh_proxies(mesh: Services) -> None:
     """Plain requests to an inbound are not answered; those through a proxy of the mesh are."""
     assert (await mesh.request(mesh.inbounds["v1"])).status == 0
     await statuses(mesh, (200, 200))
@@ -314,7 +314,7 @@ async def test_a_deny_entry_is_enforced_in_a_permission_with_many_from_entries(
     await statuses(mesh, (200, 200))
 
 
-async def test_a_denial_holds_among_many_identities(mesh: Services) -> None:
+async def test_a_denied_spiffe_id_is_enforced_in_a_permission_with_many_identities(mesh: Services) -> None:
     ids = [{"spiffeID": {"type": "Exact", "value": f"spiffe://default/other{n}"}} for n in range(2000)]
     ids.insert(1000, {"spiffeID": {"type": "Exact", "value": "spiffe://default/web"}})
     allowed = [{"spiffeID": {"type": "Prefix", "value": "spiffe://default"}}]

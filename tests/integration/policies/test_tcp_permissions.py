@@ -166,7 +166,7 @@ async def test_all_forms_mean_the_same_beside_another_trust_domain(server: Serve
     await server.world.settled()
 
 
-async def test_a_patch_of_the_rbac_filter_is_followed(server: Server) -> None:
+async def test_tcp_admission_honors_a_meshproxypatch_of_the_rbac_filter(server: Server) -> None:
     """Its names may have characters that mean something in CEL and in format strings."""
     names = ["spiffe://default/job", "it's (100)% \\ é"]
     principals = [{"authenticated": {"principalName": {"exact": name}}} for name in names]

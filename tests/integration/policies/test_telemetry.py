@@ -39,7 +39,9 @@ async def test_meshaccesslog_writes_a_line_for_each_request(mesh: Services) -> N
     assert source == "web" and "backend" in destination
 
 
-async def test_policies_write_only_to_the_directory_of_the_runner(mesh: Services) -> None:
+async def test_access_log_policies_cannot_write_files_outside_the_proxys_log_directory(
+    mesh: Services,
+) -> None:
     inside, outside = mesh.directory / "logs" / "inside.log", mesh.directory / "outside.log"
     paths = (outside, mesh.directory / "logs" / ".." / outside.name, mesh.directory / "logs.log", inside)
     backends = [{"type": "File", "file": {"path": str(path)}} for path in paths]
@@ -171,7 +173,9 @@ async def count_sampled(mesh: Services, kind: str, calls: int, headers: dict[str
 
 @pytest.mark.parametrize("kind", ["OpenTelemetry", "Zipkin"])
 @pytest.mark.parametrize("overall", [10, 100])
-async def test_meshtrace_keeps_the_decision_of_the_caller(mesh: Services, kind: str, overall: int) -> None:
+async def test_meshtrace_honors_the_callers_sampling_decision(
+    mesh: Services, kind: str, overall: int
+) -> None:
     async with tracing(mesh, kind, overall=overall):
         assert await count_sampled(mesh, kind, 20, trace_context(kind, 1)) == 20
         assert await count_sampled(mesh, kind, 20, trace_context(kind, 0)) == 0
@@ -181,7 +185,9 @@ async def test_meshtrace_keeps_the_decision_of_the_caller(mesh: Services, kind: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["OpenTelemetry", "Zipkin"])
-async def test_meshtrace_samples_requests_without_a_decision(mesh: Services, kind: str) -> None:
+async def test_meshtrace_applies_its_sampling_rate_to_requests_without_a_trace_context(
+    mesh: Services, kind: str
+) -> None:
     asked = {"x-client-trace-id": "7"}
     async with tracing(mesh, kind, random=20):
         assert 10 < await count_sampled(mesh, kind, 200, {}) < 80

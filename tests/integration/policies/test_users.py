@@ -78,7 +78,7 @@ async def raw_status(port: int, path: str, host: str = "backend") -> int:
 # --- tokens ----------------------------------------------------------------------------------------
 
 
-async def test_only_valid_tokens_reach_the_application(mesh: Shop) -> None:
+async def test_only_requests_with_a_valid_jwt_reach_the_application(mesh: Shop) -> None:
     issuers = [ISSUER, Issuer("https://rsa.test", "RS256"), Issuer("https://ed.test", "EdDSA")]
     port, providers = mesh.ports.v1, [each.provider() for each in issuers]
     async with mesh.policy("MeshJWT", inbound(AT_V1, providers=providers)):
@@ -151,7 +151,7 @@ async def test_requests_are_allowed_by_claim_method_and_path(mesh: Shop) -> None
         assert not any(header(seen, "authorization") for seen in app.seen)
 
 
-async def test_a_token_that_was_not_verified_is_not_passed_on(mesh: Shop) -> None:
+async def test_an_unverified_jwt_is_not_forwarded_to_the_application(mesh: Shop) -> None:
     spec = inbound(AT_V1, providers=[ISSUER.provider()], allow=[{"anonymous": True, "methods": ["GET"]}])
     async with mesh.policy("MeshJWT", spec):
         await mesh.responds(401, mesh.ports.v1, method="POST")
@@ -159,7 +159,7 @@ async def test_a_token_that_was_not_verified_is_not_passed_on(mesh: Shop) -> Non
         assert [await mesh.status(mesh.ports.v1, Authorization=each) for each in values] == [200, 200, 403]
 
 
-async def test_tokens_are_needed_without_mtls_and_a_tcp_port_is_closed(mesh: Shop) -> None:
+async def test_meshjwt_also_applies_to_plaintext_clients_and_blocks_tcp_ports(mesh: Shop) -> None:
     whole = {"kind": "Dataplane", "name": "backend-v1"}
     allow = [{"anonymous": True, "paths": [{"value": "/public"}]}, {"anonymous": False}]
 
@@ -184,7 +184,7 @@ async def test_tokens_are_needed_without_mtls_and_a_tcp_port_is_closed(mesh: Sho
             assert await mesh.status(mesh.ports.v1) == 401
 
 
-async def test_host_names_of_one_port_have_their_own_issuers(mesh: Shop) -> None:
+async def test_gateway_hostnames_on_one_port_accept_only_jwts_from_their_own_issuer(mesh: Shop) -> None:
     other = Issuer("https://blog.test")
     at_blog = AT_SHOP | {"tags": {"host": BLOG}}
     async with mesh.policy("MeshJWT", at_gateway(AT_SHOP, providers=[ISSUER.provider()])):
@@ -233,7 +233,7 @@ async def test_meshjwt_verifies_tokens_and_claims_from_a_real_oidc_provider(
             await mesh.responds(200, mesh.ports.v1)
 
 
-async def test_keys_follow_their_issuer_and_are_kept_while_it_is_away(mesh: Shop) -> None:
+async def test_jwks_rotation_is_picked_up_and_cached_keys_survive_an_issuer_outage(mesh: Shop) -> None:
     server, port = await mesh.app("keys"), mesh.ports.v1
     old, new = Issuer(), Issuer()
     published: Issuer | None = old
@@ -284,7 +284,7 @@ async def has_share(mesh: Shop, proxy: str, tokens: int) -> None:
     await mesh.drained()
 
 
-async def test_the_limit_is_divided_among_the_instances_that_take_traffic(mesh: Shop) -> None:
+async def test_a_global_rate_limit_is_divided_among_the_instances_that_receive_traffic(mesh: Shop) -> None:
     path = "/meshes/default/dataplanes/backend-v2"
     second = await mesh.call("GET", path)
 
@@ -391,7 +391,9 @@ async def test_an_unreachable_rate_limit_service_follows_the_failure_mode(mesh: 
 
 
 @needs_service
-async def test_a_rate_limit_service_counts_for_all_instances(mesh: Shop, cli: Cli, tmp_path: Path) -> None:
+async def test_an_external_rate_limit_service_enforces_one_exact_limit_across_instances(
+    mesh: Shop, cli: Cli, tmp_path: Path
+) -> None:
     """The load is uneven, and the limit is still exact."""
     port = free_port()
     service = {"url": f"http://{HOST}:{port}", "timeout": "10s", "limitOnServiceFail": True}
@@ -437,7 +439,7 @@ def allowing_ids(*services: str) -> dict[str, Any]:
     [(allowing(WEB, "Deny"), allowing({"kind": "Mesh"})), (allowing_ids("edge"), allowing_ids("web"))],
     ids=["from", "rules"],
 )
-async def test_a_client_that_a_binding_permission_denies_stays_denied(
+async def test_other_policies_cannot_admit_a_client_that_a_mandatory_permission_denies(
     mesh: Shop, platform: Any, own: Any
 ) -> None:
     async with (
@@ -456,7 +458,7 @@ async def test_a_client_that_a_binding_permission_denies_stays_denied(
     await mesh.responds(200, mesh.ports.v2)
 
 
-async def test_a_binding_requirement_of_tokens_is_not_lifted(mesh: Shop) -> None:
+async def test_a_narrower_policy_cannot_disable_a_mandatory_meshjwt(mesh: Shop) -> None:
     gateway = {"kind": "MeshGateway", "name": "edge"}
     for form, wide, narrow, port in (
         (inbound, AT_BACKENDS, AT_V1, mesh.ports.v1),
@@ -471,7 +473,7 @@ async def test_a_binding_requirement_of_tokens_is_not_lifted(mesh: Shop) -> None
             assert await mesh.status(port, token=ISSUER.token(), host=SHOP) == 200
 
 
-async def test_a_binding_opa_policy_neither_fails_open_nor_leaves_tcp_open(mesh: Shop) -> None:
+async def test_a_mandatory_opa_policy_fails_closed_and_blocks_tcp_ports(mesh: Shop) -> None:
     platform = {"targetRef": V1, "default": modules("package p\nallow := false")}
     async with (
         mesh.policy("MeshOPA", {"targetRef": V1, "default": {"authConfig": {"onAgentFailure": "Allow"}}}),

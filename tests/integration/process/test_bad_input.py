@@ -109,7 +109,9 @@ def changed(replica: Replica, path: Path, **sections: dict[str, object]) -> Path
     return path
 
 
-async def test_a_port_in_use_is_named(mesh: LocalMesh, tmp_path: Path) -> None:
+async def test_a_port_conflict_exits_with_the_port_number_and_no_traceback(
+    mesh: LocalMesh, tmp_path: Path
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         http = {"http": {"interface": "127.0.0.1", "port": port}, "https": {"enabled": False}}
@@ -119,7 +121,9 @@ async def test_a_port_in_use_is_named(mesh: LocalMesh, tmp_path: Path) -> None:
     assert "Traceback" not in output
 
 
-async def test_a_raft_port_in_use_is_named(mesh: LocalMesh, tmp_path: Path) -> None:
+async def test_a_raft_port_conflict_exits_with_the_port_number_and_no_traceback(
+    mesh: LocalMesh, tmp_path: Path
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         config = changed(mesh.replicas[0], tmp_path / "c.yaml", raft={"listen": f"127.0.0.1:{port}"})
@@ -176,6 +180,6 @@ async def test_a_missing_configuration_file_is_named(tmp_path: Path) -> None:
     assert "Traceback" not in output
 
 
-def test_the_api_of_a_replica_is_where_its_file_says(mesh: LocalMesh) -> None:
+def test_a_replicas_api_url_has_the_port_from_its_configuration_file(mesh: LocalMesh) -> None:
     for replica in mesh.replicas:
         assert urlsplit(replica.api).port == ports_of(replica)["api"]

@@ -144,7 +144,9 @@ async def test_after_kill_9_of_all_three_everything_is_there(cluster: LocalMesh,
         await assert_all_there(api, replica, acknowledged, max(acknowledged.values()))
 
 
-async def test_a_minority_says_why_it_takes_no_writes_and_still_reads(cluster: LocalMesh, api: Api) -> None:
+async def test_a_replica_without_a_quorum_rejects_writes_with_the_reason_and_still_serves_reads(
+    cluster: LocalMesh, api: Api
+) -> None:
     await default_mesh(api, cluster)
     index = await api.put(cluster.replicas[0].api, path("before"), timeout_policy("before"))
     survivor, *others = cluster.replicas

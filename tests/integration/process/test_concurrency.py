@@ -196,7 +196,9 @@ WATCHES: tuple[tuple[str, dict[str, str]], ...] = (
 )
 
 
-async def test_watches_go_on_at_another_replica(cluster: LocalMesh, api: Api) -> None:
+async def test_watches_resume_on_another_replica_without_gaps_or_duplicates_when_theirs_is_killed(
+    cluster: LocalMesh, api: Api
+) -> None:
     """The replica that serves the streams is killed in the middle: nothing is missing, nothing twice.
 
     Everything, a mesh, and a kind. It leaves one replica dead, for the test after it.
@@ -232,7 +234,7 @@ async def test_watches_go_on_at_another_replica(cluster: LocalMesh, api: Api) ->
     assert seen == [written] * len(WATCHES)
 
 
-async def test_the_command_line_goes_on_with_a_dead_replica(
+async def test_cli_commands_fail_over_when_the_first_replica_address_is_dead(
     cluster: LocalMesh, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The first of the addresses is one that nobody answers at."""

@@ -99,7 +99,9 @@ async def exists(api: Api, replica: Replica, path: str) -> bool:
     return True
 
 
-async def test_a_proxy_that_moves_is_sent_nothing_it_has(running: LocalMesh, client: Api) -> None:
+async def test_a_proxy_that_reconnects_to_another_replica_is_not_resent_its_configuration(
+    running: LocalMesh, client: Api
+) -> None:
     before = await streams(client, running.replicas)
     assert set(before) == {"default.web", "default.backend-1", "default.backend-2"}
     assert all(stream["rejections"] == [] for stream in before.values())
@@ -139,7 +141,7 @@ async def test_a_change_is_sent_acknowledged_and_moves_traffic(running: LocalMes
     assert all(each["responsesRejected"] == 0 for each in (await streams(client, running.replicas)).values())
 
 
-async def test_a_proxy_that_leaves_in_order_is_deregistered(running: LocalMesh, client: Api) -> None:
+async def test_a_gracefully_stopped_proxy_is_deregistered(running: LocalMesh, client: Api) -> None:
     leaving: Service = running.services[1]
     path = f"/meshes/default/dataplanes/{leaving.name}"
     assert await exists(client, running.replicas[0], path)
@@ -202,7 +204,9 @@ async def test_envoys_keep_serving_without_any_control_plane(running: LocalMesh,
         assert traffic.tally.failed == 0, list(traffic.tally.failures)
 
 
-async def test_a_proxy_without_a_resource_of_its_own_waits_for_one(running: LocalMesh, client: Api) -> None:
+async def test_bootstrap_returns_404_for_a_missing_dataplane_and_422_without_a_token(
+    running: LocalMesh, client: Api
+) -> None:
     """`dp run --name` for a Dataplane that nobody created: the bootstrap answers 404, and without a token 422."""
     context = ssl.create_default_context(cafile=str(running.ca_path))
     replica = running.replicas[0]

@@ -182,7 +182,7 @@ async def test_acknowledged_writes_survive_killing_and_restarting_all_replicas(c
     check_writes(await events(cluster["n1"].store, index), writers)
 
 
-async def test_a_minority_refuses_and_says_why(cluster: Cluster) -> None:
+async def test_a_minority_rejects_writes_with_a_no_quorum_error_until_peers_return(cluster: Cluster) -> None:
     outcome = await cluster.written(cluster["n1"], put("before"))
     await cluster.caught_up()
     leader, left = await cluster.leader(), await cluster.follower()
@@ -222,7 +222,7 @@ async def test_a_leader_that_loses_its_quorum_accepts_nothing_more(cluster: Clus
     await cluster.until("the leader steps down", stepped_down)
 
 
-async def test_stopping_the_leader_hands_over_and_loses_no_time(cluster: Cluster) -> None:
+async def test_a_gracefully_stopped_leader_transfers_leadership_before_it_exits(cluster: Cluster) -> None:
     leader = await cluster.leader()
     other = await cluster.follower()
     term = (await leader.store.status()).term
@@ -250,7 +250,7 @@ async def test_leadership_moves_on_request(cluster: Cluster) -> None:
         await cluster["n1"].store.transfer("n9")
 
 
-async def test_a_replica_joins_and_another_leaves(cluster: Cluster) -> None:
+async def test_data_stays_replicated_when_one_replica_is_added_and_another_removed(cluster: Cluster) -> None:
     outcome = await cluster["n1"].store.submit(put("before"))
     joiner = cluster.add_process("n0")
     joiner.start()
@@ -291,7 +291,9 @@ async def test_a_follower_that_was_away_for_long_gets_a_snapshot(tmp_path: Path)
         assert len(await names(away.store, outcome.index)) == 401
 
 
-async def test_a_reader_goes_on_where_it_was_when_its_store_is_restarted(cluster: Cluster) -> None:
+async def test_a_change_feed_resumes_without_gaps_or_duplicates_after_a_store_restart(
+    cluster: Cluster,
+) -> None:
     node = await cluster.follower()
     seen: list[str] = []
 

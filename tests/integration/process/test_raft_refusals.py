@@ -59,7 +59,7 @@ async def test_store_exits_with_the_address_if_its_raft_port_is_in_use(one: Clus
     assert running.running
 
 
-async def test_a_bit_that_flipped_in_the_log_is_named_with_the_remedy(one: Cluster) -> None:
+async def test_store_exits_with_recovery_advice_on_a_flipped_bit_in_its_log(one: Cluster) -> None:
     node = one["n1"]
     assert node.stop() == Exit.STOPPED
     segment = log_segment(node)
@@ -87,7 +87,7 @@ async def test_a_replica_exits_as_corrupt_if_a_log_segment_lacks_its_first_bytes
     ends(node, Exit.CORRUPT, segment.name)
 
 
-async def test_a_corrupt_snapshot_is_named_with_the_remedy(one: Cluster) -> None:
+async def test_store_exits_with_recovery_advice_on_a_corrupt_snapshot(one: Cluster) -> None:
     node = one["n1"]
     await node.store.snapshot()
     assert node.stop() == Exit.STOPPED

@@ -258,7 +258,7 @@ async def test_a_proxyless_server_stays_ready_across_an_agent_restart_only_if_it
 
 
 @pytest.mark.slow
-async def test_a_denied_call_ends_after_the_servers_grace_time(
+async def test_an_in_flight_grpc_call_that_becomes_denied_fails_after_the_drain_grace_period(
     mesh: GrpcMesh, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DRAIN_GRACE_MS", "500")

@@ -45,13 +45,13 @@ def imported(path: Path) -> set[str]:
 
 
 @pytest.mark.slow
-def test_the_contracts_of_one_way_imports_hold() -> None:
+def test_import_linter_contracts_pass() -> None:
     linter = Path(sys.executable).parent / "lint-imports"
     done = subprocess.run([linter, "--no-cache"], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_diagram_of_the_packages_is_their_import_contract() -> None:
+def test_the_documented_package_diagram_matches_the_import_linter_layers() -> None:
     diagram = DESIGN.read_text().split("## Packages")[1].split("```")[1]
     rows = [line.split("  ")[0].replace("/", "") for line in diagram.splitlines()[1:]]
     contract = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
@@ -59,7 +59,7 @@ def test_the_diagram_of_the_packages_is_their_import_contract() -> None:
     assert sorted(" | ".join(rows).split(" | ")) == sorted(PACKAGES)
 
 
-def test_the_design_follows_a_write_through_at_most_fifteen_files() -> None:
+def test_the_design_docs_write_path_names_at_most_fifteen_files_and_only_existing_definitions() -> None:
     steps = re.findall(r"(?m)^\d+\. \[`(.+?)`\]\(\.\./\.\./\1\):(.*)", DESIGN.read_text())
     assert 0 < len(steps) == DESIGN.read_text().count(".py)") <= 15
     for path, text in steps:
@@ -94,7 +94,7 @@ def test_only_the_engine_imports_pysyncobj() -> None:
     assert offenders == ["raftstore/consensus/engine.py"]
 
 
-def test_internal_records_are_reached_through_their_declarations() -> None:
+def test_only_the_record_modules_know_the_storage_kind_of_internal_records() -> None:
     """See mesh/records. Only the kind itself and Kuma's protocol know in which kind they are stored."""
     # Docker has a field of the same name.
     offenders = {
@@ -112,7 +112,7 @@ def test_the_api_declarations_need_only_msgspec() -> None:
     assert packages - sys.stdlib_module_names == {"msgspec"}
 
 
-def test_commands_use_the_declared_endpoints() -> None:
+def test_cli_commands_use_typed_endpoints_instead_of_raw_api_calls() -> None:
     """The response of `call` is untyped, so mypy would not notice a renamed field (ADR 176)."""
     declared = {
         route
@@ -234,7 +234,7 @@ def test_controllers_neither_subscribe_to_the_view_nor_poll_the_leadership() -> 
     assert asking == {"cp/runtime/reconciliation/leadership.py", "cp/process/locked.py"}
 
 
-def test_only_one_module_waits_for_the_first_of_several_jobs() -> None:
+def test_only_the_concurrency_module_waits_for_the_first_completed_task() -> None:
     """Use `race`, `run_all` or `hedge`. (raftstore cannot import them.)"""
     users = [path for path in modules() if re.search("FIRST_(COMPLETED|EXCEPTION)", path.read_text())]
     names = [str(path.relative_to(ROOT)) for path in users]
@@ -304,7 +304,7 @@ RECIPES = {
 }
 
 
-def test_each_identity_is_computed_in_one_place() -> None:
+def test_display_names_zones_and_other_identifiers_are_each_derived_in_one_module() -> None:
     texts = {
         str(path.relative_to(ROOT)): path.read_text()
         for path in modules()
@@ -371,7 +371,7 @@ def test_the_api_has_only_declared_routes() -> None:
     assert _modules_with(adding, "cp/api", "observe") == {"cp/api/app.py"}
 
 
-def test_the_control_plane_sends_requests_in_one_way() -> None:
+def test_only_the_fetch_module_sends_outgoing_http_requests() -> None:
     """cp/net/fetch.py has the limits, and follows no redirect. The client of our own API is for commands."""
     sending = r"ClientSession\(|\bsession\.(get|post|put|request)\(|urlopen\("
     assert _modules_with(sending, "cp", "observe", "kds", "xds") - {"cp/net/api_client.py"} == {
@@ -379,7 +379,7 @@ def test_the_control_plane_sends_requests_in_one_way() -> None:
     }
 
 
-def test_grpc_keepalives_have_the_timeout_that_takes_effect() -> None:
+def test_every_module_with_grpc_keepalives_sets_the_http2_ping_timeout() -> None:
     """Otherwise a dead peer is noticed a minute late (findings/grpcio-keepalive-timeout-has-no-effect.sh)."""
     texts = [text for path in modules() if '("grpc.keepalive_timeout_ms"' in (text := path.read_text())]
     assert texts and all('("grpc.http2.ping_timeout_ms"' in text for text in texts)
@@ -415,7 +415,7 @@ def test_only_the_harness_creates_namespaces() -> None:
     assert outside == {str(Path(__file__).relative_to(ROOT))}
 
 
-def test_only_tests_of_benchmarks_import_them() -> None:
+def test_only_benchmark_tests_import_the_bench_package() -> None:
     """What tests and benchmarks share belongs in chaos/."""
     importers = _modules_with(r"(?m)^ *(from|import) bench\b", "tests")
     assert {name for name in importers if Path(name).parts[2:3] != ("bench",)} == set()

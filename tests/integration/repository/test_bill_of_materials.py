@@ -31,7 +31,7 @@ def test_sbom_lists_envoy_and_the_other_bundled_programs(artifact: str, identifi
         assert identifier in bill
 
 
-def test_the_bill_of_an_installation_lists_the_libraries_that_it_has() -> None:
+def test_sbom_of_an_installation_lists_only_installed_python_libraries() -> None:
     locked = {"name": "pytest", "version": pytest.__version__, "description": "from the lock"}
     lock = json.dumps({"components": [locked, {"name": "for-another-python", "version": "1"}]})
     command = [sys.executable, "scripts/bill_of_materials.py", "packages", "--installed"]

@@ -17,7 +17,7 @@ from tests.support.programs import CONDA_PROGRAMS, SYSTEM_PROGRAMS
 REQUIRED = {program for programs in (SYSTEM_PROGRAMS | CONDA_PROGRAMS).values() for program in programs}
 
 
-def test_the_public_workflow_installs_micromamba_and_is_strict() -> None:
+def test_the_ci_workflow_installs_micromamba_and_fails_on_missing_programs() -> None:
     workflow = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())
     *preparation, tests, saving = workflow["jobs"]["test-all"]["steps"]
     assert saving["with"]["path"] == "tests/ledger.jsonl" and "always()" in saving["if"]
@@ -40,14 +40,14 @@ def test_a_missing_program_fails_the_check(tmp_path: Path, absent: str) -> None:
 
 
 @pytest.mark.parametrize("strict", ["", "yes"])
-def test_an_unsupported_stage_fails_only_a_strict_run(strict: str) -> None:
+def test_a_ci_stage_that_the_host_cannot_run_fails_only_in_strict_mode(strict: str) -> None:
     rule = "--eval=unsupported: ; @$(call where_possible,$@,(exit 2))"
     environ = {"PATH": os.environ["PATH"], "STRICT_CI": strict}
     result = subprocess.run(["make", rule, "unsupported"], cwd=ROOT, env=environ, capture_output=True)
     assert (result.returncode != 0) == bool(strict), result.stderr
 
 
-def test_every_program_that_a_test_looks_up_is_required() -> None:
+def test_every_external_program_used_by_tests_is_on_the_required_list() -> None:
     looked_up = set()
     for folder in ("tests", "chaos"):
         for path in (ROOT / folder).rglob("*.py"):

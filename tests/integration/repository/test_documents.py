@@ -120,7 +120,7 @@ def test_files_and_tests_that_a_document_names_exist(document: Path) -> None:
     assert missing == []
 
 
-def test_files_and_decisions_that_comments_name_exist() -> None:
+def test_files_and_adrs_referenced_in_comments_exist() -> None:
     """In code, scripts and compose files: a renamed module leaves its old name behind there, too."""
     sources = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*") if path.suffix in SOURCES]
     folders = "|".join(FOLDERS)
@@ -221,7 +221,7 @@ def test_documented_fault_table_matches_the_injectable_faults() -> None:
     assert {name for names in asked for name in names.split()} - {"name"} <= known
 
 
-def test_the_folders_of_the_design_are_those_that_exist() -> None:
+def test_the_design_docs_folder_list_matches_the_source_tree() -> None:
     """Newcomers begin with this list: it has each package with all its folders, and no other."""
     listed: dict[Path, set[str]] = {}
     for line in DESIGN.read_text().split("## Folders")[1].split("\n\n")[1].splitlines():
@@ -238,7 +238,7 @@ def test_the_folders_of_the_design_are_those_that_exist() -> None:
         assert {path.parent.name for path in sources} == folders, package
 
 
-def test_answers_for_newcomers_name_definitions_that_exist() -> None:
+def test_the_where_to_find_it_table_names_existing_files_and_definitions() -> None:
     """Each row of "Where to find it" names a file and what is defined there, found in at most four steps."""
     answers = rows(DESIGN, "| question |")
     assert len(answers) >= 10

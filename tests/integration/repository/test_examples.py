@@ -61,13 +61,13 @@ async def test_the_example_of_every_kind_is_accepted(make_api: ApiFactory) -> No
 
 
 @pytest.mark.parametrize("page", sorted(filter(examples, CONCEPTS.glob("*.md"))), ids=lambda page: page.stem)
-async def test_the_examples_of_a_concept_are_accepted(api: Api, page: Path) -> None:
+async def test_yaml_examples_in_concept_pages_are_accepted_by_the_api(api: Api, page: Path) -> None:
     assert await apply(api, f"{MESH}---{IDENTITY}") == ""
     documents = examples(page)
     assert await apply(api, "---\n".join(documents)) == ""
 
 
-async def test_the_timeouts_merge_as_the_page_says(api: Api) -> None:
+async def test_documented_meshtimeout_examples_merge_to_the_documented_values(api: Api) -> None:
     service = examples(ROOT / "docs/reference/kinds/MeshService.md")
     documents = [MESH, *service, *examples(CONCEPTS / "proxies.md"), *examples(CONCEPTS / "policies.md")]
     assert await apply(api, "---\n".join(documents)) == ""
@@ -80,7 +80,7 @@ async def test_the_timeouts_merge_as_the_page_says(api: Api) -> None:
     } == {"backend": ("2s", "5s"), "default": ("2s", "30s")}
 
 
-async def test_every_page_that_a_message_names_can_be_printed(cli: Cli) -> None:
+async def test_the_docs_command_prints_every_page_referenced_in_a_message(cli: Cli) -> None:
     sources = (
         path.read_text()
         for package in ("cp", "observe", "kube", "raftmesh", "raftmesh_api")

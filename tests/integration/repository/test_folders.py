@@ -99,7 +99,7 @@ def test_no_imports_go_in_a_circle() -> None:
     assert circles() == []
 
 
-def test_each_test_folder_says_what_it_covers() -> None:
+def test_each_test_package_has_a_docstring() -> None:
     """Give the folder an `__init__.py` with a docstring of one line."""
     modules = [path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py")]
     folders = {folder for module in modules for folder in module.parents[:-1]}

@@ -92,7 +92,9 @@ def guides() -> dict[str, str]:
 
 
 @pytest.mark.parametrize("rule", RULES.values(), ids=list(RULES))
-def test_guides_use_the_mesh_of_the_readme(guides: dict[str, str], rule: Rule) -> None:
+def test_guides_use_no_mesh_configuration_that_differs_from_the_readme_setup(
+    guides: dict[str, str], rule: Rule
+) -> None:
     assert re.search(rule.pattern, rule.example)
     found = {name for name, text in guides.items() if re.search(rule.pattern, text)}
     assert not found - set(rule.exceptions), f"these match {rule.pattern}; {rule.remedy}"

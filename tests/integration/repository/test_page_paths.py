@@ -55,7 +55,7 @@ def test_every_page_that_is_named_anywhere_exists() -> None:
     assert [f"{location}: {target}" for location, target in named if not exists(target)] == []
 
 
-def test_only_the_front_page_is_outside_a_folder() -> None:
+def test_readme_is_the_only_top_level_page_in_docs() -> None:
     assert [page.name for page in DOCS.glob("*.md")] == ["README.md"]
 
 

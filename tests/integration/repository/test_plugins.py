@@ -62,7 +62,7 @@ def results(directory: Path) -> list[str]:
 
 
 @needs_redirection
-def test_an_isolated_test_only_passes_if_it_reports_so(tmp_path: Path) -> None:
+def test_a_test_run_in_its_own_namespace_passes_only_if_its_subprocess_reports_a_pass(tmp_path: Path) -> None:
     repository(tmp_path, test_isolated=ISOLATED)
     done = run(tmp_path, "-rs")
     assert "3 failed, 1 passed, 1 skipped" in done.stdout
@@ -79,7 +79,7 @@ def test_ledger_run_resumes_with_unpassed_tests_and_its_check_fails_until_all_pa
     assert run(tmp_path, "--ledger-check").returncode == 0
 
 
-def test_a_test_that_has_failed_is_flaky_until_the_cause_is_named(tmp_path: Path) -> None:
+def test_ledger_marks_a_pass_after_a_failure_as_flaky_until_a_cause_is_recorded(tmp_path: Path) -> None:
     repository(tmp_path, test_a=LONG)
     for result in ("fail", "skip", "", ""):
         run(tmp_path, "--ledger", result=result)
@@ -91,7 +91,7 @@ def test_a_test_that_has_failed_is_flaky_until_the_cause_is_named(tmp_path: Path
     assert "commit your changes" in run(tmp_path, "--ledger").stderr
 
 
-def test_only_a_run_of_the_whole_suite_forgets_deleted_tests(tmp_path: Path) -> None:
+def test_ledger_drops_deleted_tests_only_after_a_full_suite_run(tmp_path: Path) -> None:
     repository(tmp_path, test_a=LONG)
     (tmp_path / ledger.LEDGER).write_text('{"test": "test_gone", "result": "failed", "commit": "0"}')
     run(tmp_path, "-m", "long", "--ledger", "tests")
@@ -109,7 +109,7 @@ def test_only_a_run_of_the_whole_suite_forgets_deleted_tests(tmp_path: Path) -> 
         ("os.remove('.gitignore')", "-q", "skipped"),
     ],
 )
-def test_only_a_finished_test_of_the_commit_has_passed(
+def test_ledger_records_a_pass_only_for_a_test_that_completed_on_the_committed_code(
     tmp_path: Path, statement: str, option: str, expected: str
 ) -> None:
     repository(tmp_path, test_a=f"{LONG}    {statement}")
@@ -117,7 +117,7 @@ def test_only_a_finished_test_of_the_commit_has_passed(
     assert results(tmp_path) == [expected]
 
 
-def test_the_next_run_continues_after_a_failure(tmp_path: Path) -> None:
+def test_the_next_ledger_run_continues_with_the_test_after_the_failed_one(tmp_path: Path) -> None:
     repository(tmp_path, test_a=LONG, test_b=LONG)
     run(tmp_path, "--ledger", "--minutes=0", result="fail")
     run(tmp_path, "--ledger", "--minutes=0")

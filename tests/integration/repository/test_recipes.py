@@ -53,7 +53,7 @@ def problem(command: str) -> str:
 
 
 @for_each(SOURCES)
-def test_recipes_use_bound_tokens_and_tls(source: Path) -> None:
+def test_documented_commands_use_scoped_tokens_and_tls(source: Path) -> None:
     found = commands(source.read_text(), is_page=source.suffix == ".md")
     assert {command: problem(command) for command in found if problem(command)} == {}
 
@@ -69,7 +69,7 @@ def test_recipes_use_bound_tokens_and_tls(source: Path) -> None:
         'RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN: "true"',
     ],
 )
-def test_unsafe_recipes_are_found(command: str) -> None:
+def test_the_checker_flags_insecure_example_commands(command: str) -> None:
     assert [bool(problem(each)) for each in commands(f"Text.\n\n    {command}\n", is_page=True)] == [True]
 
 

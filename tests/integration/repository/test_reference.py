@@ -14,7 +14,7 @@ from scripts.reference.__main__ import COMMAND, FOLDER, pages
 from scripts.reference.settings import sections
 
 
-def test_the_pages_are_up_to_date() -> None:
+def test_generated_reference_pages_are_up_to_date() -> None:
     wanted = pages()
     present = {path: path.read_text() for path in (*FOLDER.rglob("*.md"), *wanted) if path.exists()}
     stale = sorted(path.name for path in wanted | present if wanted.get(path) != present.get(path))
@@ -38,7 +38,7 @@ def test_every_value_of_the_chart_is_explained() -> None:
     assert not unexplained, f"describe it under `Attributes:` in its section's docstring, and run `{COMMAND}`"
 
 
-def test_a_section_is_introduced_by_its_summary_or_by_its_parent() -> None:
+def test_a_settings_section_is_described_by_its_own_summary_or_by_its_parent() -> None:
     descriptions = {path: description for path, description, _ in sections()}
     assert descriptions["apiServer.gui"] == "The web UI."
     assert descriptions["access.static.generateUserToken"] == "The right to generate user tokens."
@@ -56,7 +56,7 @@ def test_a_field_that_only_some_types_use_is_not_said_to_have_no_effect() -> Non
 
 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.path])
-def test_links_lead_to_every_field_of_the_schema(kind: str) -> None:
+def test_linked_reference_tables_list_every_schema_field(kind: str) -> None:
     parts = (FOLDER / "kinds" / f"{kind}.md").read_text().split("\n## ")[2:]
     by_anchor = {re.sub(r"\W", "", part.partition("\n")[0]).lower(): part for part in parts}
 

@@ -36,7 +36,7 @@ def decisions() -> dict[str, str]:
     return found
 
 
-def test_each_change_of_a_stored_schema_has_a_decision() -> None:
+def test_each_stored_schema_change_since_the_release_has_a_compatibility_decision() -> None:
     first, now = set(RELEASED.read_text().splitlines()), stored_schema()
     changes = {f"+ {line}" for line in now - first} | {f"- {line}" for line in first - now}
     undecided, obsolete = changes - decisions().keys(), decisions().keys() - changes
@@ -44,7 +44,7 @@ def test_each_change_of_a_stored_schema_has_a_decision() -> None:
     assert not obsolete, "\n".join(("Remove these lines from changes.txt:", *sorted(obsolete)))
 
 
-def test_a_decision_names_a_feature_or_a_reason() -> None:
+def test_each_schema_change_is_gated_by_a_cluster_feature_or_explained_as_harmless() -> None:
     for line, decision in decisions().items():
         kind, _, rest = decision.partition(": ")
         assert (kind == "feature" and rest in Feature.__members__) or (kind == "harmless" and rest), line
@@ -60,6 +60,6 @@ async def test_the_recorded_schema_is_that_of_the_newest_release() -> None:
     assert await run(*python, "tests.support.stored_schemas") == RELEASED.read_text()
 
 
-def test_the_build_states_its_release_and_supports_all_features() -> None:
+def test_build_constants_match_the_package_version_and_the_cluster_feature_versions() -> None:
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == build.RELEASE
     assert (OLDEST, NEWEST) == (build.OLDEST_VERSION, build.VERSION)

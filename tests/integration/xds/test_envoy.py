@@ -99,7 +99,7 @@ async def test_a_rejected_listener_leaves_the_others_alone(tmp_path: Path) -> No
         assert stream.status.of(LISTENER).rejections == {}
 
 
-async def test_an_emptied_service_stops_serving_and_comes_back(tmp_path: Path) -> None:
+async def test_envoy_returns_503_without_endpoints_and_recovers_when_they_return(tmp_path: Path) -> None:
     async with rig(tmp_path) as mesh:
         mesh.source.put(endpoints("backend"))
 

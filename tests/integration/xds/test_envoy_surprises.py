@@ -106,7 +106,9 @@ def sharing_cluster(name: str, assignment: str) -> tuple[str, Encoded]:
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-async def test_a_new_cluster_gets_endpoints_that_another_one_has(tmp_path: Path, protocol: str) -> None:
+async def test_a_new_cluster_sharing_an_eds_name_does_not_block_later_updates(
+    tmp_path: Path, protocol: str
+) -> None:
     async with rig(tmp_path, protocol) as mesh:
         mesh.source.put(sharing_cluster("twin", "backend"))
         mesh.source.put(cluster("later"), endpoints("later", mesh.b), route("r", "later"))
@@ -121,7 +123,9 @@ async def test_a_new_cluster_gets_endpoints_that_another_one_has(tmp_path: Path,
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize("count", [2, 3])
-async def test_listeners_exchange_their_ports(tmp_path: Path, protocol: str, count: int) -> None:
+async def test_listeners_serve_the_right_routes_after_swapping_ports(
+    tmp_path: Path, protocol: str, count: int
+) -> None:
     async with rig(tmp_path, protocol) as mesh:
         mesh.source.put(cluster("other"), endpoints("other", mesh.b), route("s", "other"))
         ports = free_ports(count)
@@ -191,7 +195,9 @@ async def presents(port: int, name: str) -> None:
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-async def test_a_refused_certificate_is_put_right(tmp_path: Path, protocol: str) -> None:
+async def test_a_nacked_sds_certificate_blocks_no_updates_and_is_replaced_by_the_next_valid_one(
+    tmp_path: Path, protocol: str
+) -> None:
     async with rig(tmp_path, protocol) as mesh:
         (port,) = free_ports(1)
         mesh.source.put(BROKEN, secured_listener(port))

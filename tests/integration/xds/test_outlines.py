@@ -78,7 +78,7 @@ def _opener(stack: ExitStack, loop: Loop, *, over_grpc: bool, sotw: bool) -> Ope
 
 
 @pytest.mark.parametrize("service", ALL)
-def test_01_names_that_are_subscribed_at_once_are_sent(delta: Open, service: str) -> None:
+def test_01_delta_sends_all_resources_subscribed_in_one_request(delta: Open, service: str) -> None:
     assert served(delta(), service, "A@1 B@1 C@1", "A B C")
 
 
@@ -95,7 +95,7 @@ def test_02_names_that_are_subscribed_one_after_the_other_are_sent_one_by_one(
 
 
 @pytest.mark.parametrize("service", ALL)
-def test_03_an_update_brings_that_resource_only(delta: Open, service: str) -> None:
+def test_03_delta_sends_only_the_updated_resource(delta: Open, service: str) -> None:
     assert (
         served(delta(), service, "A@1 B@1 C@1", "A B C")
         >> Put(service, "A@2")
@@ -105,7 +105,7 @@ def test_03_an_update_brings_that_resource_only(delta: Open, service: str) -> No
 
 
 @pytest.mark.parametrize("service", ALL)
-def test_04_a_client_is_told_what_does_not_exist_and_later_that_it_does(delta: Open, service: str) -> None:
+def test_04_delta_reports_a_missing_resource_and_sends_it_once_it_exists(delta: Open, service: str) -> None:
     assert (
         served(delta(), service, "A@1", "A B")
         >> Put(service, "B@1")
@@ -128,7 +128,7 @@ def test_05_a_removed_resource_is_reported_and_may_come_back(delta: Open, servic
 
 
 @pytest.mark.parametrize("service", ALL)
-def test_06_names_can_be_unsubscribed_one_by_one(delta: Open, service: str) -> None:
+def test_06_delta_sends_no_updates_for_unsubscribed_names(delta: Open, service: str) -> None:
     assert (
         served(delta(), service, "A@1 B@1", "A B")
         >> Unsubscribe(service, "B")
@@ -142,12 +142,12 @@ def test_06_names_can_be_unsubscribed_one_by_one(delta: Open, service: str) -> N
 
 
 @pytest.mark.parametrize("service", COMPLETE)
-def test_07_a_wildcard_brings_everything_in_one_response(sotw: Open, service: str) -> None:
+def test_07_sotw_wildcard_gets_all_resources_in_one_response(sotw: Open, service: str) -> None:
     assert served(sotw(), service, "A@1 B@1 C@1")
 
 
 @pytest.mark.parametrize("service", COMPLETE)
-def test_08_an_update_brings_the_complete_state(sotw: Open, service: str) -> None:
+def test_08_sotw_resends_all_resources_when_one_changes(sotw: Open, service: str) -> None:
     assert (
         served(sotw(), service, "A@1 B@1 C@1")
         >> Put(service, "A@2")
@@ -157,7 +157,7 @@ def test_08_an_update_brings_the_complete_state(sotw: Open, service: str) -> Non
 
 
 @pytest.mark.parametrize("service", COMPLETE)
-def test_09_an_addition_brings_the_complete_state(sotw: Open, service: str) -> None:
+def test_09_sotw_resends_all_resources_when_one_is_added(sotw: Open, service: str) -> None:
     assert (
         served(sotw(), service, "A@1 B@1 C@1")
         >> Put(service, "D@2")
@@ -172,7 +172,9 @@ def test_10_only_named_resources_are_sent(sotw: Open, service: str) -> None:
 
 
 @pytest.mark.parametrize("service", COMPLETE)
-def test_11_a_changed_named_resource_brings_all_named_ones(sotw: Open, service: str) -> None:
+def test_11_sotw_resends_all_subscribed_resources_of_a_full_state_type_when_one_changes(
+    sotw: Open, service: str
+) -> None:
     assert (
         served(sotw(), service, "A@1 B@1 C@1 D@1", "B D")
         >> Put(service, "B@2")
@@ -182,7 +184,7 @@ def test_11_a_changed_named_resource_brings_all_named_ones(sotw: Open, service: 
 
 
 @pytest.mark.parametrize("service", PARTIAL)
-def test_12_a_changed_named_resource_comes_alone(sotw: Open, service: str) -> None:
+def test_12_sotw_sends_only_the_changed_resource_of_a_partial_state_type(sotw: Open, service: str) -> None:
     assert (
         served(sotw(), service, "A@1 B@1 C@1 D@1", "B D")
         >> Put(service, "B@2")
@@ -212,7 +214,7 @@ def test_14_a_missing_resource_is_sent_once_it_exists(sotw: Open, service: str) 
 
 
 @pytest.mark.parametrize(("service", "other"), [(CDS, LDS), (RDS, EDS)])
-def test_15_several_services_share_a_stream(sotw: Open, service: str, other: str) -> None:
+def test_15_several_resource_types_share_one_ads_stream(sotw: Open, service: str, other: str) -> None:
     assert (
         Playbook(sotw())
         >> Change(Put(service, "A@1 B@1 C@1"), Put(other, "A@1 B@1 C@1"))
@@ -231,7 +233,7 @@ def test_15_several_services_share_a_stream(sotw: Open, service: str, other: str
 
 
 @pytest.mark.parametrize("service", COMPLETE)
-def test_16_a_name_that_is_no_longer_wanted_leaves_the_complete_state(sotw: Open, service: str) -> None:
+def test_16_sotw_omits_an_unsubscribed_resource_from_full_state_responses(sotw: Open, service: str) -> None:
     assert (
         served(sotw(), service, "A@1 B@1 C@1", "A B C")
         >> Want(service, "A B")

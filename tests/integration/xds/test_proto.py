@@ -69,7 +69,7 @@ NEEDED = [
 
 
 @pytest.mark.parametrize("name", NEEDED)
-def test_every_message_a_mesh_needs_is_there(name: str) -> None:
+def test_every_required_envoy_protobuf_message_can_be_loaded(name: str) -> None:
     assert proto.msg(name).DESCRIPTOR.full_name == name
 
 

@@ -51,7 +51,7 @@ def sent_to_other_zone(*phases: tuple[str, str]) -> list[int]:
 
 
 @pytest.mark.parametrize("own", [SLOW, HANGS, FAILS])
-def test_requests_leave_a_bad_zone_and_return(own: str) -> None:
+def test_requests_fail_over_from_a_failing_zone_and_return_after_it_recovers(own: str) -> None:
     before, during, after = sent_to_other_zone((HEALTHY, HEALTHY), (own, HEALTHY), (HEALTHY, HEALTHY))
     assert before == 0
     assert during > 1140
@@ -59,12 +59,14 @@ def test_requests_leave_a_bad_zone_and_return(own: str) -> None:
 
 
 @pytest.mark.parametrize("other", [DENIES, HANGS, NOT_FOUND])
-def test_long_polls_stay_at_home_after_the_first_trials_in_a_broken_zone(other: str) -> None:
+def test_long_polls_stay_in_the_local_zone_after_a_few_failed_attempts_in_a_broken_remote_zone(
+    other: str,
+) -> None:
     _, first, later = sent_to_other_zone((HEALTHY, other), (LONG_POLLS, other), (LONG_POLLS, other))
     assert first <= 4
     assert later == 0
 
 
-def test_a_zone_that_has_denied_a_trial_still_takes_over_once_it_serves() -> None:
+def test_failover_reaches_a_recovered_zone_that_denied_earlier_trial_requests() -> None:
     *_, moved = sent_to_other_zone((HEALTHY, DENIES), (SLOW, DENIES), (HANGS, HEALTHY))
     assert moved > 1080

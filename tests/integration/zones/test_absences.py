@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.isolated, pytest.mark.process]
 
 
 @both_ends
-async def test_zones_catch_up_on_a_mesh_deletion_and_a_ca_replacement(
+async def test_a_mesh_deletion_reaches_a_reconnecting_zone_and_a_new_ca_reaches_connected_zones(
     harness: MeshHarness, top: str, east: str, west: str
 ) -> None:
     async with linked(harness, top, east=east, west=west) as world:

@@ -94,7 +94,7 @@ async def test_a_cross_zone_call_is_listed_once_on_global_and_also_in_the_destin
     )
 
 
-async def test_global_taps_a_service_in_its_zone(zones: TwoZones) -> None:
+async def test_a_tap_started_on_global_shows_requests_to_a_service_in_a_zone(zones: TwoZones) -> None:
     west = zones.zones["west"]
     async with tapping(zones.top.api, service="backend") as tap:
         await tap.shows(
@@ -102,7 +102,9 @@ async def test_global_taps_a_service_in_its_zone(zones: TwoZones) -> None:
         )
 
 
-async def test_a_denial_in_another_zone_is_foreseen_and_then_explained(zones: TwoZones) -> None:
+async def test_global_predicts_that_a_permission_denies_cross_zone_calls_and_then_reports_the_denials(
+    zones: TwoZones,
+) -> None:
     await traffic(zones, zones.top, lambda each: each["edges"])
     harmless = await zones.top.call("POST", PLAN, [DENIAL | {"name": "web2", "spec": ALLOWED}])
     assert harmless["endedCalls"] == [] and "drains" not in harmless
@@ -133,7 +135,7 @@ async def test_a_zone_offers_no_undo_for_what_global_has_written(zones: TwoZones
     assert "there is no change to undo" in ran.err
 
 
-async def test_a_zone_says_where_to_edit_a_copy(
+async def test_editing_a_synced_resource_in_a_zone_fails_with_advice_to_change_it_on_global(
     zones: TwoZones, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     east = zones.zones["east"]

@@ -107,7 +107,7 @@ def line(request: pytest.FixtureRequest) -> str:
     return line
 
 
-async def test_raftmesh_and_kuma_call_each_other(
+async def test_workloads_in_raftmesh_and_kuma_zones_call_each_other_after_trust_zones(
     directory: Path, line: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     top = GlobalControlPlane(directory / "global")
@@ -152,7 +152,9 @@ async def test_raftmesh_and_kuma_call_each_other(
             await each.close()
 
 
-async def test_raftmesh_and_kuma_call_each_other_under_a_kuma_global(directory: Path, line: str) -> None:
+async def test_workloads_in_raftmesh_and_kuma_zones_call_each_other_under_a_kuma_global(
+    directory: Path, line: str
+) -> None:
     """There, users copy the MeshTrusts of the zones."""
 
     async def trusts() -> list[Any]:

@@ -18,7 +18,9 @@ IDLE_S = 90.0
 
 
 @each_pair
-async def test_an_idle_connection_lives_on(harness: MeshHarness, top: str, zone: str) -> None:
+async def test_keepalives_hold_an_idle_zone_connection_open_without_reconnects(
+    harness: MeshHarness, top: str, zone: str
+) -> None:
     async with linked(harness, top, east=zone) as world:
         await until_equal(world)
         wire = world.wires["east"]

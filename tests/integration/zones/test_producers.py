@@ -16,7 +16,9 @@ pytestmark = [pytest.mark.isolated, pytest.mark.process]
 
 
 @pytest.mark.parametrize("west", [with_kuma("2"), with_kuma("3")])
-async def test_kuma_accepts_confined_policies(harness: MeshHarness, west: str) -> None:
+async def test_a_kuma_zone_accepts_producer_policies_that_global_forwards_from_another_zone(
+    harness: MeshHarness, west: str
+) -> None:
     """The zone `east` is not connected: its copies are imported, as when a Global is taken over."""
     backend = WEB | {"port": 80}
     mirrored = {"type": "RequestMirror", "requestMirror": {"backendRef": backend}}

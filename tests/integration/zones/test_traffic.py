@@ -85,7 +85,9 @@ async def test_traffic_prefers_the_local_zone_and_fails_over_to_another(zones: T
     await fail_over(west)
 
 
-async def test_the_receiving_zone_decides_who_may_call(zones: TwoZones) -> None:
+async def test_traffic_permissions_of_the_destination_zone_apply_to_cross_zone_callers(
+    zones: TwoZones,
+) -> None:
     """By the identity of the caller, whose certificate is of the same authority in both zones."""
     west = zones.zones["west"]
     refused = {"from": [{"targetRef": WEB, "default": {"action": "Deny"}}]}
@@ -135,7 +137,7 @@ async def test_meshhttproute_diverts_requests_for_a_remote_service_to_the_local_
     await answers(west, west.ports.elsewhere, {"east"})
 
 
-async def test_traffic_leaves_through_the_egress_if_the_mesh_wants_it(zones: TwoZones) -> None:
+async def test_cross_zone_traffic_uses_the_zone_egress_only_if_the_mesh_enables_it(zones: TwoZones) -> None:
     west = zones.zones["west"]
 
     async def passed() -> int:
@@ -186,7 +188,7 @@ async def test_a_zone_bound_external_service_is_reached_through_the_egresses_of_
     assert all(passed), passed
 
 
-async def test_an_ingress_that_dies_gets_no_traffic(zones: TwoZones) -> None:
+async def test_cross_zone_requests_move_to_the_remaining_ingresses_when_one_dies(zones: TwoZones) -> None:
     """Other zones soon know that it is unreachable, and until then other ingresses answer what it does not."""
     west, east = zones.zones["west"], zones.zones["east"]
     (port,) = free_ports(1)
@@ -208,7 +210,9 @@ async def test_an_ingress_that_dies_gets_no_traffic(zones: TwoZones) -> None:
     await east.call("DELETE", "/zoneingresses/second")
 
 
-async def test_a_mesh_may_have_an_ingress_of_its_own(zones: TwoZones) -> None:
+async def test_cross_zone_traffic_uses_a_mesh_scoped_ingress_at_its_mesh_zone_address(
+    zones: TwoZones,
+) -> None:
     """A Dataplane with a listener, which others reach at the MeshZoneAddress instead of the ZoneIngress."""
     west, east = zones.zones["west"], zones.zones["east"]
     (port,) = free_ports(1)

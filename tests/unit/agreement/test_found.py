@@ -88,7 +88,7 @@ class Small:
 
 
 @pytest.mark.slow
-def test_an_egress_that_is_a_dataplane_serves_clients_of_the_meshs_ca() -> None:
+def test_clients_with_the_mesh_ca_reach_an_external_service_through_a_dataplane_egress() -> None:
     small = Small([external()], east=[WEB, zone_proxy("ZoneEgress", "out", "10.1.9.4")])
     assert small.ways("shop_bank___extsvc_80") == [("out",)]
 
@@ -98,14 +98,14 @@ def test_external_services_of_a_zone_and_of_global_with_one_name_are_kept_apart(
     assert small.ways("shop_bank___extsvc_80") == small.ways("shop_bank__east_extsvc_80") == [("egress",)]
 
 
-def test_an_assigned_external_service_is_reached_in_a_zone_with_both_sorts_of_zone_proxies() -> None:
+def test_a_zone_bound_external_service_is_reachable_with_both_shared_and_mesh_scoped_zone_proxies() -> None:
     own = [zone_proxy("ZoneIngress", "in", "10.2.9.3"), zone_proxy("ZoneEgress", "out", "10.2.9.4")]
     west = [INGRESS, EGRESS, *own, documents.zone_address(MESH, "west")]
     small = Small([external() | {"labels": {"kuma.io/zone": "west"}}], east=[WEB], west=west)
     assert small.ways("shop_bank__west_extsvc_80") == [("ingress", "egress")]
 
 
-def test_a_kubernetes_service_is_called_by_its_tag_with_a_mesh_identity() -> None:
+def test_a_tag_based_cluster_for_a_kubernetes_service_expects_its_mesh_identity_spiffe_id() -> None:
     tag, spiffe_id = "cart_demo_svc_80", "spiffe://shop.kube.mesh.local/ns/demo/sa/cart"
     identities = [{"type": "SpiffeID", "value": spiffe_id}]
     service = in_namespace(
@@ -116,7 +116,7 @@ def test_a_kubernetes_service_is_called_by_its_tag_with_a_mesh_identity() -> Non
     assert spiffe_id in small["web"].text(CLUSTER, tag)
 
 
-def test_a_protocol_in_the_field_of_an_inbound_reaches_all_zones() -> None:
+def test_an_inbounds_protocol_field_applies_to_clients_in_other_zones() -> None:
     inbound = [{"port": 80, "protocol": "http", "tags": {"kuma.io/service": "cart"}}]
     cart = CART | {"networking": {"address": "10.2.0.1", "inbound": inbound}}
     near = dataplane(MESH, "near", "10.2.0.2", "near", **TRANSPARENT)
@@ -129,7 +129,7 @@ def test_a_protocol_in_the_field_of_an_inbound_reaches_all_zones() -> None:
 
 
 @pytest.mark.parametrize("kind", ["MeshExternalService", "MeshMultiZoneService"])
-def test_a_name_in_a_zones_policy_finds_a_resource_of_global(kind: str) -> None:
+def test_a_zone_policy_can_reference_a_resource_synced_from_global_by_name(kind: str) -> None:
     target = {"kind": kind, "name": "bank"}
     rules = [RULES[0] | {"default": {"backendRefs": [target | {"port": 80}]}}]
     route = of(
@@ -156,7 +156,7 @@ def test_the_policies_of_an_outbound_include_its_routes() -> None:
     ]
 
 
-def test_a_mesh_of_kuma_3_0_has_no_rules_by_tags() -> None:
+def test_inspection_shows_no_tag_based_to_rules_for_a_kuma_3_0_mesh() -> None:
     small = Small(
         [of(MESH, "MeshIdentity", "id", **IDENTITY), timeout({"kind": "Mesh"})], line="3.0", east=[WEB]
     )
@@ -166,14 +166,14 @@ def test_a_mesh_of_kuma_3_0_has_no_rules_by_tags() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, TRANSPARENT])
-def test_the_layout_has_the_outbounds_that_the_proxy_has(more: Json) -> None:
+def test_the_inspected_layout_lists_the_same_outbounds_as_the_envoy_config(more: Json) -> None:
     outbound = [{"port": 1, "backendRef": {"kind": "MeshService", "name": "cart", "port": 80}}]
     web = dataplane(MESH, "web", "10.1.0.1", "web", outbound=outbound, **more)
     small = Small(east=[web], west=[CART, INGRESS])
     assert list(Inspector(small.world).layout(small["web"])) == []
 
 
-def test_a_plan_includes_the_zone_egress() -> None:
+def test_a_dry_run_predicts_config_changes_of_the_zone_egress() -> None:
     small = Small([external(), timeout({"kind": "Mesh"})], east=[WEB, EGRESS])
     assert markers(list(small["egress"].all(CLUSTER))) == {MARKER}
     assert list(Inspector(small.world).plan(small.all)) == []
@@ -222,7 +222,7 @@ def test_a_write_warns_of_settings_that_break_cross_zone_calls(
     assert not warns(ControlPlane(mode="zone", zone="east"))
 
 
-def test_an_external_service_with_the_kri_of_another_is_warned_of() -> None:
+def test_external_services_with_the_same_resource_identifier_cause_a_warning() -> None:
     labels = {"kuma.io/origin": "global", "kuma.io/zone": "east", "kuma.io/display-name": "bank"}
     for zone, is_warned in (("east", True), ("west", False)):
         copy = external() | {"name": "bank-copy", "labels": labels | {"kuma.io/zone": zone}}

@@ -16,7 +16,9 @@ REGRESSIONS: tuple[int, ...] = ()
 
 
 @pytest.mark.slow
-def test_inspection_and_peers_agree_with_the_configuration(pytestconfig: pytest.Config) -> None:
+def test_in_random_meshes_envoy_config_matches_the_inspect_api_and_the_config_of_peer_proxies(
+    pytestconfig: pytest.Config,
+) -> None:
     first = pytestconfig.option.seed
     seeds = range(first, first + len(SEEDS) * pytestconfig.option.effort)
     seen = Seen()

@@ -23,7 +23,7 @@ from raftmesh.cli.output import render
         ("one\ntwo\n", "a: |\n  one\n  two\n"),
     ],
 )
-def test_texts_in_yaml_are_read_back_as_texts(value: str, text: str) -> None:
+def test_ambiguous_strings_round_trip_through_yaml_output(value: str, text: str) -> None:
     assert render({"a": value}, "yaml") == text
     assert yaml.safe_load(text) == {"a": value}
 

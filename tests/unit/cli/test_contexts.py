@@ -32,7 +32,7 @@ def test_adding_twice_needs_overwrite(tmp_path: Path) -> None:
     assert [each.addresses for each in file.control_planes()] == [("http://c:5681",)]
 
 
-def test_forgetting_the_current_one_leaves_none_current(tmp_path: Path) -> None:
+def test_removing_the_current_context_falls_back_to_the_default_address(tmp_path: Path) -> None:
     file = ContextFile(tmp_path / "config")
     file.add(PROD, overwrite=False)
     assert file.remove("prod")
@@ -46,7 +46,7 @@ def test_an_unknown_context_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["a: [", "- 1"])
-def test_a_broken_file_is_named(tmp_path: Path, content: str) -> None:
+def test_an_unparsable_context_file_raises_an_error_with_its_path(tmp_path: Path, content: str) -> None:
     path = tmp_path / "config"
     path.write_text(content)
     with pytest.raises(CommandError, match=str(path)):
@@ -80,7 +80,7 @@ def test_saving_contexts_to_an_unwritable_path_raises_a_command_error(tmp_path: 
 
 
 @pytest.mark.parametrize("text", ["nonsense", "ftp://x", "http://", "http:///x", ""])
-def test_an_address_is_a_url(text: str) -> None:
+def test_an_address_must_be_a_url_and_loses_its_trailing_slash(text: str) -> None:
     with pytest.raises(CommandError, match="must be a URL"):
         address_of(text)
     assert address_of("https://a:5682/") == "https://a:5682"

@@ -43,7 +43,7 @@ def shown(document: Path) -> Iterator[tuple[str, bool]]:
 
 @pytest.mark.slow
 @for_each(DOCUMENTS)
-def test_command_lines_are_understood(document: Path) -> None:
+def test_every_documented_command_line_parses(document: Path) -> None:
     faults = {}
     for command, is_whole in shown(document):
         found = fault(command)
@@ -52,7 +52,7 @@ def test_command_lines_are_understood(document: Path) -> None:
     assert faults == {}
 
 
-def test_the_reader_finds_commands_and_the_faults_in_them() -> None:
+def test_the_docs_checker_extracts_command_lines_and_detects_invalid_ones() -> None:
     lines = list(shown(ROOT / "docs/interfaces/cli.md"))
     assert len(lines) > 40 and any(whole for _, whole in lines)
     assert arguments("raftmesh get [KIND [NAME]] -o yaml | head # x") == ["get", "KIND", "NAME", "-o", "yaml"]

@@ -100,11 +100,11 @@ def unread(command: click.Command) -> list[str]:
 
 
 @pytest.mark.slow
-def test_each_argument_is_read() -> None:
+def test_every_declared_cli_parameter_is_used_by_its_command() -> None:
     assert {each.command_path: names for each in walk() if (names := unread(each.command))} == {}
 
 
-def test_an_unread_flag_is_found() -> None:
+def test_the_checker_detects_a_flag_that_its_command_never_uses() -> None:
     @click.command()
     @click.option("--used")
     @click.option("--unused")

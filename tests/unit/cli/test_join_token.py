@@ -35,6 +35,6 @@ def test_a_wrong_token_is_refused_with_the_remedy(text: str, reason: str) -> Non
         parse_join_token(text, "replica")
 
 
-def test_a_usage_error_does_not_repeat_a_token(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_usage_error_redacts_a_join_token(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["revoke", "token", TEXT]) == 2
     assert "unexpected argument: <join token>\n" in capsys.readouterr().err

@@ -135,7 +135,9 @@ async def first_answer(api: Api, certificate: Path, method: str, *messages: Any)
 
 
 @pytest.mark.parametrize("path", RECORDINGS, ids=lambda path: path.stem)
-async def test_a_runner_of_kuma_is_served(api: Api, tmp_path: Path, path: Path) -> None:
+async def test_recorded_kuma_dp_requests_get_a_bootstrap_listeners_and_health_checks(
+    api: Api, tmp_path: Path, path: Path
+) -> None:
     recorded, certificate = json.loads(path.read_text()), tmp_path / "tls" / "server.pem"
     if "dataplaneResource" not in recorded["bootstrap"]:
         assert (await api.put("/meshes/default/dataplanes/demo", STORED)).status == 201

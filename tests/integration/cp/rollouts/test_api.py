@@ -61,7 +61,7 @@ async def write_secret(api: Api, rollout: Rollout) -> None:
     assert response.status in (200, 201), response.text
 
 
-async def test_a_rotation_completes_without_its_client_and_discloses_no_key(api: Api) -> None:
+async def test_ca_rotation_completes_on_the_server_and_never_exposes_a_private_key(api: Api) -> None:
     old_key = ca_key(api)
     headers = await user(api, "jane", OWNER) | {REQUEST_ID_HEADER: "once"}
     started = await api.call("POST", ROLLOUTS, ROTATE, headers=headers)
@@ -99,7 +99,7 @@ async def test_the_python_client_pauses_skips_resumes_and_aborts(api: Api) -> No
     await asyncio.to_thread(operate)
 
 
-async def test_nothing_is_written_for_a_revoked_author_until_another_user_resumes(api: Api) -> None:
+async def test_a_rollout_blocks_when_its_author_is_revoked_until_another_user_resumes_it(api: Api) -> None:
     old_key = ca_key(api)
     await api.call("POST", ROLLOUTS, ROTATE, headers=await user(api, "jane", OWNER))
     assert (await api.call("POST", "/tokens/revocations", {"type": "user", "name": "jane"})).status == 200
@@ -129,7 +129,7 @@ async def test_only_users_who_may_write_the_secrets_control_a_rollout(api: Api) 
     assert (await api.get(path, headers=outsider)).status == 403
 
 
-async def test_a_secret_from_another_writer_does_not_get_the_rights_of_the_author(api: Api) -> None:
+async def test_a_rollout_blocks_if_another_user_overwrites_the_secret_that_holds_its_plan(api: Api) -> None:
     await api.call("POST", ROLLOUTS, ROTATE)
     await write_secret(api, Rollout("migrate-identity", Issuer(), Issuer(identities=(identity(),))))
     assert "another writer" in (await reaches(api, "Blocked"))["message"]
@@ -138,7 +138,7 @@ async def test_a_secret_from_another_writer_does_not_get_the_rights_of_the_autho
     assert not api.worker.live.view.list("MeshIdentity")
 
 
-async def test_an_owner_cannot_leave_forbidden_writes_for_an_administrator_to_resume(api: Api) -> None:
+async def test_a_mesh_owner_cannot_store_a_rollout_plan_that_exceeds_their_permissions(api: Api) -> None:
     headers = await user(api, "jane", OWNER)
     files = {"cert": {"file": "/ca.pem"}, "key": {"file": "/ca.key"}}
     variable = {"type": "EnvVar", "envVar": {"name": "CA"}}
@@ -157,7 +157,7 @@ async def test_an_owner_cannot_leave_forbidden_writes_for_an_administrator_to_re
             assert response.status == status, (issuer, response.text)
 
 
-async def test_a_rollout_that_an_earlier_build_left_is_paused_and_can_be_resumed(api: Api) -> None:
+async def test_a_rollout_stored_by_an_older_release_is_paused_and_resumes_only_if_valid(api: Api) -> None:
     foreign = Rollout("rotate-ca", Issuer(), Issuer(identities=(identity() | {"mesh": "other"},)))
     await api.store.submit(transaction_of(secret(RECORD, msgspec.json.encode(foreign))))
     await eventually(lambda: rollout_of(api.worker.live.view, "default"), within_s=REACTION_S)
@@ -183,7 +183,9 @@ async def test_an_invalid_request_names_its_field(api: Api) -> None:
         assert (await api.call("POST", ROLLOUTS, invalid)).status in (400, 409)
 
 
-async def test_a_rollout_without_progress_is_a_problem(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_paused_and_stalled_rollouts_appear_in_the_problem_list(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def problems() -> dict[str, str]:
         items = (await api.get("/problems")).json["items"]
         return {item["code"]: item["detail"] for item in items if item["code"].startswith("rollout-")}

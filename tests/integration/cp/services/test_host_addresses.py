@@ -26,7 +26,7 @@ async def look_up_hosts(api: Api, lookup: Lookup) -> None:
     await run_controller(controller, api.store, api.worker.live)
 
 
-async def test_the_record_of_a_name_is_deleted_when_its_last_user_is(
+async def test_a_resolved_hostname_record_is_deleted_once_no_proxy_uses_the_hostname(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(host_addresses, "AGAIN_S", 0.05)
@@ -42,7 +42,7 @@ async def test_the_record_of_a_name_is_deleted_when_its_last_user_is(
     task.cancel()
 
 
-async def test_one_name_without_an_answer_does_not_delay_others(api: Api) -> None:
+async def test_a_hanging_dns_lookup_does_not_delay_other_hostnames(api: Api) -> None:
     silent = threading.Event()
 
     def lookup(name: str) -> list[str]:
@@ -64,7 +64,7 @@ async def test_one_name_without_an_answer_does_not_delay_others(api: Api) -> Non
 
 
 @pytest.mark.slow
-async def test_names_without_an_answer_do_not_occupy_all_threads_for_ever(
+async def test_hanging_dns_lookups_do_not_exhaust_the_resolver_threads(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(host_addresses, "THREADS", 2)
@@ -89,7 +89,7 @@ async def test_names_without_an_answer_do_not_occupy_all_threads_for_ever(
         task.cancel()
 
 
-async def test_a_name_server_that_is_down_is_reported_only_if_proxies_get_no_traffic(
+async def test_a_failed_dns_lookup_keeps_the_stored_ip_and_logs_no_traffic_warning(
     api: Api, caplog: pytest.LogCaptureFixture
 ) -> None:
     await api.mesh()

@@ -34,7 +34,7 @@ async def test_no_warning_with_a_permission_or_without_mtls(api: Api) -> None:
     assert await warnings(api, *both) == [[], []]
 
 
-async def test_deleting_the_last_permission_warns_too(api: Api) -> None:
+async def test_deleting_the_last_traffic_permission_warns_that_requests_will_get_403(api: Api) -> None:
     other = ALLOW | {"name": "other"}
     await warnings(api, *({"op": "put", "resource": each} for each in (SHOP, ALLOW, other)))
     gone = [

@@ -9,7 +9,9 @@ from xds.limits import PATCH_VALUES_MAX, PATCH_VALUES_WRITTEN_MAX
 
 
 @pytest.mark.slow
-async def test_many_large_patches_need_several_transactions(api: Api) -> None:
+async def test_a_transaction_with_too_many_large_patches_is_rejected_with_advice_to_split_it(
+    api: Api,
+) -> None:
     """Each takes the event loop 0.3 s, and a transaction can have hundreds."""
     await api.mesh()
     values = ",".join("1" * (PATCH_VALUES_MAX - 500))

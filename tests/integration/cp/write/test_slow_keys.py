@@ -12,7 +12,7 @@ from cp.limits import WRITE_TIMEOUT_S
 from tests.support.cp.worker import ApiFactory
 
 
-async def test_a_mesh_is_created_although_its_key_takes_long(
+async def test_mesh_creation_succeeds_despite_slow_key_generation(
     make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     api = await make_api(RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER="true")

@@ -66,7 +66,7 @@ def subscription(kind: str) -> bytes:
         ([("client-id", "east")], bytes(11 * MIB), "RESOURCE_EXHAUSTED", "maxMsgSize"),
     ],
 )
-async def test_bad_calls_end_with_a_reason(
+async def test_invalid_zone_grpc_calls_fail_with_a_status_and_a_logged_reason(
     api: Api,
     metadata: list[tuple[str, str]],
     data: bytes,
@@ -95,7 +95,7 @@ async def test_a_peer_that_never_answers_is_disconnected(api: Api, monkeypatch: 
         assert "has not acknowledged" in await call.details()
 
 
-async def test_only_the_newest_of_many_streams_is_served(api: Api) -> None:
+async def test_a_new_stream_from_a_zone_cancels_its_previous_one(api: Api) -> None:
     async with channel(api) as client:
         previous = None
         for _ in range(5):
@@ -107,7 +107,7 @@ async def test_only_the_newest_of_many_streams_is_served(api: Api) -> None:
             previous = call
 
 
-async def test_a_slow_reader_gets_the_present_state_in_few_messages(api: Api) -> None:
+async def test_updates_to_a_slow_zone_are_coalesced_into_few_responses(api: Api) -> None:
     async with channel(api) as client:
         call = opened(client)
         await call.write(subscription("Mesh"))

@@ -35,7 +35,9 @@ def copies(api: Api, kind: str, zone: str = "east") -> tuple[Any, ...]:
     return api.worker.live.view.lookup("by_zone", kind, zone)
 
 
-async def test_the_administrator_sees_a_policy_that_stays_in_its_zone_and_may_delete_copies(api: Api) -> None:
+async def test_global_reports_a_zone_policy_it_does_not_forward_and_lets_admins_delete_synced_copies(
+    api: Api,
+) -> None:
     await allow(api, "east")
     east = Zone(api, "east")
     await east.put(TIMEOUT, DATAPLANE)
@@ -49,7 +51,7 @@ async def test_the_administrator_sees_a_policy_that_stays_in_its_zone_and_may_de
         assert not copies(api, kind)
 
 
-async def test_a_zone_beyond_its_budget_is_reported_and_others_go_on(api: Api) -> None:
+async def test_a_zone_over_its_resource_quota_is_capped_and_reported_while_other_zones_sync(api: Api) -> None:
     await allow(api, "east", maxResources=2)
     await allow(api, "west")
     east, west = Zone(api, "east"), Zone(api, "west")

@@ -104,7 +104,9 @@ async def advice(api: Api, text: str) -> bool:
 # --- keys -----------------------------------------------------------------------------------
 
 
-async def test_global_and_a_zone_revoke_by_issuer(api: Api, make_api: ApiFactory) -> None:
+async def test_revoking_by_issuer_on_global_or_a_zone_invalidates_existing_tokens_but_not_new_ones(
+    api: Api, make_api: ApiFactory
+) -> None:
     west = await start_zone(api, make_api, "west")
     for cluster in (api, west):
         issuer = "mesh-system:admin"
@@ -138,7 +140,7 @@ async def test_tokens_of_a_zone_are_valid_only_there_and_those_of_global_everywh
     assert is_valid(north, newer), "a rotation on Global ends the older tokens of zones, and only these"
 
 
-async def test_global_issues_a_token_for_one_zone(api: Api, cli: Cli) -> None:  # noqa: F811
+async def test_a_proxy_token_that_global_binds_to_one_zone_is_rejected_in_another(api: Api, cli: Cli) -> None:  # noqa: F811
     ran = await cli(
         "generate", "dataplane-token", "--name", "web-1", "--zone", "north", "--valid-for", "1h", api=api
     )
@@ -152,7 +154,7 @@ async def test_global_issues_a_token_for_one_zone(api: Api, cli: Cli) -> None:  
         await admit("west")
 
 
-async def test_after_the_upgrade_a_zone_gives_up_the_private_keys_and_its_tokens_stay_valid(
+async def test_an_upgraded_zone_deletes_globals_private_signing_keys_and_still_accepts_old_tokens(
     api: Api, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """More keys than may be deleted without a question."""
@@ -187,7 +189,7 @@ async def test_after_the_upgrade_a_zone_gives_up_the_private_keys_and_its_tokens
     assert not position.read(view(zone), "east")[0].held
 
 
-async def test_speaking_the_protocol_of_kuma_is_not_enough_to_get_private_keys(api: Api) -> None:
+async def test_a_kuma_zone_receives_private_signing_keys_only_when_explicitly_allowed(api: Api) -> None:
     await api.put("/zone-links/east/takeover", {})
     zone = Zone(api, "east", token=zone_token(api, "east"))
     async with connected(zone):
@@ -206,7 +208,9 @@ async def test_speaking_the_protocol_of_kuma_is_not_enough_to_get_private_keys(a
 # --- meshes ---------------------------------------------------------------------------------
 
 
-async def test_a_zone_gets_nothing_of_other_meshes(api: Api, make_api: ApiFactory) -> None:
+async def test_a_zone_restricted_to_some_meshes_receives_no_resources_of_the_others(
+    api: Api, make_api: ApiFactory
+) -> None:
     await api.mesh("other")
     services = [{"mesh": mesh, "tags": {"kuma.io/service": f"in-{mesh}"}} for mesh in ("default", "other")]
     labels = {"kuma.io/origin": "zone", "kuma.io/zone": "west"}
@@ -268,7 +272,7 @@ async def test_a_zone_cannot_replay_sync_events_from_before_it_was_authorized(
 # --- the zone's own token -------------------------------------------------------------------
 
 
-async def test_a_key_that_a_zone_brought_admits_no_other_zone(api: Api) -> None:
+async def test_a_signing_key_imported_from_one_zone_cannot_authenticate_another_zone(api: Api) -> None:
     pem = tokens.new_key()
     brought = tokens.key_document(ZONE, pem) | {"labels": {tokens.KNOWN_TO_ZONE: "east"}}
     assert (await api.put(f"/global-secrets/{brought['name']}", brought)).status == 200
@@ -280,7 +284,7 @@ async def test_a_key_that_a_zone_brought_admits_no_other_zone(api: Api) -> None:
     assert admission.admit("west", {"authorization": zone_token(api, "west")}, "127.0.0.1")
 
 
-async def test_a_zone_renews_its_token_keeps_it_and_takes_a_replaced_file(
+async def test_a_zone_renews_and_persists_its_token_and_reloads_a_replaced_token_file(
     api: Api, make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def newest(zone: Api) -> str:

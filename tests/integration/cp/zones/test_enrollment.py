@@ -89,7 +89,7 @@ async def leave(zone: Api, on_global: Api, name: str = "east") -> None:
     )
 
 
-async def test_unnamed_clusters_join_and_trust_each_other(
+async def test_standalone_clusters_join_global_as_zones_and_trust_each_other_without_sharing_secrets(
     make_api: ApiFactory, on_global: Api, cli: Cli
 ) -> None:
     east = await make_api()
@@ -116,7 +116,7 @@ async def test_unnamed_clusters_join_and_trust_each_other(
     await eventually(lambda: len(trusted(east)) == 1, within_s=REACTION_S)
 
 
-async def test_an_interrupted_join_continues_only_in_its_cluster(
+async def test_an_interrupted_join_can_be_resumed_only_by_the_cluster_that_used_the_token(
     make_api: ApiFactory, api: Api, on_global: Api, cli: Cli
 ) -> None:
     token = await invite(
@@ -128,7 +128,9 @@ async def test_an_interrupted_join_continues_only_in_its_cluster(
     await join(cli, api, token)
 
 
-async def test_a_removal_ends_an_interrupted_join(api: Api, on_global: Api, cli: Cli) -> None:
+async def test_an_interrupted_join_cannot_be_resumed_after_the_zone_is_removed(
+    api: Api, on_global: Api, cli: Cli
+) -> None:
     token = await invite(cli, on_global)
     await api.call("POST", "/global-link/enrollment", {"token": token, "step": "reserve"})
     assert (await cli("zone", "remove", "east", api=on_global)).status == 0
@@ -166,7 +168,9 @@ async def test_a_new_join_token_replaces_a_revoked_zone_token(api: Api, on_globa
     assert "is revoked" in await refusal(cli, api, first)
 
 
-async def test_unusable_tokens_change_nothing(api: Api, on_global: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_a_join_with_an_invalid_or_revoked_token_fails_and_creates_no_zone(
+    api: Api, on_global: Api, cli: Cli, tmp_path: Path
+) -> None:
     text = await invite(cli, on_global)
     token = parse_join_token(text, "zone")
     for broken, reason in (
@@ -185,7 +189,9 @@ async def test_unusable_tokens_change_nothing(api: Api, on_global: Api, cli: Cli
     assert not on_global.worker.live.view.list("Zone")
 
 
-async def test_only_the_first_zone_brings_its_mesh_ca(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+async def test_the_first_zones_mesh_ca_is_copied_to_global_and_a_zone_with_another_ca_cannot_join(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
     east = await make_api()
     other = await make_api(KUMA_MULTIZONE_ZONE_NAME="north")
     for zone in (east, other):
@@ -199,7 +205,9 @@ async def test_only_the_first_zone_brings_its_mesh_ca(make_api: ApiFactory, on_g
     assert (await on_global.get(path)).json["data"] == (await east.get(path)).json["data"]
 
 
-async def test_a_mesh_cannot_use_the_files_of_replicas(on_global: Api, cli: Cli) -> None:
+async def test_a_join_is_rejected_if_the_uploaded_mesh_refers_to_control_plane_files(
+    on_global: Api, cli: Cli
+) -> None:
     conf = {"cert": {"file": "/etc/mesh/ca.pem"}, "key": {"file": "/etc/mesh/ca.key"}}
     offer = Offer((mesh("shop", mtls={"backends": [{"name": "ca-1", "type": "provided", "conf": conf}]}),))
     token = parse_join_token(await invite(cli, on_global), "zone")
@@ -208,7 +216,7 @@ async def test_a_mesh_cannot_use_the_files_of_replicas(on_global: Api, cli: Cli)
     assert not on_global.worker.live.view.list("Zone")
 
 
-async def test_unchanged_default_policies_give_way_to_those_of_global(
+async def test_joining_replaces_unedited_default_policies_with_globals_and_keeps_edited_ones(
     api: Api, on_global: Api, cli: Cli
 ) -> None:
     await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
@@ -238,7 +246,7 @@ async def test_unchanged_default_policies_give_way_to_those_of_global(
     await eventually(is_warned, within_s=REACTION_S)
 
 
-async def test_a_removed_zone_loses_its_tokens_but_not_its_trust_domain(
+async def test_removing_a_zone_revokes_its_tokens_and_keeps_its_trust_domain_reserved(
     api: Api, on_global: Api, cli: Cli
 ) -> None:
     live = api.worker.live
@@ -278,7 +286,9 @@ async def test_an_instance_that_was_revoked_before_the_join_can_be_readmitted(
     assert "raftmesh revoke dataplane web --mesh default --zone east" in printed
 
 
-async def test_a_mesh_gets_mtls_after_the_join(api: Api, on_global: Api, cli: Cli) -> None:
+async def test_mesh_init_enables_mtls_in_a_zone_that_has_already_joined_global(
+    api: Api, on_global: Api, cli: Cli
+) -> None:
     assert (await cli("mesh", "init", "--mesh", "shop", api=on_global)).status == 0
     await join(cli, api, await invite(cli, on_global))
     live = api.worker.live
@@ -295,7 +305,9 @@ async def test_a_mesh_gets_mtls_after_the_join(api: Api, on_global: Api, cli: Cl
     assert "in each zone that has none" in (await cli("mesh", "init", api=on_global)).err
 
 
-async def test_zones_move_to_a_new_global(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+async def test_zones_can_join_a_new_global_and_drop_the_old_globals_public_keys(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
     successor = await start_global(make_api, MemoryStore(node_id="cp-1", cluster_id="successor"))
     zones = {"east": await make_api(), "west": await make_api()}
     east = zones["east"].worker.live

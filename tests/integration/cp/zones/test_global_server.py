@@ -58,7 +58,7 @@ async def token_for(api: Api, zone: str, scope: list[str], valid_s: float = 600.
         ("", [], 0.0, "UNAUTHENTICATED", "raftmesh zone allow east --without-token"),
     ],
 )
-async def test_a_zone_needs_its_token(
+async def test_a_zone_without_a_valid_token_is_rejected_and_not_registered(
     api: Api, zone: str, scope: list[str], valid_s: float, code: str, named: str
 ) -> None:
     token = await token_for(api, zone, scope, valid_s) if zone else ""
@@ -96,7 +96,9 @@ async def test_global_shows_why_it_refuses_a_zone(
     assert (link["connected"], "invalid zone token" in link["lastError"]) == (False, True)
 
 
-async def test_a_zone_that_may_not_connect_any_more_is_disconnected(make_api: ApiFactory) -> None:
+async def test_a_connected_zone_is_disconnected_as_unauthenticated_when_it_loses_access(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(RAFTMESH_MODE="global")
     await allow(api, "east")
     async with connected(Zone(api, "east")) as connection:
@@ -109,7 +111,9 @@ async def test_a_zone_that_may_not_connect_any_more_is_disconnected(make_api: Ap
         assert ended.value.code == "UNAUTHENTICATED"
 
 
-async def test_a_silent_zone_is_disconnected(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_zone_that_stops_sending_health_checks_is_disconnected(
+    make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(supervision, "LOOK_S", 0.1)
     checks = "RAFTMESH_MULTIZONE_GLOBAL_KDS_ZONE_HEALTH_CHECK"
     api = await make_api(
@@ -141,7 +145,7 @@ async def test_a_global_replica_without_a_quorum_closes_zone_streams_as_unavaila
 # --- what is exchanged ----------------------------------------------------------------------
 
 
-async def test_resources_travel_both_ways_and_the_link_is_recorded(api: Api) -> None:
+async def test_resources_sync_both_ways_and_global_records_the_zones_connection_status(api: Api) -> None:
     await allow(api, "east")
     zone = Zone(api, "east")
     view = lambda: api.worker.live.view  # noqa: E731
@@ -164,7 +168,9 @@ async def test_resources_travel_both_ways_and_the_link_is_recorded(api: Api) -> 
     assert view().list("Dataplane"), "an offline zone keeps its resources"
 
 
-async def test_a_proxy_is_reached_through_its_zone(api: Api) -> None:
+async def test_global_forwards_envoy_admin_requests_to_the_zone_and_returns_502_if_it_is_offline(
+    api: Api,
+) -> None:
     await allow(api, "east")
     zone = Zone(api, "east")
     async with connected(zone):
@@ -185,13 +191,13 @@ async def test_a_proxy_is_reached_through_its_zone(api: Api) -> None:
     assert "offline" in answer.text
 
 
-async def test_requests_between_replicas_are_signed(api: Api) -> None:
+async def test_an_unsigned_request_between_global_replicas_gets_401(api: Api) -> None:
     port = api.worker.ports["multizone.global.kds.grpcPort"]
     async with api.session.post(f"http://127.0.0.1:{port}/proxy-requests", data=b"{}") as response:
         assert response.status == 401
 
 
-async def test_no_zone_is_served_before_the_first_resources_exist(
+async def test_global_delays_zone_sync_until_its_default_resources_exist(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its first lists would lack them, and a zone of Kuma would delete its own."""
@@ -207,7 +213,9 @@ async def test_no_zone_is_served_before_the_first_resources_exist(
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
 
 
-async def test_a_zone_of_raftmesh_gets_events_on_the_same_port(api: Api, make_api: ApiFactory) -> None:
+async def test_a_raftmesh_zone_syncs_with_the_event_protocol_on_the_kds_port(
+    api: Api, make_api: ApiFactory
+) -> None:
     await allow(api, "east")
     port = api.worker.ports["multizone.global.kds.grpcPort"]
     zone = await make_api(
@@ -270,7 +278,7 @@ async def test_a_second_zone_instance_syncs_only_after_the_first_has_disconnecte
         await task
 
 
-async def test_the_calls_of_a_zone_may_reach_different_replicas(
+async def test_a_zones_two_kds_streams_may_connect_to_different_global_replicas(
     api: Api, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As behind a load balancer that distributes calls."""
@@ -291,7 +299,7 @@ async def test_the_calls_of_a_zone_may_reach_different_replicas(
 # --- removing a zone ------------------------------------------------------------------------
 
 
-async def test_a_deleted_zone_leaves_nothing_and_may_return(api: Api) -> None:
+async def test_only_a_disconnected_zone_can_be_deleted_which_removes_its_synced_resources(api: Api) -> None:
     await allow(api, "east")
     zone = Zone(api, "east")
     view = lambda: api.worker.live.view  # noqa: E731
@@ -316,7 +324,7 @@ async def test_a_deleted_zone_leaves_nothing_and_may_return(api: Api) -> None:
         await eventually(lambda: view().list("Dataplane"), within_s=REACTION_S)
 
 
-async def test_a_zone_that_is_merely_absent_deletes_nothing(api: Api) -> None:
+async def test_global_keeps_the_dataplanes_of_a_disconnected_zone(api: Api) -> None:
     await allow(api, "east")
     zone = Zone(api, "east")
     async with connected(zone):

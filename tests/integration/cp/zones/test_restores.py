@@ -143,7 +143,7 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
         await eventually(lambda: len(kuma.live.view.list(PERMISSIONS)) == 2, within_s=REACTION_S)
 
 
-async def test_a_zone_waits_if_a_restored_global_has_lost_a_change_of_its_permissions(
+async def test_zone_sync_needs_confirmation_if_restoring_global_reverted_the_zones_permissions(
     clusters: Clusters,
     cli: Cli,  # noqa: F811
 ) -> None:

@@ -111,7 +111,7 @@ async def test_global_sends_nothing_until_the_zone_has_listed_every_resource_kin
             await asking.read()
 
 
-async def test_a_zone_that_lists_nothing_is_not_taken_for_a_new_one(
+async def test_a_zone_that_never_sends_its_resource_lists_is_rejected_instead_of_treated_as_empty(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     zone = Zone(api, "east")
@@ -131,7 +131,9 @@ async def test_a_previously_connected_zone_syncs_without_operator_confirmation(a
         await eventually(lambda: api.worker.live.view.list("Dataplane"), within_s=REACTION_S)
 
 
-async def test_a_zone_of_raftmesh_that_ran_alone_keeps_its_mesh(api: Api, make_api: ApiFactory) -> None:
+async def test_a_formerly_standalone_zones_mesh_is_not_overwritten_when_it_connects_to_global(
+    api: Api, make_api: ApiFactory
+) -> None:
     alone = await make_api()
     await alone.store.submit(transaction_of(MESH))
     zone = await make_api(

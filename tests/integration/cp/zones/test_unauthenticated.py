@@ -54,7 +54,7 @@ async def test_no_message_is_decompressed_before_admission(api: Api) -> None:
             assert await status_of(channel, method, bytes(1 << 20)) == "UNAUTHENTICATED", method
 
 
-async def test_a_connection_ends_after_some_refused_calls(api: Api) -> None:
+async def test_a_connection_is_closed_after_repeated_unauthenticated_calls(api: Api) -> None:
     async with channel_to(api) as channel:
         for _ in range(unauthenticated.REFUSED_CALLS_MAX):
             assert await status_of(channel, messages.HEALTH_CHECK) == "UNAUTHENTICATED"

@@ -112,7 +112,9 @@ async def test_a_zone_has_the_resources_of_global_and_global_those_of_the_zone(m
 
 
 @pytest.mark.slow
-async def test_a_zone_serves_without_global_and_finds_another_address(make_api: ApiFactory) -> None:
+async def test_a_zone_keeps_its_resources_while_global_is_down_and_fails_over_to_another_address(
+    make_api: ApiFactory,
+) -> None:
     async with local_global() as central:
         await central.put(MESH, timeout("a"))
         addresses = f"grpc://127.0.0.1:1,{central.url}"
@@ -180,7 +182,9 @@ async def test_a_restored_global_reverts_nothing_in_a_zone_until_confirmed(make_
 
 
 @pytest.mark.slow
-async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
+async def test_a_running_zone_connects_to_global_through_the_api_without_a_restart(
+    make_api: ApiFactory,
+) -> None:
     zone = await make_api(**ENVIRON)
     await zone.put("/meshes/default", MESH)
     await zone.put(f"/meshes/default/secrets/{KEY}", secret())
@@ -211,7 +215,7 @@ async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["kds", "events"])
-async def test_a_copy_that_is_under_way_when_the_zone_leaves_is_not_stored(
+async def test_an_in_flight_sync_write_is_rejected_once_the_zone_has_left_global(
     make_api: ApiFactory, protocol: str
 ) -> None:
     store = LateStore(lambda txn: any(each.key.name.startswith("late") for each in txn.writes))
@@ -233,7 +237,9 @@ async def test_a_copy_that_is_under_way_when_the_zone_leaves_is_not_stored(
 
 
 @pytest.mark.slow
-async def test_a_stalled_request_to_leave_does_not_go_on_after_the_next_join(make_api: ApiFactory) -> None:
+async def test_a_stalled_leave_request_fails_with_409_after_the_zone_has_rejoined(
+    make_api: ApiFactory,
+) -> None:
     store = LateStore(lambda txn: txn.cause == LEAVING)
     zone = await make_api(store, **ENVIRON)
     async with local_global() as central:
@@ -283,7 +289,9 @@ async def test_secrets_that_both_sides_have(make_api: ApiFactory, protocol: str)
 
 
 @pytest.mark.slow
-async def test_a_zone_moves_to_another_global(make_api: ApiFactory) -> None:
+async def test_a_zone_that_switches_globals_keeps_its_resources_and_syncs_them_to_the_new_one(
+    make_api: ApiFactory,
+) -> None:
     """What it had from the first one stays, and becomes visible on the second."""
     zone = await make_api(**ENVIRON)
     async with local_global("first") as central:

@@ -56,7 +56,7 @@ async def runner(directory: Path, sockets: list[socket.socket]) -> AsyncIterator
 
 
 @pytest.mark.slow
-async def test_queries_wait_while_the_runner_restarts(tmp_path: Path) -> None:
+async def test_dns_queries_sent_during_a_runner_restart_are_answered_afterwards(tmp_path: Path) -> None:
     work_dir = tmp_path / "web-1"
     work_dir.mkdir(mode=0o700)
     (work_dir / NAMES_FILE).write_text(json.dumps(NAMES))

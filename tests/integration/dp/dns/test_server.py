@@ -55,14 +55,18 @@ async def test_other_names_are_forwarded(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("code", [NO_SUCH_NAME, SERVER_FAILURE])
-async def test_a_name_of_the_mesh_exists_for_all_types(tmp_path: Path, code: int) -> None:
+async def test_other_record_types_of_a_mesh_name_yield_noerror_instead_of_nxdomain(
+    tmp_path: Path, code: int
+) -> None:
     """Clients that are told that a name does not exist do not ask for its address."""
     async with name_server(failing(code)) as upstream, serving(tmp_path, upstream) as (_, port):
         assert code_of(await ask(port, query("web.mesh", HTTPS))) == 0
         assert code_of(await ask(port, query("nothing.mesh"))) == code
 
 
-async def test_only_the_control_plane_may_deny_a_name_that_is_loaded_on_demand(tmp_path: Path) -> None:
+async def test_an_on_demand_name_yields_servfail_instead_of_nxdomain_without_a_control_plane_answer(
+    tmp_path: Path,
+) -> None:
     """Clients would cache the denial beyond the outage of the control plane."""
     async with name_server(failing(NO_SUCH_NAME)) as upstream, serving(tmp_path, upstream) as (server, port):
         server.table = Table(Document(on_demand=OnDemand(["mesh"], ["denied.mesh"])))
@@ -119,7 +123,7 @@ async def test_a_malformed_query_yields_formerr(tmp_path: Path) -> None:
         assert (refused[:2], code_of(refused)) == (b"\0\7", FORMAT_ERROR)
 
 
-def test_a_port_in_use_is_named() -> None:
+def test_a_dns_port_conflict_raises_an_error_that_names_the_flag() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         other.bind((LOOPBACK, 0))
         with pytest.raises(Busy, match="--dns-port"):

@@ -44,7 +44,7 @@ async def test_a_refused_query_is_retried_at_the_next_server(tmp_path: Path) -> 
         assert addresses(await ask(own, ASKED), ASKED) == ["10.0.0.1"]
 
 
-async def test_a_silent_server_is_soon_asked_last(tmp_path: Path) -> None:
+async def test_an_unresponsive_upstream_is_tried_last_after_repeated_timeouts(tmp_path: Path) -> None:
     asked: list[bytes] = []
     async with (
         name_server(asked.append, FIRST) as port,
@@ -99,7 +99,7 @@ async def test_forged_answers_are_ignored(tmp_path: Path) -> None:
                 asyncio.get_running_loop().remove_reader(server)
 
 
-async def test_queries_that_come_back_are_not_forwarded_again(tmp_path: Path) -> None:
+async def test_a_forwarding_loop_is_detected_and_yields_servfail(tmp_path: Path) -> None:
     """If the redirection does not exclude the runner, its queries end at itself."""
     async with serving(tmp_path, 0) as (server, own):
         server._upstream._port = own

@@ -32,7 +32,7 @@ def installation(root: Path) -> Installation:
     )
 
 
-def test_only_the_proxy_reads_its_token(tmp_path: Path) -> None:
+def test_install_writes_the_token_only_to_a_file_with_mode_0600(tmp_path: Path) -> None:
     write_files(installation(tmp_path))
     directory = tmp_path / "etc/raftmesh/dp"
     assert stat.S_IMODE((directory / "token").stat().st_mode) == 0o600
@@ -43,7 +43,9 @@ def test_only_the_proxy_reads_its_token(tmp_path: Path) -> None:
     write_files(installation(tmp_path))  # again, with other settings
 
 
-def test_the_key_of_the_cache_stays_until_the_cache_is_turned_off(tmp_path: Path) -> None:
+def test_the_cache_encryption_key_survives_reinstalls_and_is_deleted_when_caching_is_disabled(
+    tmp_path: Path,
+) -> None:
     key, unit = tmp_path / "etc/raftmesh/dp/cache.key", tmp_path / "etc/systemd/system/raftmesh-dp.service"
     write_files(installation(tmp_path))
     first = key.read_text()
@@ -66,7 +68,7 @@ def test_all_missing_packages_are_named_at_once(tmp_path: Path, monkeypatch: pyt
     check_packages()
 
 
-def test_a_host_has_one_proxy(tmp_path: Path) -> None:
+def test_installing_a_second_different_proxy_on_a_host_is_rejected(tmp_path: Path) -> None:
     first = installation(tmp_path)
     assert not check_other(first)
     write_files(first)
@@ -107,7 +109,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give files to another user")
 @pytest.mark.parametrize("part", ["links", "venv", "venv/bin", "venv/bin/raftmesh", "venv/lib/module.py"])
-def test_root_runs_nothing_that_another_user_can_change(tmp_path: Path, part: str) -> None:
+def test_install_rejects_a_program_that_a_non_root_user_can_modify(tmp_path: Path, part: str) -> None:
     for name in ("links", "venv/bin", "venv/lib"):
         (tmp_path / name).mkdir(parents=True)
     for name in ("venv/bin/raftmesh", "venv/lib/module.py"):
@@ -159,7 +161,7 @@ def test_invalid_ports_are_refused(flags: str) -> None:
     ],
 )
 @pytest.mark.skipif(find("ip") is None, reason="needs iproute2")
-def test_only_a_proxy_that_preserves_addresses_gets_the_capability(
+def test_the_systemd_unit_grants_an_extra_capability_only_to_preserve_client_addresses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kernel: str, flag: str, capability: str
 ) -> None:
     monkeypatch.setattr(os, "uname", lambda: os.uname_result(("Linux", "host", kernel, "", "")))

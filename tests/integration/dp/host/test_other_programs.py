@@ -44,7 +44,7 @@ def listening_process(directory: Path, name: bytes, socket_uid: int) -> Iterator
 @pytest.mark.parametrize(
     ("name", "socket_uid", "is_ssh"), [(b"sshd", 0, True), (b"sshd", NOBODY, False), (LATIN_1, 0, False)]
 )
-def test_only_root_can_open_a_port_for_ssh(
+def test_ssh_port_detection_counts_only_sshd_sockets_owned_by_root(
     tmp_path: Path, name: bytes, socket_uid: int, is_ssh: bool
 ) -> None:
     with listening_process(tmp_path, name, socket_uid) as port:
@@ -57,13 +57,13 @@ def test_a_comment_in_resolv_conf_may_have_any_encoding(tmp_path: Path) -> None:
     assert name_servers(str(path)) == ["10.0.0.1"]
 
 
-def test_a_comment_in_listed_rules_may_have_any_encoding(tmp_path: Path) -> None:
+def test_firewall_rule_output_with_a_non_utf8_comment_is_read_without_error(tmp_path: Path) -> None:
     path = tmp_path / "rules"
     path.write_bytes(b"-A INPUT -m comment --comment " + LATIN_1 + b" -j DROP\n")
     assert call(["cat", str(path)]).endswith(" -j DROP\n")
 
 
-def test_an_endless_response_at_the_readiness_port_counts_as_none() -> None:
+def test_an_endless_readiness_response_is_treated_as_no_response() -> None:
     is_over = threading.Event()
 
     def respond_slowly(listener: socket.socket) -> None:

@@ -12,7 +12,7 @@ from dp.http.client import Address
 from dp.logs.files import appended_files, bound
 
 
-async def test_a_large_file_is_moved_and_reopened(tmp_path: Path) -> None:
+async def test_an_oversized_access_log_is_rotated_and_envoy_is_told_to_reopen_it(tmp_path: Path) -> None:
     large, small = tmp_path / "large.log", tmp_path / "small.log"
     large.write_bytes(b"x" * 100)
     requests = []

@@ -37,7 +37,7 @@ class Collector:
         await eventually(lambda: expected in self.received, within_s=20)
 
 
-async def test_entries_reach_their_collectors(tmp_path: Path) -> None:
+async def test_access_log_entries_are_forwarded_from_the_fifo_to_their_collectors(tmp_path: Path) -> None:
     path = str(tmp_path / "log.sock")
     first, second = Collector(), Collector()
     await first.start()
@@ -76,7 +76,9 @@ async def test_logs_for_an_unreachable_collector_are_buffered_without_blocking_o
     await collectors.close(5)
 
 
-async def test_a_collector_that_hangs_costs_only_its_own_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hanging_log_collector_has_its_entries_dropped_without_affecting_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("dp.logs.collectors.SEND_S", 0.2)
     there = Collector()
     await there.start()

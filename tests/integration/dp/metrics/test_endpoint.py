@@ -160,7 +160,7 @@ async def test_promtool_accepts_the_merged_metrics(rig: Rig, path: str) -> None:
     ]  # fmt: skip
 
 
-async def test_an_application_that_misbehaves_costs_only_its_own_metrics(
+async def test_a_failed_application_scrape_is_logged_and_the_other_metrics_are_still_served(
     rig: Rig, caplog: pytest.LogCaptureFixture
 ) -> None:
     reasons = {
@@ -189,7 +189,7 @@ async def test_metrics_that_are_sent_as_html_are_merged(rig: Rig) -> None:
     assert b"\nflask{" in await text_of(rig.endpoint("flask"), "/meshmetric")
 
 
-async def test_the_scrapers_timeout_bounds_an_application_that_never_ends(rig: Rig) -> None:
+async def test_an_endless_application_response_is_dropped_at_the_scrape_timeout(rig: Rig) -> None:
     async with asyncio.timeout(9):  # less than the default timeout
         text = await text_of(rig.endpoint("drips"), "/meshmetric", timeout_s=1)
     assert b"marker" not in text

@@ -84,7 +84,7 @@ def applied(obj: Json) -> Json:
     }
 
 
-async def test_errors_and_warnings_are_those_of_apply(webhook: Webhook) -> None:
+async def test_the_webhook_returns_the_same_errors_and_warnings_as_the_rest_api(webhook: Webhook) -> None:
     await webhook.api.call("POST", "/transactions", [dataplane("web")])
     for default in (
         {"idleTimeout": "-1s", "http": {}},
@@ -119,7 +119,9 @@ async def test_webhook_warnings_name_the_affected_callers_only_for_verified_requ
         assert "would fail (1); `raftmesh plan` lists them" in warnings and "from web" not in warnings
 
 
-async def test_objects_may_be_applied_in_any_order(webhook: Webhook) -> None:
+async def test_an_applied_object_with_a_missing_mesh_or_secret_is_admitted_with_a_warning(
+    webhook: Webhook,
+) -> None:
     early = timeout("shop", ALL, labels={"kuma.io/mesh": "later"})
     assert (await webhook.review(early)).code == 422
     assert 'has no effect yet: the Mesh "later"' in (await webhook.review(applied(early))).warnings[0]
@@ -191,7 +193,9 @@ async def test_a_resource_in_use_can_only_be_deleted_with_its_namespace(webhook:
     assert "still some dataplanes attached" in (await webhook.review(None, mesh)).message
 
 
-async def test_a_mirror_of_a_secret_is_not_changed(webhook: Webhook) -> None:
+async def test_editing_a_mirrored_secret_is_denied_unless_its_mirror_marker_is_removed(
+    webhook: Webhook,
+) -> None:
     mirror = {"raftmesh.io/mirror": "true"}
     assert (await webhook.review(secret("a", b"new", mirror), secret("a", b"old", mirror))).code == 403
     assert (await webhook.review(secret("a", b"new"), secret("a", b"old", mirror))).code == 200
@@ -210,7 +214,7 @@ def review_of(obj: Any) -> Json:
     return {"request": {"uid": "1", "kind": {"kind": "Pod"}, "operation": "CREATE", "object": obj}}
 
 
-async def test_the_server_limits_what_it_reads_and_sends(
+async def test_the_webhook_server_rejects_malformed_or_oversized_reviews_and_hides_internal_errors(
     client: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for body in ({}, [], review_of(None), review_of({"metadata": {"labels": [1]}})):
@@ -226,7 +230,7 @@ async def test_the_server_limits_what_it_reads_and_sends(
     assert (await client.post("/hook", json=review_of({"metadata": {}}))).status == 413
 
 
-async def test_a_gateway_instance_is_checked(webhook: Webhook) -> None:
+async def test_an_invalid_mesh_gateway_instance_is_rejected(webhook: Webhook) -> None:
     async def review(**spec: Any) -> Response:
         return await webhook.review(custom("MeshGatewayInstance", "edge", "shop", **spec))
 
@@ -235,7 +239,9 @@ async def test_a_gateway_instance_is_checked(webhook: Webhook) -> None:
     assert (await review(tags={"kuma.io/service": "other"})).code == 422
 
 
-async def test_a_namespace_cannot_use_up_the_budget_of_the_api_server(client: TestClient) -> None:
+async def test_a_namespace_that_floods_the_webhook_gets_429_while_others_are_served(
+    client: TestClient,
+) -> None:
     async def code(namespace: str, size_bytes: int) -> int:
         review = review_of({"metadata": {}, "patch": {}, "spec": "x" * size_bytes})
         review["request"]["namespace"] = namespace
@@ -247,7 +253,7 @@ async def test_a_namespace_cannot_use_up_the_budget_of_the_api_server(client: Te
     assert await code("modest", 1 << 19) == 200
 
 
-async def test_a_namespace_cannot_weaken_a_binding_policy(webhook: Webhook) -> None:
+async def test_a_namespace_policy_that_weakens_a_mandatory_system_policy_is_denied(webhook: Webhook) -> None:
     def passthrough(namespace: str, mode: str, labels: Json | None = None) -> Json:
         return custom("MeshPassthrough", mode.lower(), namespace, labels, default={"passthroughMode": mode})
 
@@ -262,7 +268,9 @@ async def test_a_namespace_cannot_weaken_a_binding_policy(webhook: Webhook) -> N
     assert await webhook.review(passthrough(SYSTEM, "All", BOUND)) == Response(warnings=[])
 
 
-async def test_with_a_client_ca_only_its_clients_are_served(tmp_path_factory: pytest.TempPathFactory) -> None:
+async def test_the_webhook_requires_a_client_certificate_if_a_client_ca_is_configured(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
     own = make_certificate(tmp_path_factory.mktemp("webhook"))
     api_server = make_certificate(tmp_path_factory.mktemp("api-server"), "api-server", is_client=True)
     stranger = make_certificate(tmp_path_factory.mktemp("stranger"), "api-server", is_client=True)

@@ -36,7 +36,7 @@ async def silence(api: Api, problem: str, headers: dict[str, str] | None = None,
 
 
 @pytest.mark.slow
-async def test_only_owners_mute_a_service(make_api: ApiFactory) -> None:
+async def test_only_a_services_owners_may_silence_its_problems(make_api: ApiFactory) -> None:
     api = await make_api(**SETTINGS)
     await until_there(api, "GlobalSecret", "admin-user-token")
     problem = await offline_backend(api)
@@ -63,7 +63,9 @@ async def test_only_owners_mute_a_service(make_api: ApiFactory) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["mallory", "mesh-system:admin"])
-async def test_a_revocation_lists_the_silences_of_its_user(make_api: ApiFactory, name: str) -> None:
+async def test_revoking_a_user_lists_the_silences_that_the_user_created(
+    make_api: ApiFactory, name: str
+) -> None:
     api = await make_api(**SETTINGS)
     await until_there(api, "GlobalSecret", "admin-user-token")
     problem = await offline_backend(api)
@@ -89,7 +91,7 @@ async def test_revoking_a_user_lists_the_zone_permissions_that_the_user_granted(
     assert "the permissions of zone east" in revoked.text
 
 
-async def test_only_a_profile_without_a_service_gets_a_warning(api: Api) -> None:
+async def test_a_profile_for_a_nonexistent_service_gets_a_no_effect_warning(api: Api) -> None:
     await offline_backend(api)
     assert "has no effect" not in str((await apply(api, profile("backend"))).json)
     assert "has no effect" in str((await apply(api, profile("bakend"))).json)
@@ -120,7 +122,9 @@ async def test_invalid_silences_and_profiles_are_rejected_and_silences_per_autho
     assert api.worker.live.view.count("MeshSilence") == 1
 
 
-async def test_a_new_kind_is_not_stored_during_an_upgrade(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_new_resource_kind_is_rejected_until_the_cluster_upgrade_is_finished(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await api.mesh()
     support_next_version(monkeypatch)
     path = "/meshes/default/meshserviceprofiles/backend"
@@ -129,7 +133,7 @@ async def test_a_new_kind_is_not_stored_during_an_upgrade(api: Api, monkeypatch:
     assert (await api.call("PUT", path, profile("backend"))).status == 201
 
 
-async def test_only_administrators_mute_a_sign_of_a_stolen_token(make_api: ApiFactory) -> None:
+async def test_only_administrators_may_silence_security_problems(make_api: ApiFactory) -> None:
     assert CODES.keys() >= SECURITY_CODES
     api = await make_api(**SETTINGS)
     await until_there(api, "GlobalSecret", "admin-user-token")

@@ -8,7 +8,7 @@ from tests.support.cp.worker import Api, ApiFactory
 from tests.support.mesh.analysis.documents import MESH, insight, proxy
 
 
-async def test_a_client_gets_only_the_proxies_that_changed(api: Api) -> None:
+async def test_an_incremental_topology_query_returns_only_changed_and_removed_proxies(api: Api) -> None:
     first = await api.call("POST", "/transactions", [MESH, *(proxy(name, a="Ready") for name in "pqr")])
     await api.store.submit(transaction_of(insight("p")))
     await api.delete("/meshes/default/dataplanes/q")

@@ -53,7 +53,7 @@ async def test_put_and_transactions_return_the_same_warnings_as_a_dry_run(
     assert texts((await calling.call("POST", "/transactions", [document])).json) == planned
 
 
-async def test_dataplanes_are_checked_only_on_request(calling: Api) -> None:
+async def test_deleting_a_dataplane_warns_of_broken_calls_only_with_the_check_parameter(calling: Api) -> None:
     path = "/meshes/default/dataplanes/api"
     stored = (await calling.get(path)).json
     assert "would find no endpoint" in (await calling.delete(f"{path}?check=30s")).text
@@ -61,7 +61,7 @@ async def test_dataplanes_are_checked_only_on_request(calling: Api) -> None:
     assert (await calling.delete(path)).json == {}
 
 
-async def test_in_a_large_mesh_the_proxies_that_a_change_names_are_examined(
+async def test_a_capped_impact_check_still_finds_denied_calls_and_says_how_many_proxies_it_examined(
     calling: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consequences, "CHECK_PROXIES_MAX", 3)
@@ -69,7 +69,7 @@ async def test_in_a_large_mesh_the_proxies_that_a_change_names_are_examined(
     assert DENIED in ended and "of 5 proxies were examined" in unchecked
 
 
-async def test_a_replica_that_does_not_respond_neither_holds_up_a_write_nor_hides_known_calls(
+async def test_impact_check_warns_of_an_unresponsive_replica_and_still_reports_denied_calls(
     calling: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Silent:
@@ -82,7 +82,7 @@ async def test_a_replica_that_does_not_respond_neither_holds_up_a_write_nor_hide
     assert DENIED in ended and "not all replicas responded" in unchecked
 
 
-async def test_a_write_succeeds_without_time_for_its_check(
+async def test_a_write_succeeds_with_a_warning_if_its_impact_check_times_out_or_is_busy(
     calling: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     late = await calling.put(f"{PERMISSION}?check=1ns", allowing("job"))
@@ -93,7 +93,7 @@ async def test_a_write_succeeds_without_time_for_its_check(
     assert "spiffe://default/web" in (await calling.get(PERMISSION)).text
 
 
-async def test_statuses_are_served_beside_the_resources(calling: Api) -> None:
+async def test_policy_status_is_served_by_its_own_endpoint_and_not_inside_the_resource(calling: Api) -> None:
     await calling.put(PERMISSION, allowing("wbe"))
     (status,) = (await calling.get("/statuses?type=MeshTrafficPermission")).json["items"]
     assert (status["state"], status["affected"], status["findings"][0]["missing"]) == ("Unresolved", 5, "wbe")
@@ -102,7 +102,7 @@ async def test_statuses_are_served_beside_the_resources(calling: Api) -> None:
     assert (await calling.get("/statuses?type=Secret")).status == 400
 
 
-async def test_mesh_services_in_use_are_not_disabled_by_omission(calling: Api) -> None:
+async def test_a_mesh_update_that_omits_mesh_services_is_rejected_while_they_are_in_use(calling: Api) -> None:
     generated = mesh_service("api") | {"labels": {"kuma.io/managed-by": "meshservice-generator"}}
     assert (await calling.put("/meshes/default/meshservices/api", generated)).status == 200
     refused = await calling.put("/meshes/default", mesh(mtls=MTLS))

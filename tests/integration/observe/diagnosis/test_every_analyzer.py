@@ -579,7 +579,7 @@ async def test_each_analyzer_finding_appears_in_all_expected_outputs(
     assert await places_that_report(example, api, cli) == expected_places(name)
 
 
-async def test_advice_stays_within_the_meshes_of_its_reader(make_api: ApiFactory) -> None:
+async def test_findings_are_limited_to_the_meshes_that_the_user_may_read(make_api: ApiFactory) -> None:
     api = await make_api(**access.SETTINGS)
     await access.until_there(api, "GlobalSecret", "user-token-signing-key-1")
     meshes = [mesh(name, mtls={"skipValidation": True}) for name in ("own", "other")]

@@ -60,7 +60,9 @@ async def aborted(api: Api, guard_id: str, **options: Any) -> Json:
     return await ended(api, guard_id)
 
 
-async def test_an_undo_reverts_creations_updates_and_deletions_in_one_commit(api: Api) -> None:
+async def test_aborting_a_guarded_change_reverts_its_creations_updates_and_deletions_in_one_commit(
+    api: Api,
+) -> None:
     await api.mesh()
     await apply(api, timeout("updated", 1), timeout("deleted", 2))
     operations = [{"op": "put", "resource": timeout(name, 9)} for name in ("updated", "created")]
@@ -125,7 +127,9 @@ async def test_a_change_reverted_by_its_guard_is_not_undoable_on_older_history_p
 
 
 @pytest.mark.parametrize("later", ["other content", "same content", "deletion"])
-async def test_a_later_change_of_one_resource_ends_the_guard(api: Api, later: str) -> None:
+async def test_editing_a_guarded_resource_supersedes_the_guard_without_a_rollback(
+    api: Api, later: str
+) -> None:
     await api.mesh()
     guard_id = await started(api, timeout("a", 9), timeout("b", 9))
     wanted = {"other content": 5, "same content": 9}.get(later)
@@ -151,7 +155,7 @@ async def test_guard_ignores_system_rewrites_but_detects_user_edits_even_after_h
     assert later_change(guard, live.view, History(live.view)) == 'MeshTimeout "a" was changed later'
 
 
-async def test_a_guard_from_before_a_restore_writes_nothing(
+async def test_a_guard_started_before_a_backup_restore_ends_inconclusive_without_a_rollback(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await api.mesh()
@@ -175,7 +179,7 @@ async def test_a_guarded_change_finishes_even_while_other_guarded_changes_keep_a
             await aborted(api, await started(api, timeout("b", 9)))
 
 
-async def test_a_retry_starts_one_guard_and_a_write_without_a_change_none(api: Api) -> None:
+async def test_a_retried_guarded_write_starts_one_guard_and_a_no_op_write_starts_none(api: Api) -> None:
     await api.mesh()
     headers = {"X-Raftmesh-Request-Id": "once"}
     first, second = [await started(api, timeout("a", 9), headers=headers) for _ in range(2)]
@@ -207,7 +211,7 @@ async def test_only_the_last_guards_that_ended_are_kept(api: Api, monkeypatch: p
     assert [each["id"] for each in (await api.get("/guards")).json["items"]] == ids[:0:-1]
 
 
-async def test_the_copies_of_resources_are_never_shown_and_are_encrypted_at_rest(api: Api) -> None:
+async def test_a_guards_rollback_data_is_hidden_from_the_api_and_encrypted_at_rest(api: Api) -> None:
     await api.mesh()
     await apply(api, timeout("a", 41))
     since = api.worker.live.index
@@ -217,7 +221,9 @@ async def test_the_copies_of_resources_are_never_shown_and_are_encrypted_at_rest
     assert is_sensitive(Key(*GUARD_PLAN.key(guard_id)), b"{}")
 
 
-async def test_a_guard_needs_the_rights_to_undo_and_so_does_an_abort(make_api: ApiFactory) -> None:
+async def test_starting_or_aborting_a_guarded_change_requires_permission_to_roll_it_back(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(**SETTINGS)
     await until_there(api, "GlobalSecret", "user-token-signing-key-1")
     await api.mesh()
@@ -231,7 +237,9 @@ async def test_a_guard_needs_the_rights_to_undo_and_so_does_an_abort(make_api: A
     assert (await api.get(f"/guards/{guard_id}", headers=ann)).json["state"] == "watching"
 
 
-async def test_a_canary_begins_by_itself_and_an_abort_takes_all_traffic_back(api: Api) -> None:
+async def test_a_canary_starts_automatically_and_an_abort_returns_all_traffic_to_the_old_version(
+    api: Api,
+) -> None:
     await api.mesh()
     await apply(
         api,
@@ -304,14 +312,16 @@ async def test_a_canary_from_before_a_restore_is_rolled_back(
     assert split.standby == (("version", "v2"),)
 
 
-async def test_a_canary_ends_with_its_mesh(api: Api) -> None:
+async def test_deleting_a_mesh_marks_its_running_canary_as_superseded(api: Api) -> None:
     guard_id = await canary_after_a_change(api)
     for path in ("/dataplanes/v1", "/dataplanes/v2", ""):
         await api.delete("/meshes/default" + path)
     assert (await ended(api, guard_id))["state"] == "superseded"
 
 
-async def test_undo_does_not_mistake_an_earlier_change_for_a_canary(api: Api, cli: Cli) -> None:
+async def test_undo_after_a_canary_reverts_an_earlier_change_only_once_the_canary_is_rolled_back(
+    api: Api, cli: Cli
+) -> None:
     guard_id = await canary_after_a_change(api)
     assert "the latest change is the canary" in (await cli("undo", "--yes", api=api)).err
     assert await seconds_of(api, "earlier") == 1

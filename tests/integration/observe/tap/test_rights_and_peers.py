@@ -62,7 +62,7 @@ async def test_only_administrators_and_owners_may_tap(
     assert "tap: user 'ann' taps service 'db' in mesh 'default' for" in caplog.text
 
 
-async def test_a_tap_ends_with_its_role(make_api: ApiFactory) -> None:
+async def test_a_running_tap_is_terminated_when_its_user_loses_the_role(make_api: ApiFactory) -> None:
     api = await with_services(make_api, "rbac")
     await apply(api, role("r", {"access": ["TAP"], "names": ["web"]}), binding("b", "ann", "r"))
     bearer = (await user(api, "ann"))["Authorization"].removeprefix("Bearer ")
@@ -74,7 +74,7 @@ async def test_a_tap_ends_with_its_role(make_api: ApiFactory) -> None:
         assert 'cannot tap the service "web"' in await eventually(lambda: tap.end, within_s=REACTION_S)
 
 
-async def test_parameters_and_readers_are_limited(api: Api) -> None:
+async def test_invalid_tap_parameters_get_400_and_too_many_concurrent_taps_get_429(api: Api) -> None:
     for query in (
         "rate=101",
         "rate=0",

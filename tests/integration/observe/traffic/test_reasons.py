@@ -186,7 +186,9 @@ async def test_successes_have_statuses_versions_instances_callers_and_percentile
     assert (traffic["proxies"], traffic["warnings"]) == (2, [])
 
 
-async def test_an_application_that_is_down_is_named_with_its_address(shop: Shop) -> None:
+async def test_http_and_tcp_failures_to_a_stopped_application_name_its_instance_and_address(
+    shop: Shop,
+) -> None:
     refused = "the application refused the connection at 127.0.0.1:{}"
     http, tcp = await asyncio.gather(
         shop.fails("dead", shop.get("dead"), refused.format(shop.applications["dead"])),
@@ -197,7 +199,7 @@ async def test_an_application_that_is_down_is_named_with_its_address(shop: Shop)
     assert (http["status"], http["instance"], tcp["instance"]) == (503, "server", "server")
 
 
-async def test_simulated_reports_have_the_names_of_real_ones(shop: Shop) -> None:
+async def test_simulated_traffic_reports_use_the_stat_names_of_a_real_envoy(shop: Shop) -> None:
     simulated = traffic_reports.received(
         shop.inbounds["dead"], 1, peer="spiffe://default/web", status=503, flags="UF", details=traffic_reports.REFUSED,
         application=f"{HOST}:{shop.applications['dead']}",
@@ -208,11 +210,13 @@ async def test_simulated_reports_have_the_names_of_real_ones(shop: Shop) -> None
         assert report.counters[0][0].decode() in await shop.proxies[proxy].stats("^raftmesh")
 
 
-async def test_a_service_that_does_not_exist_has_no_endpoints(shop: Shop) -> None:
+async def test_calls_to_a_nonexistent_service_are_reported_as_having_no_healthy_instance(shop: Shop) -> None:
     await shop.fails("typo", shop.get("typo"), "the destination has no healthy instance")
 
 
-async def test_the_egress_explains_calls_to_external_services(shop: Shop) -> None:
+async def test_the_zone_egress_reports_refused_connections_and_dns_failures_of_external_services(
+    shop: Shop,
+) -> None:
     away, _ = await asyncio.gather(
         shop.fails("away", shop.get("away"), f"the destination refused the connection at {HOST}:{shop.away}"),
         shop.fails("nameless", shop.get("nameless"), "the host name nameless.invalid does not resolve"),
@@ -247,7 +251,9 @@ async def test_a_denial_names_its_permission_for_http_grpc_and_tcp(shop: Shop) -
         )
 
 
-async def test_a_caller_without_a_proxy_is_seen_at_the_inbound(shop: Shop) -> None:
+async def test_failed_calls_from_a_client_without_a_sidecar_are_reported_by_the_destination_inbound(
+    shop: Shop,
+) -> None:
     message = "the caller 127.0.0.1 has no mesh certificate, and the destination requires mTLS"
     await asyncio.gather(
         *(
@@ -257,7 +263,7 @@ async def test_a_caller_without_a_proxy_is_seen_at_the_inbound(shop: Shop) -> No
     )
 
 
-async def test_a_timeout_names_the_instance(shop: Shop) -> None:
+async def test_a_request_timeout_is_attributed_to_the_slow_destination_instance(shop: Shop) -> None:
     async with shop.policy("MeshTimeout", to("api", {"http": {"requestTimeout": "50ms"}})):
         failure = await shop.fails(
             "api", shop.get("api", "/slow"), "the response did not arrive within the timeout"
@@ -277,7 +283,7 @@ async def test_attempts_that_a_retry_hides_are_counted_with_their_reason(shop: S
         await shop.shows("api", shop.get("api", "/flaky"), holds)
 
 
-async def test_a_rate_limit_is_an_error_of_the_caller(shop: Shop) -> None:
+async def test_rate_limited_requests_are_reported_as_failed_calls_with_that_reason(shop: Shop) -> None:
     limit = {"local": {"http": {"requestRate": {"num": 1, "interval": "100s"}}}}
     async with shop.policy(
         "MeshRateLimit", {"targetRef": {"kind": "Dataplane"}, "rules": [{"default": limit}]}
@@ -285,7 +291,7 @@ async def test_a_rate_limit_is_an_error_of_the_caller(shop: Shop) -> None:
         await shop.fails("api", shop.get("api"), "rejected by a rate limit")
 
 
-async def test_a_mirror_is_seen_as_a_call(shop: Shop) -> None:
+async def test_mirrored_requests_are_reported_as_traffic_to_the_mirror_service(shop: Shop) -> None:
     mirror = {
         "type": "RequestMirror",
         "requestMirror": {"backendRef": {"kind": "MeshService", "name": "web"}},
@@ -297,7 +303,7 @@ async def test_a_mirror_is_seen_as_a_call(shop: Shop) -> None:
         await shop.shows("web", shop.get("api"), lambda each: each["lastSeen"])
 
 
-async def test_a_connection_that_stays_open_is_seen(shop: Shop) -> None:
+async def test_a_long_lived_tcp_connection_is_reported_as_active_with_a_zero_rate(shop: Shop) -> None:
     await shop.shows(
         "db", partial(shop.says, shop.ports["db"]), lambda each: each["rate"] and not each["errorRate"]
     )
@@ -366,7 +372,9 @@ async def test_a_guard_counts_drained_connections_and_does_not_undo_the_change(
 
 
 @pytest.mark.slow
-async def test_a_guard_lasts_for_the_drain_time_and_three_reports(idle_shop: Shop) -> None:
+async def test_a_change_that_drains_listeners_is_guarded_for_the_drain_time_plus_three_reports(
+    idle_shop: Shop,
+) -> None:
     spec = {"rules": [{"default": {"deny": [WEB]}}]}
     denial = {"type": "MeshTrafficPermission", "mesh": "default", "name": "guarded", "spec": spec}
     written = await idle_shop.call("POST", "/guards?duration=3s", [denial])
@@ -375,7 +383,7 @@ async def test_a_guard_lasts_for_the_drain_time_and_three_reports(idle_shop: Sho
 
 
 @pytest.mark.slow
-async def test_a_connection_that_waits_for_a_greeting_is_counted(shop: Shop) -> None:
+async def test_a_connection_that_sends_no_bytes_to_an_http_port_is_counted_as_empty(shop: Shop) -> None:
     async def wait() -> None:
         _, writer = await asyncio.open_connection(HOST, shop.ports["api"])
         await asyncio.sleep(0.7)

@@ -129,7 +129,7 @@ async def test_summary_waits_for_a_busy_worker_and_excludes_reports_received_aft
 
 
 @pytest.mark.usefixtures("large")
-async def test_an_overloaded_worker_is_named_and_its_queries_do_not_pile_up(
+async def test_an_unresponsive_worker_causes_a_warning_and_its_pending_queries_are_capped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RESPONSE_S", 0.0)
@@ -193,7 +193,7 @@ TROUBLES = {
 
 @pytest.mark.usefixtures("large")
 @pytest.mark.parametrize("trouble", TROUBLES)
-async def test_a_degraded_destination_is_aggregated_from_all_workers_without_healthy_ones(
+async def test_a_degraded_only_query_merges_all_workers_and_omits_healthy_destinations(
     cluster: Cluster, trouble: str
 ) -> None:
     _, workers = cluster
@@ -245,7 +245,7 @@ async def test_observed_calls_survive_replica_loss_and_downtime_is_excluded_from
     assert (found.restarted, (await workers[0].summary(NOW)).restarted) == (START + 3600, 0)
 
 
-async def test_a_corrupt_file_counts_as_not_observed(
+async def test_a_corrupt_traffic_history_file_is_logged_and_yields_no_observed_time(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     report(first := worker(tmp_path))

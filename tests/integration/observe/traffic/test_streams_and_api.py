@@ -56,7 +56,7 @@ async def stream(api: Api, tmp_path: Path) -> AsyncIterator[Open]:
         yield opened
 
 
-async def test_reports_count_for_the_proxy_of_the_token(
+async def test_load_reports_require_the_proxys_own_token_and_feed_the_suggest_command(
     api: Api, stream: Open, cli: Cli, tmp_path: Path
 ) -> None:
     assert await (await stream(token("another"))).code() == grpc.StatusCode.UNAUTHENTICATED
@@ -82,7 +82,9 @@ async def test_reports_count_for_the_proxy_of_the_token(
     assert (tmp_path / "both").read_text().count("Based on the calls") == 1
 
 
-async def test_a_stream_ends_with_its_token(api: Api, stream: Open) -> None:
+async def test_a_load_report_stream_is_closed_when_its_tokens_signing_key_is_deleted(
+    api: Api, stream: Open
+) -> None:
     call = await stream(token("web"))
     await call.read()
     key = tokens.key_document(tokens.of_dataplanes("default"), PEM)["name"]
@@ -91,7 +93,9 @@ async def test_a_stream_ends_with_its_token(api: Api, stream: Open) -> None:
     assert not api.worker.services.get(TrafficService).collector.load_streams
 
 
-async def test_the_token_has_to_cover_a_dataplane_that_is_created_later(api: Api, stream: Open) -> None:
+async def test_a_report_stream_is_closed_if_its_token_does_not_match_the_dataplane_created_later(
+    api: Api, stream: Open
+) -> None:
     claims = tokens.dataplane_claims("", "default", {"kuma.io/service": ["web"]}, "dataplane")
     call = await stream(
         tokens.sign(PEM, "1", claims, int(api.worker.services.get(TrafficService).clock()), 600), "db"
@@ -112,13 +116,13 @@ async def test_invalid_parameters_are_named(api: Api) -> None:
     assert (await api.get("/traffic?mesh=missing")).status == 404
 
 
-async def test_an_answer_says_that_reports_are_disabled(make_api: ApiFactory) -> None:
+async def test_the_traffic_api_warns_when_traffic_reporting_is_disabled(make_api: ApiFactory) -> None:
     disabled = await make_api(RAFTMESH_TRAFFIC_ENABLED="false")
     assert "traffic.enabled is false" in (await disabled.get("/traffic")).json["warnings"][0]
 
 
 @pytest.mark.parametrize("interval_s", [10, 28])  # the reports of a large zone are served together
-async def test_statistics_count_only_for_the_proxy_of_the_token(
+async def test_exported_stats_are_counted_only_if_well_formed_and_sent_with_the_proxys_own_token(
     api: Api, tmp_path: Path, interval_s: int
 ) -> None:
     credentials = grpc.ssl_channel_credentials((tmp_path / "tls" / "server.pem").read_bytes())

@@ -80,7 +80,9 @@ def responding(data: bytes) -> Respond:
     return respond
 
 
-async def test_zones_without_a_response_are_unknown(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_zones_that_cannot_answer_a_traffic_query_are_listed_as_unknown_with_the_reason(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def as_an_earlier_release() -> bytes:
         return await ZoneQueryServer().respond("traffic", b"{}")
 

@@ -19,7 +19,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Disk:
     return RealDisk(tmp_path) if request.param == "real" else MemoryDisk()
 
 
-def test_append_read_truncate_rename_unlink(disk: Disk) -> None:
+def test_disk_operations_append_read_truncate_rename_and_unlink_files(disk: Disk) -> None:
     disk.append("b", b"hello ")
     disk.append("b", b"world")
     disk.append("a", b"")
@@ -63,7 +63,7 @@ def test_truncate_makes_an_absent_file(disk: Disk) -> None:
     assert disk.read("new") == b""
 
 
-def test_a_really_full_device_is_disk_full() -> None:
+def test_enospc_from_dev_full_is_mapped_to_a_disk_full_error() -> None:
     """/dev/full answers every write with ENOSPC."""
     disk = RealDisk("/dev")
     with pytest.raises(OSError, match="No space left") as caught:

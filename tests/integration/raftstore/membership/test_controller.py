@@ -36,7 +36,7 @@ def votes(replicas: list[Replica], *ids: str) -> bool:
     return all(replica.core.node.voters == ids for replica in replicas)
 
 
-async def test_an_observer_holds_everything_and_has_no_vote_until_it_is_promoted(four: Replicas) -> None:
+async def test_an_observer_replicates_all_data_and_does_not_vote_until_promoted(four: Replicas) -> None:
     leader = await four.leader()
     outcome = await leader.submit(put("a", b"1"))
     await four.start("n4")

@@ -111,7 +111,9 @@ async def hand_over(three: Replicas, to: Replica) -> None:
     await eventually(asked, f"{to.id} leads")
 
 
-async def test_frames_of_another_shape_are_refused(three: Replicas) -> None:
+async def test_malformed_readmission_frames_are_rejected_and_unsolicited_ones_ignored(
+    three: Replicas,
+) -> None:
     leader = await three.leader()
     for frame in (("readmit", 1), ("readmitted",), ("readmitted", -1), ("readmitted", "1")):
         with pytest.raises(ValueError, match="malformed frame"):

@@ -345,7 +345,7 @@ async def test_a_peer_that_does_not_support_the_cluster_version_is_disconnected_
     writer.close()
 
 
-async def test_an_empty_replica_of_the_former_build_is_admitted_by_one_that_has_the_log(net: Net) -> None:
+async def test_a_replica_with_a_log_accepts_an_empty_peer_with_an_older_protocol_version(net: Net) -> None:
     await net.add("a")
     issue(net.root, "b")
     transport = net.transports["a"]
@@ -429,7 +429,7 @@ async def test_an_address_in_use_is_named(net: Net) -> None:
         await net.add("b", a.port)
 
 
-async def test_a_peer_at_the_wrong_address_is_not_mistaken(
+async def test_no_link_is_established_if_a_different_node_answers_at_the_peers_address(
     net: Net, caplog: pytest.LogCaptureFixture
 ) -> None:
     """c dials where it thinks b is, and finds a."""
@@ -440,7 +440,7 @@ async def test_a_peer_at_the_wrong_address_is_not_mistaken(
     assert net.owners["c"].up == []
 
 
-async def test_a_replica_that_its_peer_refuses_dials_slowly(net: Net) -> None:
+async def test_a_rejected_replica_backs_off_between_redials(net: Net) -> None:
     """Otherwise it would knock a dozen times a second."""
     a, b = await net.add("a"), await net.add("b")
     a.set_peers({"b": ("127.0.0.1", 1)})
@@ -453,7 +453,9 @@ async def test_a_replica_that_its_peer_refuses_dials_slowly(net: Net) -> None:
 
 
 @pytest.mark.parametrize(("moved", "other"), ["ab", "ba"])
-async def test_a_replica_that_has_moved_dials_its_peer(net: Net, moved: str, other: str) -> None:
+async def test_a_replica_whose_address_changed_reconnects_by_dialing_its_peer(
+    net: Net, moved: str, other: str
+) -> None:
     dialing, waiting = await net.add(moved), await net.add(other)
     waiting.set_peers({moved: ("127.0.0.1", 1)})
     await eventually(lambda: waiting.failure_of(moved) == "Connection refused")
@@ -461,7 +463,7 @@ async def test_a_replica_that_has_moved_dials_its_peer(net: Net, moved: str, oth
     await eventually(lambda: waiting.connected(moved) and not waiting.failure_of(moved))
 
 
-async def test_a_peer_is_found_at_a_seed_that_also_leads_to_the_replica_itself(net: Net) -> None:
+async def test_a_peer_is_discovered_through_seed_addresses_that_include_the_replicas_own(net: Net) -> None:
     a, b = await net.add("a"), await net.add("b")
     b.set_peers({"a": ("127.0.0.1", 1)})
     a.set_peers({"b": ("127.0.0.1", 1)}, [("localhost", a.port), ("localhost", b.port)])
@@ -486,7 +488,9 @@ async def test_an_unexpected_task_exception_is_reported_to_the_owner(net: Net) -
     assert isinstance(net.owners["b"].failures[0], TypeError)
 
 
-async def test_silent_connections_do_not_keep_a_member_out(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_pending_handshakes_are_evicted_so_that_a_member_can_connect(
+    net: Net, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """From its own address, even: on one machine all replicas share it."""
     monkeypatch.setattr(limits, "HANDSHAKE_S", 10 * DEADLINE_S)
     a = await net.add("a")

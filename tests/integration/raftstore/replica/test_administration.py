@@ -30,7 +30,9 @@ async def test_invalid_addresses_from_a_peer_are_rejected(replica: Replica, know
     assert replica.core.addresses.known == before
 
 
-async def test_addresses_are_learned_also_when_they_cannot_be_kept(replica: Replica, tmp_path: Path) -> None:
+async def test_peer_addresses_are_updated_in_memory_even_if_saving_them_fails(
+    replica: Replica, tmp_path: Path
+) -> None:
     (tmp_path / "data" / "addresses.tmp").mkdir()
     assert replica.core.admin.frame("n2", "addresses", ("addresses", {"n3": "h3:1"}))
     assert replica.core.addresses.known["n3"] == "h3:1"

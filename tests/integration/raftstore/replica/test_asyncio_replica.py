@@ -28,7 +28,7 @@ async def three(tmp_path: Path) -> AsyncIterator[Replicas]:
     await made.close()
 
 
-async def test_writes_that_arrive_together_share_entries_and_syncs(three: Replicas) -> None:
+async def test_concurrent_writes_are_batched_into_few_log_entries_and_fsyncs(three: Replicas) -> None:
     leader = await three.leader()
     await leader.submit(put("first"))
     entries, syncs = leader.core.node.commit_index, leader.core.disk.syncs
@@ -165,7 +165,7 @@ async def test_leader_status_reports_the_progress_of_each_follower(three: Replic
     assert status.commit_index == status.applied_index == last >= outcome.index
 
 
-async def test_an_unexpected_error_ends_the_replica(tmp_path: Path) -> None:
+async def test_a_state_machine_exception_stops_the_replica(tmp_path: Path) -> None:
     """A machine that raises must not go on with half an entry. Alone, a replica stays the leader through any pause."""
     replica = await Replica.start(StoreConfig(node_id="n1", data_dir=str(tmp_path / "data")))
     await replica.submit(put("first"), timeout_s=DEADLINE_S)

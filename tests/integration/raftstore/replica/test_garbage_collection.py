@@ -56,7 +56,7 @@ assert not seen and gc.isenabled() and gc.get_freeze_count() >= 50_000
     )
 
 
-def test_a_process_that_did_not_configure_it_is_unaffected() -> None:
+def test_gc_settings_stay_unchanged_in_a_process_that_did_not_enable_tuning() -> None:
     run(
         """
 before = gc.get_threshold(), gc.get_freeze_count()

@@ -74,7 +74,7 @@ async def test_the_status_has_the_release_of_each_connected_member(replicas: Rep
     assert known == {leader.id: own, other.id: own, gone.id: ("", 0)}
 
 
-async def test_a_replica_ends_before_it_publishes_a_version_that_it_does_not_support(
+async def test_a_replica_stops_before_publishing_a_commit_with_an_unsupported_cluster_version(
     replicas: Replicas,
 ) -> None:
     leader = await replicas.leader()

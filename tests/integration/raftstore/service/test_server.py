@@ -116,7 +116,7 @@ async def test_requests_wait_for_a_store_that_is_being_restarted(served: Served)
     assert (await writing).applied
 
 
-async def test_without_a_store_a_request_ends_at_its_deadline(tmp_path: Path) -> None:
+async def test_requests_to_an_unreachable_store_raise_unavailable_at_their_deadline(tmp_path: Path) -> None:
     client = SocketStore(str(tmp_path / "nobody.sock"))
     with pytest.raises(Unavailable, match="cannot be reached"):
         await client.submit(put("a"), timeout_s=0.2)
@@ -163,7 +163,7 @@ async def test_an_unresponsive_store_is_distinguished_from_an_unreachable_one(tm
     await client.close()
 
 
-async def test_a_feed_goes_on_where_it_was_after_a_restart(served: Served) -> None:
+async def test_change_feed_resumes_without_gaps_after_a_server_restart(served: Served) -> None:
     items: list[FeedItem] = []
 
     async def follow() -> None:
@@ -267,7 +267,7 @@ async def test_a_request_that_fails_unexpectedly_ends_its_connection(served: Ser
     assert (await served.client.status()).leader == "n1"
 
 
-async def test_a_feed_whose_connection_ends_while_it_greets_is_opened_again(served: Served) -> None:
+async def test_change_feed_reconnects_if_its_connection_closes_during_the_handshake(served: Served) -> None:
     """The end may come in the very event-loop iteration in which the greeting does."""
     connect, broken = served.client._connect, []
 
@@ -286,7 +286,9 @@ async def test_a_feed_whose_connection_ends_while_it_greets_is_opened_again(serv
     assert broken and set(records) == {"a"}
 
 
-async def test_a_request_that_cannot_travel_is_refused_and_takes_no_other_with_it(served: Served) -> None:
+async def test_an_unserializable_request_is_rejected_without_failing_concurrent_requests(
+    served: Served,
+) -> None:
     await served.client.submit(put("before"))
     asked = [served.client.transfer("\ud800"), served.client.submit(put("after"))]
     refused, outcome = await asyncio.gather(*asked, return_exceptions=True)

@@ -62,7 +62,7 @@ def test_regression_seeds_violate_no_raft_invariant(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_seed_can_be_repeated_exactly_and_so_can_its_recording() -> None:
+def test_rerunning_a_seed_or_replaying_its_recording_yields_the_same_trace() -> None:
     traces = []
     for _ in range(2):
         schedule = Schedule(5, trace=True)

@@ -53,7 +53,7 @@ class BrokenAdmission:
         raise RuntimeError("the store is on fire")
 
 
-async def test_a_proxy_receives_everything_it_refers_to() -> None:
+async def test_a_proxy_receives_clusters_listeners_and_the_resources_that_they_reference() -> None:
     async with serving(AdsServer(mesh(), admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1", {"dataplane.proxyType": "dataplane"}, "backend")
         await connect(envoy).until(complete)
@@ -89,7 +89,7 @@ async def acknowledged(server: AdsServer) -> None:
     await eventually(lambda: all(stream.session.quiet() for stream in server.streams()))
 
 
-async def test_a_proxy_that_reconnects_is_sent_nothing() -> None:
+async def test_a_reconnecting_proxy_is_sent_only_changed_resources() -> None:
     source = mesh()
     async with serving(server := AdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1")
@@ -124,7 +124,7 @@ async def test_a_proxy_that_reconnects_to_a_replica_without_its_configuration_ke
         assert envoy.received[-1] == (LISTENER, (), ("in",))
 
 
-async def test_rejections_are_observed_and_stay_with_one_proxy() -> None:
+async def test_a_nack_is_recorded_only_for_the_proxy_that_sent_it() -> None:
     source, journal = mesh(), Journal()
     server = AdsServer(source, admit_all(), observers=[journal])
     async with serving(server) as connect:
@@ -144,7 +144,7 @@ async def test_rejections_are_observed_and_stay_with_one_proxy() -> None:
         assert by_id["default.easy"].status.of(LISTENER).rejections == {}
 
 
-async def test_observers_see_streams_come_and_go_and_what_they_do() -> None:
+async def test_observers_are_notified_of_stream_open_close_and_sent_responses() -> None:
     journal = Journal()
     async with serving(AdsServer(mesh(), admit_all(), observers=[journal])) as connect:
         connection = connect(FakeEnvoy("default.dp-1"))
@@ -167,7 +167,7 @@ async def test_a_stream_with_an_invalid_token_is_rejected_before_it_gets_configu
         assert journal.lines == ["opened default.dp-1"]
 
 
-async def test_an_error_in_admission_ends_the_stream_without_its_details(
+async def test_an_authentication_exception_is_logged_and_closes_the_stream_as_internal_without_details(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with serving(AdsServer(mesh(), admit_all(authenticator=BrokenAdmission()))) as connect:
@@ -177,7 +177,7 @@ async def test_an_error_in_admission_ends_the_stream_without_its_details(
         assert "fire" in caplog.text
 
 
-async def test_stopping_tells_the_proxies() -> None:
+async def test_shutdown_closes_streams_with_unavailable() -> None:
     server = AdsServer(mesh(), admit_all())
     async with serving(server) as connect:
         connection = connect(FakeEnvoy("default.dp-1"))
@@ -209,7 +209,7 @@ async def test_large_requests_need_a_valid_token(token: str) -> None:
             assert (code, "too long" in detail) == ("UNAUTHENTICATED", True)
 
 
-async def test_clients_without_a_token_do_not_queue_before_proxies() -> None:
+async def test_clients_without_a_token_are_rejected_without_entering_the_admission_queue() -> None:
     """Who waits holds up those behind, and who has nothing goes first: a few such clients kept all proxies out."""
     gate = RateLimiter(rate=0.001, burst=1)
     server = AdsServer(mesh(), admit_all(authenticator=TokenAdmission(), rate_limiter=gate))
@@ -257,7 +257,7 @@ async def test_shutdown_closes_streams_gradually() -> None:
         await stopping
 
 
-async def test_the_grace_is_kept_when_the_drain_rate_is_too_slow_for_it() -> None:
+async def test_shutdown_does_not_wait_for_a_slow_drain_rate_beyond_the_grace_period() -> None:
     server = AdsServer(mesh(), admit_all(), drain_rate=0.1)
     async with serving(server) as connect:
         connections = [connect(FakeEnvoy(f"default.dp-{number}")) for number in range(4)]
@@ -305,7 +305,7 @@ async def test_state_of_the_world_is_served_too() -> None:
         await server.stop(0)
 
 
-async def test_an_address_that_is_taken_is_an_error() -> None:
+async def test_an_unbindable_listen_address_raises_an_error_that_names_it() -> None:
     async with serving(AdsServer(mesh(), admit_all())):
         with pytest.raises(OSError, match=r"256\.0\.0\.1:1: .*listen"):
             await AdsServer(mesh(), admit_all()).start("256.0.0.1:1")

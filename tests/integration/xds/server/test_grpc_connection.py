@@ -47,7 +47,7 @@ async def test_connections_that_fell_silent_at_nearly_the_same_time_are_pinged_t
 
 
 @virtual
-async def test_a_connection_without_a_call_is_sent_away() -> None:
+async def test_a_connection_without_a_grpc_call_is_closed_with_goaway() -> None:
     client = Client()
     client.call.end("OK", "")
     for _ in range(int(limits.CONNECTION_IDLE_MAX_S + limits.KEEPALIVE_INTERVAL_S) + 5):
@@ -93,7 +93,7 @@ async def test_the_window_opens_only_while_the_handler_reads(monkeypatch: pytest
 
 
 @virtual
-async def test_a_long_request_is_refused_by_its_length() -> None:
+async def test_an_oversized_message_gets_resource_exhausted_based_on_its_length_prefix() -> None:
     client = Client()
     client.h2.send_data(1, grpc_message(bytes(11))[:5])
     client.flush()
@@ -114,7 +114,7 @@ async def test_responses_wait_for_the_window_and_an_error_discards_them() -> Non
 
 
 @virtual
-async def test_a_busy_connection_pauses_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_backpressure_pauses_reading_and_loses_no_messages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CONNECTION_SLICE_S", 0)
     client, messages = Client(), [bytes([number]) * 10_000 for number in range(8)]
     for number, message in enumerate(messages):

@@ -25,7 +25,7 @@ ITERATIONS_MAX = STREAMS // 3
 ITERATION_S = 0.002
 
 
-async def test_the_network_is_read_while_the_loop_is_busy() -> None:
+async def test_grpc_wakeups_do_not_starve_network_reads_on_a_busy_event_loop() -> None:
     opened, received = [], []
 
     async def handle(requests: Any, context: Any) -> None:
@@ -93,6 +93,6 @@ async def test_wakeup_sockets_of_the_installed_grpcio_poller_can_be_made_nonbloc
         await server.stop(0)
 
 
-def test_a_grpcio_that_is_built_otherwise_is_named() -> None:
+def test_unexpected_grpcio_poller_internals_raise_an_error_with_the_grpcio_version() -> None:
     with pytest.raises(Moved, match=r"grpcio \d.*holds 0 sockets, not 2.*completion_queue"):
         sockets_of(object())

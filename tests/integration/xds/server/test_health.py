@@ -146,7 +146,7 @@ def reporting(status: str) -> bytes:
     return serialize(message(endpoint_health_response={"cluster_endpoints_health": [cluster]}))
 
 
-def test_a_proxy_is_told_what_to_check_and_reports() -> None:
+def test_an_hds_stream_sends_health_check_specifiers_and_records_the_results() -> None:
     async def work() -> None:
         checks, sent = Checks(), []
         streams = HealthStreams(admit_all(), 10.0, checks)

@@ -14,7 +14,7 @@ from xds.limits import STREAMS_PER_PROXY_MAX
 from xds.server.ads_server import AdsServer
 
 
-async def test_a_proxy_that_comes_again_and_again_keeps_its_newest_streams() -> None:
+async def test_a_proxy_over_its_stream_quota_has_its_oldest_stream_closed() -> None:
     async with serving(AdsServer(mesh(), admit_all())) as connect:
         connections = []
         for _ in range(STREAMS_PER_PROXY_MAX + 1):

@@ -22,7 +22,7 @@ from raftmesh.demo.traffic import Tally
         pytest.param([503, None, None, None], False, False, id="refused-slowly"),
     ],
 )
-async def test_served_and_refused_checks_follow_the_request_statuses(
+async def test_traffic_checks_classify_status_sequences_as_served_or_denied(
     monkeypatch: pytest.MonkeyPatch, statuses: list[int | None], served: bool, refused: bool
 ) -> None:
     """statuses: of the request that ends in each poll interval of virtual time; None if none ends."""

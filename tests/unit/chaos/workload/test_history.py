@@ -61,7 +61,7 @@ def test_equal_logs_agree() -> None:
     check_logs_agree({"r1": commits, "r2": list(commits)})
 
 
-def test_another_value_and_a_missing_commit_are_divergence() -> None:
+def test_replica_logs_with_a_different_value_or_a_missing_commit_violate_convergence() -> None:
     commits = seen(commit(1, "v1"), commit(2, "v2"))
     with pytest.raises(Convergent, match="r1 and r2 differ at index 2"):
         check_logs_agree({"r1": commits, "r2": seen(commit(1, "v1"), commit(2, "other"))})

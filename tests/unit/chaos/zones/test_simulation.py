@@ -27,7 +27,7 @@ def test_a_random_schedule_keeps_all_guarantees(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_link_that_was_cut_sends_what_was_missed_and_compares_nothing() -> None:
+def test_an_interrupted_zone_link_replays_missed_events_without_a_full_resync() -> None:
     world = directed.run(directed.hand_over)
     assert world.comparisons == 2  # the first contact, in both directions
 
@@ -36,12 +36,12 @@ def test_resources_missing_from_a_restored_global_are_kept_until_deletion_is_con
     directed.run(directed.restored_global)
 
 
-def test_a_global_may_be_restored_twice_from_the_same_backup() -> None:
+def test_zone_sync_keeps_its_guarantees_if_global_is_restored_twice_from_one_backup() -> None:
     directed.run(directed.restored_twice)
 
 
 @pytest.mark.slow
-def test_older_states_of_a_restored_global_wait_for_the_operator() -> None:
+def test_zones_apply_older_versions_from_a_restored_global_only_after_operator_confirmation() -> None:
     directed.run(directed.restored_with_older_states)
 
 
@@ -55,11 +55,11 @@ def test_switching_between_global_and_its_clone_never_rolls_a_zone_back() -> Non
     directed.run(directed.copied_global)
 
 
-def test_a_mesh_that_got_a_proxy_while_global_deleted_it_is_held() -> None:
+def test_a_zone_defers_globals_deletion_of_a_mesh_that_gained_a_proxy_during_a_partition() -> None:
     directed.run(directed.mesh_deleted_while_cut)
 
 
-def test_a_mesh_that_one_zone_held_is_complete_everywhere_when_it_is_created_again() -> None:
+def test_a_recreated_mesh_syncs_fully_to_all_zones_after_one_zone_deferred_its_deletion() -> None:
     directed.run(directed.mesh_held_in_one_zone, zones=2)
 
 

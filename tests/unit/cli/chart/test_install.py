@@ -17,7 +17,7 @@ COMMAND = ["install", "control-plane", "--set", "installCrds=false"]
 
 
 @pytest.mark.slow
-def test_flags_win_over_assignments_and_these_over_files(
+def test_flags_override_set_values_which_override_values_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "values.yaml").write_text("{global: {image: {registry: a, repository: a, tag: a}}}")
@@ -41,7 +41,7 @@ def test_flags_win_over_assignments_and_these_over_files(
         (["--values", "/absent.yaml"], "--values: cannot read /absent.yaml"),
     ],
 )
-def test_errors_name_what_is_wrong(
+def test_invalid_install_arguments_exit_with_an_error_and_print_no_manifests(
     arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main([*COMMAND, *arguments]) == 1
@@ -68,7 +68,7 @@ def test_the_pull_policy_reaches_the_injected_containers() -> None:
 
 
 @pytest.mark.slow
-def test_cert_manager_renews_before_the_expiry_is_announced() -> None:
+def test_cert_manager_renews_the_certificate_before_the_expiry_warning_would_fire() -> None:
     values = {"installCrds": False, "controlPlane": {"tls": {"general": {"certManager": {"enabled": True}}}}}
     manifests = map(yaml.safe_load, render([values], "mesh"))
     (spec,) = (each["spec"] for each in manifests if "dnsNames" in each.get("spec", {}))

@@ -15,7 +15,7 @@ INBOUND = attachment("inbound", "10.0.0.1:80:8080", "web")
 OUTBOUND = attachment("outbound", "127.0.0.1:10001", "db")
 
 
-def test_a_sidecar_is_listed_with_each_attachment() -> None:
+def test_policy_inspection_lists_each_affected_sidecar_with_its_inbounds_outbounds_and_services() -> None:
     page = {
         "items": [
             {
@@ -46,7 +46,7 @@ def test_a_gateway_is_listed_by_listener_host_and_route() -> None:
     assert affected_text({"items": [item | {"listeners": []}]}).endswith("  edge\n\n")
 
 
-def test_the_policies_of_a_proxy_are_a_block_for_each_attachment() -> None:
+def test_proxy_inspection_groups_policies_by_dataplane_inbound_and_service() -> None:
     named = [{"name": "a"}, {"name": "b"}]
     document = {
         "items": [

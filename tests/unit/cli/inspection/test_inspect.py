@@ -11,7 +11,7 @@ from raftmesh.cli.inspection.inspect import _tags, status_text
 from tests.support.cli.subscriptions import REFUSED, subscription
 
 
-def test_tags_filter_a_list() -> None:
+def test_tag_flags_are_converted_to_query_parameters() -> None:
     assert _tags([]) == ""
     assert _tags(["a=b", "c=d"]) == "?tag=a:b&tag=c:d"
 

@@ -81,7 +81,9 @@ def test_never_connected_dataplane_row_shows_offline_and_placeholders() -> None:
 
 
 @pytest.mark.parametrize(("enabled", "status"), [(None, "Online"), (True, "Online"), (False, "Offline")])
-def test_a_zone_is_online_while_it_is_enabled(enabled: bool | None, status: str) -> None:
+def test_a_connected_zones_row_shows_online_only_if_the_zone_is_enabled(
+    enabled: bool | None, status: str
+) -> None:
     subscription = SUBSCRIPTIONS[1] | {
         "version": {"kumaCp": {"version": "2.14.3"}},
         "config": '{"store": {"type": "raft"}}',

@@ -30,6 +30,6 @@ def test_each_status_class_that_occurs_has_a_column() -> None:
     assert not row.keys() & {"1XX", "5XX", "GRPC"}
 
 
-def test_a_grpc_error_does_not_hide_behind_the_status_200() -> None:
+def test_grpc_errors_get_their_own_column_despite_http_status_200() -> None:
     row = row_of(sent(API, 30, grpc="0"), sent(API, 10, grpc="5"))
     assert row["GRPC"] == "NOT_FOUND 25%"

@@ -35,6 +35,6 @@ def test_kuma_command_lines_are_translated_to_raftmesh_arguments(given: str, mea
     assert translate(given.split(), {}) == (meant.split(), [])
 
 
-def test_a_switch_takes_only_booleans() -> None:
+def test_a_boolean_flag_rejects_values_other_than_true_and_false() -> None:
     with pytest.raises(Refused, match="--dry-run: 'no' must be true or false"):
         translate(["apply", "--dry-run=no"], {})

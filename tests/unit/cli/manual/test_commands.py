@@ -19,7 +19,7 @@ def help_of(capsys: pytest.CaptureFixture[str], *command: str) -> str:
     return capsys.readouterr().out
 
 
-def test_every_command_is_in_one_group(capsys: pytest.CaptureFixture[str]) -> None:
+def test_top_level_help_lists_every_command_in_exactly_one_group(capsys: pytest.CaptureFixture[str]) -> None:
     groups, examples = help_of(capsys).split("\nExamples:\n")
     listed = re.findall(r"^  ([a-z]\S*) ", groups, re.MULTILINE)
     assert sorted(listed) == sorted(NAMES)
@@ -28,7 +28,7 @@ def test_every_command_is_in_one_group(capsys: pytest.CaptureFixture[str]) -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
-def test_a_command_shows_examples_that_are_understood(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_commands_help_shows_examples_that_parse(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     examples, text = examples_of(f"raftmesh {name}"), help_of(capsys, name)
     assert examples, "add one to raftmesh/cli/manual/examples.py"
     for line, comment in examples:

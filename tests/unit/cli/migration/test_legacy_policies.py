@@ -166,7 +166,7 @@ def said(result: Translation, effect: str = "breaks") -> str:
 
 
 @pytest.mark.parametrize("kind", sorted(REMOVED.keys() - {"VirtualOutbound"}))
-def test_the_translation_is_valid(kind: str) -> None:
+def test_each_legacy_policy_kind_translates_to_valid_resources_without_warnings(kind: str) -> None:
     more = [between(kind, "db", name="sparse", conf=SPARSE[kind])] if kind in SPARSE else []
     result = translated(OTHERS.get(kind) or between(kind), ALLOW_ALL, *more)
     assert said(result) == ""
@@ -174,7 +174,7 @@ def test_the_translation_is_valid(kind: str) -> None:
     assert result.counts[kind] >= 1 + len(more)
 
 
-def test_settings_keep_their_values() -> None:
+def test_a_translated_retry_policy_keeps_its_target_conditions_and_attempts() -> None:
     (retry,) = made_of(translated(between("Retry")), "Retry")
     (to,) = retry["spec"]["to"]
     assert to["targetRef"] == {"kind": "MeshService", "name": "web"}
@@ -182,7 +182,7 @@ def test_settings_keep_their_values() -> None:
     assert to["default"]["tcp"] == {"maxConnectAttempt": 3}
 
 
-def test_a_name_does_not_depend_on_other_policies() -> None:
+def test_a_translated_policys_name_does_not_depend_on_other_policies() -> None:
     (alone,) = made_of(translated(between("Retry")), "Retry")
     more = translated(between("Retry"), between("Retry", "db", "*", "other"))
     assert alone["name"] in [each["name"] for each in made_of(more, "Retry")]
@@ -202,7 +202,9 @@ def newer_permission(target: Json) -> Json:
         (old("MeshIdentity", spec={"selector": {"dataplane": {"matchLabels": {"app": "db"}}}}), ["web"]),
     ],
 )
-def test_a_permission_allows_nobody_where_kuma_ignores_it(newer: Json, services: list[str]) -> None:
+def test_a_legacy_permission_is_not_translated_for_services_where_a_newer_policy_supersedes_it(
+    newer: Json, services: list[str]
+) -> None:
     found = made_of(translated(ALLOW_ALL, newer), "TrafficPermission")
     assert [each["spec"]["targetRef"]["tags"][SERVICE] for each in found] == services
 
@@ -226,7 +228,7 @@ def test_newer_policies_refer_to_the_translated_external_service() -> None:
     assert to["rules"][0]["default"]["backendRefs"] == [to["targetRef"] | {"port": 443, "weight": 2}]
 
 
-def test_an_egress_that_would_let_more_clients_through_gets_no_external_service() -> None:
+def test_an_external_service_is_not_translated_if_the_egress_would_then_admit_more_clients() -> None:
     routing = {"zoneEgress": True}
     assert made_of(translated(bank(), ALLOW_ALL, routing=routing), "ExternalService")
     result = translated(bank(), between("TrafficPermission", "web", "bank"), REDIRECTED, routing=routing)

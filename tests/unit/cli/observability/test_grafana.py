@@ -37,7 +37,7 @@ def unknown_to(model: Any, document: dict[str, Any]) -> list[str]:
 
 
 @pytest.mark.parametrize("name", DASHBOARDS)
-def test_grafanas_models_know_every_field(name: str) -> None:
+def test_dashboards_use_only_fields_known_to_the_grafana_sdk_and_only_defined_variables(name: str) -> None:
     """They are generated from its schema, and drop what that does not have."""
     found = DASHBOARDS[name]
     assert unknown_to(dashboard.Dashboard, found | {"colour": 1}) == [".colour"]

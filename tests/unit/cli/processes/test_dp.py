@@ -66,7 +66,9 @@ def test_a_variable_with_an_invalid_choice_is_refused(
     assert "KUMA_DATAPLANE_PROXY_TYPE: 'gateway' is not one of 'dataplane'" in capsys.readouterr().err
 
 
-def test_the_directory_for_logs_holds_nothing_else(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_log_directory_option_rejects_a_file_or_a_directory_with_other_content(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def directory(*flags: str) -> str:
         arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1", *flags]
         return options_from(parse_flags(RunFlags, *arguments)).access_log_dir

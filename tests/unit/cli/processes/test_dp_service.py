@@ -24,7 +24,7 @@ def described(text: str) -> Resource:
     return dataplane
 
 
-def test_instances_on_one_machine_differ_but_serve_the_same_port() -> None:
+def test_instances_on_one_host_get_distinct_names_and_inbound_ports_but_one_service_port() -> None:
     instances = [described(f"--port {port}") for port in ("8080", "8080:8081", "8080:28082")]
     inbounds = [instance.spec.networking.inbound[0] for instance in instances]
     assert len({instance.name for instance in instances}) == 3
@@ -32,12 +32,12 @@ def test_instances_on_one_machine_differ_but_serve_the_same_port() -> None:
     assert {(inbound.target_port, inbound.section) for inbound in inbounds} == {(8080, "8080")}
 
 
-def test_a_redirected_proxy_has_the_port_of_its_service() -> None:
+def test_with_a_transparent_proxy_the_inbound_port_is_the_service_port() -> None:
     (inbound,) = described("--port 5432/tcp --transparent-proxy").spec.networking.inbound
     assert (inbound.port, inbound.app_protocol, inbound.service_address) == (5432, "tcp", "")
 
 
-def test_a_pure_client_has_the_identity_of_its_service() -> None:
+def test_a_proxy_with_only_outbounds_still_gets_its_service_name() -> None:
     assert services_of(described("--outbound 10001=backend:8080")) == ("web",)
 
 
@@ -66,7 +66,9 @@ def test_wrong_flags_are_named(flags: str, message: str) -> None:
 
 
 @pytest.mark.parametrize("port", ["9092", "5672", "80:5432"])
-def test_a_well_known_port_is_not_silently_http(port: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_well_known_tcp_port_without_a_protocol_causes_a_warning(
+    port: str, caplog: pytest.LogCaptureFixture
+) -> None:
     described(f"--port {port}/tcp")
     assert not caplog.text
     described(f"--port {port}")

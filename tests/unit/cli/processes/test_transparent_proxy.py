@@ -34,7 +34,7 @@ def test_each_flag_changes_its_setting(flag) -> None:  # type: ignore[no-untyped
     assert settings(f"{flag.name}={value}" if value else flag.name) != merge_settings([])
 
 
-def test_lists_may_be_repeated() -> None:
+def test_repeated_list_flags_accumulate_their_values() -> None:
     found = settings("--exclude-inbound-ports", "22,80", "--exclude-inbound-ports", "443")
     assert found.redirect.inbound.exclude_ports == [22, 80, 443]
 

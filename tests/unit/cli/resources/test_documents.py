@@ -6,7 +6,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.resources.documents import read
 
 
-def test_many_documents_of_a_directory_in_order(tmp_path: Path) -> None:
+def test_documents_in_a_directory_are_loaded_in_order_with_timestamps_as_strings(tmp_path: Path) -> None:
     (tmp_path / "b.yaml").write_text("type: Mesh\nname: b\n---\n---\ntype: Mesh\nname: c\n")
     (tmp_path / "a.yml").write_text("type: Mesh\nname: '{{ who }}'\ncreationTime: 2026-01-01T00:00:00Z\n")
     (tmp_path / "ignored.txt").write_text("not yaml: [")

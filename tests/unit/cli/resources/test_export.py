@@ -6,7 +6,7 @@ from raftmesh.cli.resources.export import arrange_documents, choose
 from tests.support.cli.resources.export import MTLS
 
 
-def test_kinds_that_are_unknown_here_are_named() -> None:
+def test_export_reports_the_server_resource_kinds_that_the_cli_does_not_know() -> None:
     served = {"resources": [{"name": "TrafficRoute"}, {"name": "Mesh", "includeInFederation": True}]}
     chosen = choose(served, "federation", False)
     assert ([kind.name for kind in chosen.kinds], chosen.unknown) == (["Mesh"], ["TrafficRoute"])

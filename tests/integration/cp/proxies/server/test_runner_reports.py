@@ -109,7 +109,7 @@ async def start_warnings(
     return [record.getMessage() for record in caplog.records if record.name == "raftmesh.dp"]
 
 
-async def test_a_slow_start_causes_a_warning_only_if_it_lasts(
+async def test_runner_warns_and_names_the_envoy_log_only_if_envoy_stays_unready(
     make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     _, options = await connected(make_api, tmp_path, "sidecar")
@@ -132,7 +132,7 @@ async def test_a_name_conflict_is_logged_once_with_its_remedy(
     assert "in use by another machine; give this one its own name" in warning
 
 
-async def test_an_omitted_server_name_is_a_problem_only_for_other_zones(
+async def test_a_proxyless_client_that_omits_sni_is_reported_only_for_cross_zone_destinations(
     make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dp.reports.CHECK_S", 0.01)

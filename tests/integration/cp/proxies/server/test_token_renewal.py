@@ -21,7 +21,7 @@ ISSUERS = {
 
 
 @pytest.mark.parametrize("client", ["sidecar", "ingress"])
-async def test_a_token_is_renewed_although_a_control_plane_is_away(
+async def test_token_renewal_skips_an_unreachable_control_plane_and_rejects_an_invalid_token(
     make_api: ApiFactory, tmp_path: Path, client: str
 ) -> None:
     endpoints = await started(make_api, tmp_path, client, **ISSUERS)

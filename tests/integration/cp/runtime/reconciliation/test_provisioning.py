@@ -125,7 +125,9 @@ def test_a_resync_racing_with_a_new_mesh_creates_its_secret_once(offset_s: float
 
 
 @pytest.mark.parametrize("iterations", range(12))
-def test_a_mesh_made_anew_while_its_key_is_written_has_one_in_the_end(iterations: int) -> None:
+def test_a_mesh_recreated_while_its_signing_key_is_being_written_gets_exactly_one_key(
+    iterations: int,
+) -> None:
     """Deleting a mesh takes its key away; the attempt under way may be of before or after that."""
 
     async def scenario(store: MemoryStore, live: LiveView) -> None:
@@ -169,7 +171,7 @@ async def has_secrets(api: Api, name: str, count: int) -> None:
     await eventually(there, f"{count} secrets of {name}")
 
 
-async def test_meshes_get_keys_and_authorities_after_a_snapshot_came_from_the_leader(api: Api) -> None:
+async def test_new_meshes_still_get_signing_keys_and_cas_after_a_raft_snapshot_is_installed(api: Api) -> None:
     """The three tasks that made them had ended, since the past that they read was gone."""
     await written_elsewhere(api, mesh("before", mtls=MTLS))
     await has_secrets(api, "before", 2)
@@ -201,7 +203,7 @@ async def test_a_token_can_be_issued_as_soon_as_a_mesh_is_there(make_api: ApiFac
         assert answer.status == 200, answer.text
 
 
-async def test_a_mesh_that_brings_its_key_gets_no_other(make_api: ApiFactory) -> None:
+async def test_no_signing_key_is_generated_for_a_mesh_imported_with_its_own(make_api: ApiFactory) -> None:
     """As an export of another control plane does."""
     api = await make_api(**WITH_KEYS)
     await api.mesh("one")
@@ -216,7 +218,7 @@ async def test_a_mesh_that_brings_its_key_gets_no_other(make_api: ApiFactory) ->
     assert names == ["dataplane-token-signing-key-two-7"]
 
 
-async def test_a_repeated_creation_is_applied_once(make_api: ApiFactory) -> None:
+async def test_a_retried_create_request_returns_201_with_the_original_log_index(make_api: ApiFactory) -> None:
     api = await make_api(**WITH_KEYS)
     headers = {"X-Raftmesh-Request-Id": "create-m"}
     body = {"type": "Mesh", "name": "m"}

@@ -79,7 +79,9 @@ async def test_an_interrupted_transfer_resumes_at_its_offset(
     assert len(records) == 81
 
 
-async def test_a_transfer_that_a_change_of_leader_interrupts_is_taken_over(three: Replicas) -> None:
+async def test_a_follower_catches_up_from_the_new_leaders_snapshot_after_an_interrupted_transfer(
+    three: Replicas,
+) -> None:
     """By the new leader's own snapshot, which holds the same state in other bytes."""
     leader, away, index = await behind(three)
     other = next(each for each in three.running.values() if each is not leader)
@@ -132,7 +134,7 @@ def stall(leader: Replica, to: str) -> None:
     leader.core.procedures.stop(sending)
 
 
-async def test_the_next_leader_goes_on_with_the_same_snapshot(
+async def test_a_new_leader_with_the_same_snapshot_resumes_the_transfer_at_its_offset(
     three: Replicas, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Leadership is handed over in the middle, and the link to the former leader stays up."""
@@ -161,7 +163,9 @@ async def test_the_next_leader_goes_on_with_the_same_snapshot(
     assert not list((three.root / away / "snapshots").glob("*.part"))
 
 
-async def test_the_next_leader_sends_a_snapshot_of_its_own(three: Replicas) -> None:
+async def test_a_new_leader_sends_its_own_snapshot_if_the_old_one_dies_in_mid_transfer(
+    three: Replicas,
+) -> None:
     """The leader dies in the middle; what came of its snapshot is of no use any more."""
     leader, away, _ = await behind(three)
     other = next(replica for replica in three.running.values() if replica is not leader)
@@ -183,7 +187,7 @@ async def test_the_next_leader_sends_a_snapshot_of_its_own(three: Replicas) -> N
     assert not list((three.root / away / "snapshots").glob("*.part"))
 
 
-async def test_a_part_of_another_snapshot_is_thrown_away(
+async def test_a_partial_download_of_a_different_snapshot_is_discarded_instead_of_resumed(
     three: Replicas, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
@@ -201,7 +205,7 @@ def resumed_at(caplog: pytest.LogCaptureFixture) -> int:
     return int(line.split("at byte ")[1].split()[0])
 
 
-async def test_chunks_that_do_not_fit_cut_the_link(three: Replicas) -> None:
+async def test_malformed_snapshot_chunks_and_bad_checksums_are_rejected(three: Replicas) -> None:
     leader, away, index = await behind(three)
     await three.start(away)
     replica = three.running[away]

@@ -30,7 +30,7 @@ def test_a_long_simulation_fails_if_a_coverage_point_is_never_reached(
 
 
 @pytest.mark.slow
-def test_the_situations_that_a_script_reaches_are_counted() -> None:
+def test_replaying_a_script_counts_the_coverage_points_that_it_reaches() -> None:
     replay = Replay(Recording.parse(STALLED))
     assert replay.violation() is None
     assert replay.cluster.reached[Reached.STALLED_STEPS_DOWN] == 1

@@ -149,7 +149,9 @@ def test_a_voter_that_is_added_again_gets_a_full_election_timeout() -> None:
 
 
 @pytest.mark.parametrize("known_by", ["a message", "a commit"])
-def test_a_lost_term_may_be_reused_only_if_never_announced_or_committed(known_by: str) -> None:
+def test_reusing_a_term_lost_in_a_crash_is_a_violation_if_it_was_announced_or_committed(
+    known_by: str,
+) -> None:
     observed = Observations()
     observed.entry_written(2, 1, 0, b"first")
     observed.term_lost(1)

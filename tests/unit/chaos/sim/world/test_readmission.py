@@ -123,7 +123,7 @@ def test_a_deposed_leader_does_not_readmit_a_wiped_replica() -> None:
 
 
 @pytest.mark.slow
-def test_a_founder_reverted_to_its_single_voter_disk_exits() -> None:
+def test_the_first_replica_exits_if_its_disk_is_reverted_to_when_it_was_the_only_voter() -> None:
     cluster = quiet_cluster("A", REAL, spare="BC")
     founder = cluster.hosts["A"]
     founder.copy_disk()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from chaos.sim.world.cluster import Cluster
 
 
-def test_the_others_elect_a_leader_if_the_removal_reached_none_of_them() -> None:
+def test_remaining_voters_elect_a_leader_if_a_member_removal_was_replicated_to_none_of_them() -> None:
     """B and C need the vote of D. With the removal in its log, D would refuse it, and would not campaign either."""
     cluster = Cluster("ABCD", seed=1)
     cluster.make_leader("A")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmesh.cli.resources.writing.batches import batches
 
 
-def test_batches_keep_the_order_within_both_limits() -> None:
+def test_batches_preserve_order_and_respect_the_count_and_byte_limits() -> None:
     operations = [{"op": "put", "n": "x" * n} for n in range(10)]
     by_count = list(batches(operations, count_max=4))
     assert [len(batch) for batch in by_count] == [4, 4, 2]

@@ -70,7 +70,7 @@ def unexplained(names: list[str], exceptions: dict[str, str]) -> list[str]:
 
 
 @pytest.mark.slow
-def test_every_command_that_connects_has_the_safeguards() -> None:
+def test_every_api_command_has_the_guard_and_confirmation_flags_or_an_exemption() -> None:
     unguarded = []
     for context in walk():
         flags = {name for parameter in context.command.params for name in parameter.opts}
@@ -80,7 +80,7 @@ def test_every_command_that_connects_has_the_safeguards() -> None:
     assert unexplained(unguarded, UNGUARDED_COMMANDS) == []
 
 
-def test_commands_write_only_through_the_safeguards() -> None:
+def test_no_cli_module_bypasses_the_shared_write_checks_without_an_exemption() -> None:
     root = Path(raftmesh.cli.__file__).parent
     write = re.compile(
         r'client(\(\))?\.(transact|apply|delete)\(|"(PUT|DELETE|/transactions)"|COMMIT_TRANSACTION'
@@ -90,7 +90,7 @@ def test_commands_write_only_through_the_safeguards() -> None:
 
 
 @pytest.mark.slow
-def test_every_route_that_writes_takes_a_guard() -> None:
+def test_every_write_endpoint_accepts_the_auto_rollback_guard_parameter_or_is_exempt() -> None:
     unguarded = []
     for route in all_routes():
         of_kind = route.for_kind and route.for_kind(KINDS["MeshTimeout"])
@@ -100,7 +100,7 @@ def test_every_route_that_writes_takes_a_guard() -> None:
     assert unexplained(unguarded, UNGUARDED_ROUTES) == []
 
 
-def test_every_method_of_the_client_that_writes_takes_a_guard() -> None:
+def test_every_client_write_method_accepts_the_auto_rollback_guard_parameters() -> None:
     methods = [inspect.signature(method) for _, method in inspect.getmembers(Client, inspect.isfunction)]
     writing = [method for method in methods if method.return_annotation == "Written"]
     assert writing
