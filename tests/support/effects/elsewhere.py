@@ -51,7 +51,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         )
     },
     "MeshServiceProfile": {
-        f"{_PROFILES}test_only_statuses_of_the_application_are_expected": "expectedStatuses[] expectedGrpcStatuses[]",
+        f"{_PROFILES}test_expected_statuses_excuse_application_responses_but_not_proxy_generated_failures": (
+            "expectedStatuses[] expectedGrpcStatuses[]"
+        ),
         f"{_PROFILES}test_a_guard_tolerates_errors_and_latency_only_within_the_profile": "errorPercentage latencyP95",
     },
     "Dataplane": {
@@ -80,7 +82,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         "tests/unit/xds/envoy/observability/test_mesh_metrics.py::test_a_dataplane_overrides_the_mesh_scrape_port": (
             "metrics.backends[].name"
         ),
-        "tests/unit/mesh/admission/test_defaults.py::test_policies_can_be_skipped": "skipCreatingInitialPolicies[]",
+        "tests/unit/mesh/admission/test_defaults.py::test_a_mesh_can_skip_creating_all_or_some_default_policies": (
+            "skipCreatingInitialPolicies[]"
+        ),
         f"{_CAS}test_certificate_lifetime_defaults_to_a_day_and_has_a_minimum": (
             "mtls.backends[].dpCert.rotation.expiration"
         ),

@@ -33,7 +33,7 @@ def test_a_terminal_certificate_request_condition_is_reported_with_its_reason(
     assert status(condition).refusal() == f"{reason}: no"
 
 
-def test_a_pending_request_says_what_it_waits_for() -> None:
+def test_a_pending_certificate_request_reports_why_it_is_delayed() -> None:
     pending = status(
         APPROVED, {"type": "Ready", "status": "False", "reason": "Pending", "message": "not ready"}
     )
@@ -42,7 +42,7 @@ def test_a_pending_request_says_what_it_waits_for() -> None:
     assert "no issuer" in status(APPROVED).delay()
 
 
-def test_the_settings_name_the_issuer_and_the_meshes_that_may_use_it() -> None:
+def test_cert_manager_settings_require_an_issuer_name_and_restrict_it_to_allowed_meshes() -> None:
     (error,) = check_external_services(config(""))
     assert error.startswith("externalAuthorities[0].certmanager.issuerRef.name: must name")
     assert not why_unusable(config("mesh"), "certmanager", "corp", "shop")

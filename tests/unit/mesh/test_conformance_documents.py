@@ -48,7 +48,7 @@ def resources(value: Any) -> Iterator[dict[str, Any]]:
 
 
 @pytest.mark.slow
-def test_all_inputs_can_be_read_and_stored() -> None:
+def test_all_conformance_inputs_decode_and_survive_a_storage_round_trip() -> None:
     count, refused = 0, []
     for path, document in documents("*.input.yaml", "*.policies.yaml", "*.dataplane.yaml", "*.request.json"):
         try:

@@ -29,7 +29,7 @@ def found(given: Resource, *generators: Resource, on_global: bool = False) -> li
     return hostnames(View.of([given, *generators]), given, on_global=on_global)
 
 
-def test_each_generator_that_selects_gives_a_name() -> None:
+def test_a_service_gets_one_hostname_from_each_matching_generator() -> None:
     one = generator("one", "{{ .DisplayName }}.svc.{{ .Zone }}.local", {})
     two = generator("two", "{{ .Name }}.{{ .Mesh }}", {"app": "web"})
     other = generator("other", "never", {"app": "db"})
@@ -39,7 +39,7 @@ def test_each_generator_that_selects_gives_a_name() -> None:
     ]
 
 
-def test_generators_of_other_kinds_do_not_count() -> None:
+def test_a_generator_for_another_service_kind_yields_no_hostname() -> None:
     assert found(service(), generator("one", "{{ .Name }}", {}, "meshExternalService")) == []
 
 
@@ -56,6 +56,6 @@ def test_duplicate_hostnames_are_merged() -> None:
     assert found(service(), *twice) == [Hostname("web", ("east",))]
 
 
-def test_a_label_that_is_not_there_is_an_error() -> None:
+def test_a_hostname_template_with_a_missing_label_raises_an_error() -> None:
     with pytest.raises(TemplateError, match="team"):
         found(service(), generator("one", '{{ label "team" }}', {}))

@@ -31,7 +31,7 @@ def test_a_dataplane_is_indexed_by_service_tag_address_label_display_name_and_zo
     }
 
 
-def test_gateways_are_found_by_their_own_tags() -> None:
+def test_a_gateway_dataplane_is_indexed_by_its_service_tag() -> None:
     gateway = {"tags": {"kuma.io/service": "edge"}}
     found = entries(
         decode({"type": "Dataplane", "mesh": "m", "name": "dp", "networking": {"gateway": gateway}})
@@ -39,7 +39,7 @@ def test_gateways_are_found_by_their_own_tags() -> None:
     assert ("dataplane_by_service", "m", "edge") in found
 
 
-def test_services_are_found_by_their_display_name_without_that_label() -> None:
+def test_a_service_without_a_display_name_label_is_indexed_under_its_own_name() -> None:
     service = {"type": "MeshService", "mesh": "m", "name": "web", "spec": {"selector": {}}}
     assert ("by_label", "MeshService", "m", "kuma.io/display-name", "web") in entries(decode(service))
 

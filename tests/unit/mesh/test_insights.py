@@ -81,7 +81,7 @@ def test_mesh_insight_counts_dataplanes_policies_resources_and_services() -> Non
     assert found["services"] == {"total": 4, "internal": 4}
 
 
-def test_versions_and_backends_are_counted_by_the_newest_connection() -> None:
+def test_mesh_insight_counts_proxy_versions_from_the_latest_subscription_and_mtls_backends() -> None:
     found = to_document(mesh_insight(VIEW, "default"))
     degraded = {"total": 1, "partiallyDegraded": 1}
     assert found["dpVersions"]["kumaDp"] == {
@@ -95,7 +95,7 @@ def test_versions_and_backends_are_counted_by_the_newest_connection() -> None:
     }
 
 
-def test_a_service_is_as_ready_as_its_inbounds() -> None:
+def test_service_insight_status_is_derived_from_inbound_readiness() -> None:
     services = to_document(service_insight(VIEW, "default"))["services"]
     assert services == {
         "api": {
@@ -166,7 +166,7 @@ def test_global_insight_counts_meshes_zones_services_and_resources() -> None:
     }
 
 
-def test_a_mesh_with_only_mesh_services_has_no_services_by_tags_but_delegated_gateways() -> None:
+def test_in_exclusive_mode_service_insights_list_only_delegated_gateways() -> None:
     exclusive = resource({"type": "Mesh", "name": "default", "meshServices": {"mode": "Exclusive"}})
     view, _ = VIEW.with_changes(2, [(exclusive.key, exclusive)])
     assert list(service_insight(view, "default").spec.services) == ["edge"]

@@ -40,7 +40,7 @@ def test_hashed_names_are_bounded_and_distinct() -> None:
     assert name != naming.hashed_name("m", long, zone="y")
 
 
-def test_kri_names_the_resource_at_its_origin() -> None:
+def test_a_kri_uses_the_original_name_and_zone_and_round_trips_through_parsing() -> None:
     assert naming.kri_of(SERVICE) == "kri_msvc_m_z__web_"
     assert naming.kri_of(SERVICE, "80") == "kri_msvc_m_z__web_80"
     parsed = naming.parse_kri("kri_mal_mesh-1_z_ns_web_s")

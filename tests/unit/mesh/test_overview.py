@@ -67,7 +67,7 @@ def test_legacy_health_ready_false_makes_a_connected_dataplane_offline() -> None
     assert dataplane_status(decode(document), insight("DataplaneInsight", OPEN))[0] is Status.OFFLINE
 
 
-def test_zones_are_online_while_enabled() -> None:
+def test_a_zone_is_online_only_if_enabled_and_connected() -> None:
     on, off = (decode({"type": "Zone", "name": "a", "enabled": enabled}) for enabled in (True, False))
     assert zone_status(on, insight("ZoneInsight", OPEN)) is Status.ONLINE
     assert zone_status(off, insight("ZoneInsight", OPEN)) is Status.OFFLINE

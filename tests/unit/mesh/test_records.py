@@ -54,7 +54,7 @@ def test_all_internal_record_names_that_earlier_builds_stored_are_still_register
     assert set(ON_DISK) <= {record.name for record in RECORDS}
 
 
-def test_no_type_matches_the_records_of_another() -> None:
+def test_no_internal_record_type_matches_the_keys_of_another_type() -> None:
     assert not [(one.name, other.name) for one, other in permutations(RECORDS, 2) if one.matches(other.key())]
 
 

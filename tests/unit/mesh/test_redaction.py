@@ -24,7 +24,7 @@ def provided(**conf: Any) -> dict[str, Any]:
     return {"type": "Mesh", "name": "m", "mtls": {"enabledBackend": "ca", "backends": [backend]}}
 
 
-def test_a_provided_authority_is_shown_without_its_key() -> None:
+def test_the_inline_private_key_of_a_provided_ca_is_redacted() -> None:
     mesh = decode(provided(cert={"secret": "cert"}, key={"inlineString": PEM}, caCert={"RSAbits": 2048}))
     shown = to_document(redact_resource(mesh))["mtls"]["backends"][0]["conf"]
     assert shown == {

@@ -8,7 +8,7 @@ from mesh.kinds.base import Kds
 from mesh.registry import KINDS, POLICY_KINDS, kind_by_arg, kind_by_path
 
 
-def test_all_kinds_of_kuma_are_found() -> None:
+def test_the_registry_is_sorted_and_has_the_expected_number_of_kuma_kinds_and_policies() -> None:
     assert sum(kind.in_kumactl for kind in POLICY_KINDS.values()) == 16
     assert sum(kind.in_kumactl for kind in KINDS.values()) == 40
     assert list(KINDS) == sorted(KINDS)
@@ -19,7 +19,7 @@ def test_policies_are_listed_in_a_strict_order() -> None:
     assert orders == sorted(set(orders))
 
 
-def test_names_do_not_collide() -> None:
+def test_url_paths_and_short_names_of_kinds_are_unique() -> None:
     paths = [path for kind in KINDS.values() for path in (kind.path, *kind.path_aliases) if path]
     assert len(paths) == len(set(paths))
     shorts = [kind.short for kind in KINDS.values() if kind.short]
@@ -90,7 +90,7 @@ def test_each_insight_kind_has_the_scope_of_its_resource() -> None:
             assert KINDS[kind.has_insight].scope == kind.scope
 
 
-def test_every_name_of_a_kind_finds_it_whether_or_not_a_module_has_that_name() -> None:
+def test_every_kind_is_found_by_each_of_its_aliases_regardless_of_module_names() -> None:
     for kind in KINDS.values():
         for name in filter(None, (kind.name, kind.arg, kind.path)):
             assert kind_by_arg(name) is kind, name

@@ -43,7 +43,7 @@ def in_mesh(kind: str, name: str, **fields: Any) -> list[Resource]:
     return [resource({"type": kind, "mesh": "default", "name": name, **fields})]
 
 
-def test_only_a_connected_instance_of_the_same_service_is_a_stand_in() -> None:
+def test_the_last_unreachable_proxy_is_kept_unless_its_service_has_a_connected_instance() -> None:
     found = holds(instance("a-1", 1), instance("a-2"), instance("b-1", 2 * TOGETHER_MS), instance("c-1"))
     assert found == {"a-1": None, "b-1": "last"}
 

@@ -90,7 +90,9 @@ class Naive:
 @pytest.mark.slow
 @settings(max_examples=120, deadline=None)
 @given(st.lists(changes(), max_size=8))
-def test_a_view_equals_the_naive_one_and_its_changes_are_exact(batches: list[Any]) -> None:
+def test_an_incremental_view_matches_a_naive_model_and_reports_exactly_the_changed_keys(
+    batches: list[Any],
+) -> None:
     view, naive = View.empty(), Naive()
     history = [(view, dict(naive.records))]
     for index, batch in enumerate(batches, start=1):
@@ -126,7 +128,7 @@ def assert_answers(view: View, answers: dict[tuple[Any, ...], Any]) -> None:
             assert list(view.list(kind, mesh)) == answers.get(("kind", kind, mesh), [])
 
 
-def test_lists_are_patched_in_order_when_little_changes() -> None:
+def test_lists_and_index_lookups_stay_sorted_after_a_small_update() -> None:
     many = [dataplane(f"dp-{n:04d}", "m", ("web",), {}, 1) for n in range(0, 400, 2)]
     view = View.of(many)
     assert [r.name for r in view.list("Dataplane", "m")] == [r.name for r in many]
@@ -143,14 +145,14 @@ def test_lists_are_patched_in_order_when_little_changes() -> None:
     assert [r.name for r in view.list("Dataplane", "m")[1:3]] == ["dp-0002", "dp-0004"]
 
 
-def test_the_last_change_of_a_key_counts() -> None:
+def test_the_last_change_to_a_key_in_a_batch_wins() -> None:
     first, second = (dataplane("a", "m", (s,), {}, 1) for s in ("web", "db"))
     view, told = View.empty().with_changes(1, [(first.key, first), (first.key, None), (second.key, second)])
     assert view.get(*first.key) == second
     assert ("dataplane_by_service", "m", "web") not in told.index_keys
 
 
-def test_equal_content_is_no_change() -> None:
+def test_rewriting_identical_content_reports_no_changes() -> None:
     view = View.of([dataplane("a", "m", ("web",), {}, 1)])
     same, told = view.with_changes(
         9, [(ResourceKey("Dataplane", "m", "a"), dataplane("a", "m", ("web",), {}, 1))]
@@ -162,7 +164,7 @@ def test_equal_content_is_no_change() -> None:
 
 
 @pytest.mark.parametrize("step", [1, 7, 40])
-def test_an_index_grows_from_a_few_keys_to_many_and_shrinks_to_none(step: int) -> None:
+def test_index_lookups_stay_correct_as_resources_are_added_and_all_removed(step: int) -> None:
     proxies = [dataplane(f"dp-{n * 17 % 40:02d}", "m", ("web",), {}, 1) for n in range(40)]
     writes: list[tuple[ResourceKey, Resource | None]] = [(each.key, each) for each in proxies]
     writes += [(each.key, None) for each in proxies]
@@ -181,7 +183,7 @@ def test_unknown_indexes_are_errors() -> None:
 
 
 @pytest.mark.slow
-def test_a_list_is_right_whichever_threads_ask_for_it() -> None:
+def test_concurrent_list_calls_from_several_threads_all_return_every_resource() -> None:
     """Threads that patch one bucket at once must not undo each other's work."""
     view = View.of(dataplane(f"dp-{n:04d}", "m", ("web",), {}, 1) for n in range(1000))
     assert len(list(view.list("Dataplane", "m"))) == 1000

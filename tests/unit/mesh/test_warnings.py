@@ -49,7 +49,7 @@ def test_deprecation_of_from_names_the_identity_based_replacement(kind: str, ins
     assert instead in warning
 
 
-def test_a_gateway_of_an_export_is_no_reason_for_a_warning() -> None:
+def test_gateway_proxy_types_and_a_meshpassthrough_subset_target_get_no_deprecation_warning() -> None:
     assert policy("MeshTimeout", targetRef=MESH | {"proxyTypes": ["Gateway"]}, to=TO) == []
     assert policy("MeshPassthrough", targetRef={"kind": "MeshSubset", "tags": {"a": "b"}}) == []
 

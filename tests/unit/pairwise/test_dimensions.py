@@ -25,7 +25,7 @@ def pairs_in(cases: Iterable[Case]) -> set[Pair]:
     return {pair for case in cases for pair in combinations(case._asdict().items(), 2)}
 
 
-def test_each_kind_of_policy_has_a_row_for_each_of_its_fields() -> None:
+def test_the_pairwise_matrix_covers_every_section_of_every_policy_kind() -> None:
     expected = {
         Policy(kind.name, field)
         for kind in POLICY_KINDS.values()
@@ -44,7 +44,7 @@ def test_sample_covers_half_of_the_feature_pairs_with_at_most_half_of_the_deploy
     assert len(worlds) * 2 <= len(set(map(covering.world_of, cases)))
 
 
-def test_each_kind_of_destination_has_a_row() -> None:
+def test_the_pairwise_matrix_covers_every_destination_kind() -> None:
     assert REAL_KINDS - {"MeshHTTPRoute"} <= set(Destination)
 
 
@@ -70,7 +70,7 @@ def test_each_valid_pair_is_covered(without: frozenset[Value]) -> None:
 
 
 @pytest.mark.slow
-def test_the_search_finds_the_pairs_that_are_valid() -> None:
+def test_the_case_search_finds_a_valid_case_for_a_valid_feature_pair() -> None:
     for pair in sorted(pairs_in(covering.pairs()[::60])):
         case = covering.completed(dict(pair), ())
         assert case is not None and pair in pairs_in([case])

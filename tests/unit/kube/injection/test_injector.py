@@ -109,7 +109,7 @@ def test_traffic_annotations_become_init_container_args_that_the_installer_parse
     assert settings.redirect.dns.capture_all
 
 
-def test_a_config_map_takes_precedence_but_cannot_cut_off_the_kubelet(
+def test_a_config_map_overrides_redirection_settings_but_probe_ports_stay_excluded(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     result = injected(pod(annotations={"traffic.kuma.io/transparent-proxy-configmap-name": "mine"}))
@@ -124,14 +124,16 @@ def test_a_config_map_takes_precedence_but_cannot_cut_off_the_kubelet(
     assert redirection(result, monkeypatch).redirect.inbound.exclude_ports == [7, 9902, 9001]
 
 
-def test_a_gateway_keeps_its_inbound_traffic_and_its_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_gateway_pod_gets_no_inbound_redirection_and_no_probe_rewriting(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     container = {"name": "app", "readinessProbe": {"tcpSocket": {"port": 80}}}
     result = injected(pod(container, annotations={"kuma.io/gateway": "enabled"}))
     assert not redirection(result, monkeypatch).redirect.inbound.enabled
     assert result.container("app") == container
 
 
-def test_a_pod_without_a_token_gets_one_that_the_api_server_does_not_accept() -> None:
+def test_a_pod_without_a_token_gets_a_raftmesh_audience_token_mounted_only_in_the_sidecar() -> None:
     result = injected(pod(automountServiceAccountToken=False))
     (volume,) = (each for each in result.pod["spec"]["volumes"] if "projected" in each)
     assert volume["projected"]["sources"][0]["serviceAccountToken"]["audience"] == "raftmesh"
@@ -139,7 +141,9 @@ def test_a_pod_without_a_token_gets_one_that_the_api_server_does_not_accept() ->
     assert mounting == ["kuma-sidecar"]
 
 
-def test_a_default_port_that_the_application_has_is_left_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_sidecar_picks_other_ports_if_the_application_uses_its_default_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     ports = [{"containerPort": port} for port in (9001, 9901, 15001)]
     result = injected(pod({"name": "app", "ports": ports, "livenessProbe": {"tcpSocket": {"port": 9002}}}))
     settings = redirection(result, monkeypatch)
@@ -152,7 +156,7 @@ def test_a_default_port_that_the_application_has_is_left_to_it(monkeypatch: pyte
     ("grace_s", "drain_time", "path"),
     [(30, "30s", "/drained?timeout=15"), (600, "40s", "/drained?timeout=40"), (0, "30s", ""), (30, "0s", "")],
 )
-def test_the_application_waits_for_its_callers_for_half_of_the_grace_period_at_most(
+def test_the_injected_prestop_drain_hook_waits_at_most_half_of_the_grace_period(
     grace_s: int, drain_time: str, path: str
 ) -> None:
     own = {"name": "own", "lifecycle": {"preStop": {"sleep": {"seconds": 5}}}}
@@ -165,7 +169,7 @@ def test_the_application_waits_for_its_callers_for_half_of_the_grace_period_at_m
     assert result.container("own") == own
 
 
-def test_the_grace_period_grows_once_by_the_time_that_the_hook_may_take() -> None:
+def test_injection_extends_the_grace_period_by_the_prestop_hook_timeout_only_once() -> None:
     probe = {"exec": {"command": ["true"]}, "terminationGracePeriodSeconds": 5}
     first = injected(pod({"name": "app", "livenessProbe": probe}))
     first.pod["spec"]["containers"].append({"name": "later"})
@@ -177,7 +181,7 @@ def test_the_grace_period_grows_once_by_the_time_that_the_hook_may_take() -> Non
     assert "terminationGracePeriodSeconds" not in injected(with_own_hook).pod["spec"]
 
 
-def test_only_the_pods_own_volumes_hold_back_the_autoscaler() -> None:
+def test_only_injected_volumes_are_annotated_as_safe_to_evict_for_the_cluster_autoscaler() -> None:
     key = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
     volumes = [{"name": name, "emptyDir": {}} for name in ("cache", "precious")]
     result = injected(pod(annotations={key: "cache"}, volumes=volumes)).pod
@@ -205,7 +209,7 @@ def test_webhook_reinvocation_changes_only_containers_added_by_later_webhooks() 
         injected(first.pod)
 
 
-def test_a_pod_with_the_sidecar_of_kuma_stays_as_it_is() -> None:
+def test_a_pod_that_already_has_a_kuma_sidecar_is_not_modified() -> None:
     given = pod({"name": "kuma-sidecar"}, {"name": "app", "livenessProbe": {"tcpSocket": {"port": 81}}})
     assert injected(given) == (given, ())
 

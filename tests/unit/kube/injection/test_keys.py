@@ -83,7 +83,7 @@ def test_each_dataplane_annotation_changes_the_proxy_settings(name: str) -> None
     )
 
 
-def test_the_annotations_of_the_injector_cannot_be_forged() -> None:
+def test_the_injector_overwrites_forged_values_of_its_own_annotations() -> None:
     result = injected(pod(annotations=dict.fromkeys(WRITTEN, "0")))
     assert [result.pod["metadata"]["annotations"][name] for name in WRITTEN] == ["true", "5678"]
 

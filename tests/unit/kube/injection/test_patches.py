@@ -60,7 +60,7 @@ def test_a_patch_that_cannot_be_applied_refuses_the_pod(operations: list[Json], 
         injected(PATCHED, patches={"mine": {"sidecarPatch": operations}})
 
 
-def test_all_errors_of_a_patch_are_named() -> None:
+def test_container_patch_validation_reports_every_invalid_field() -> None:
     spec = {"sidecarPatches": [], "initPatch": [{"op": "test"}, {"op": "move", "path": "a"}]}
     fields = [error.partition(":")[0] for error in check_patch({"spec": spec})]
     assert fields == [

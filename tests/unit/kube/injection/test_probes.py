@@ -68,7 +68,7 @@ def test_without_the_probe_proxy_envoy_serves_the_http_probes() -> None:
 
 
 @pytest.mark.parametrize("name", ["postStart", "preStop"])
-def test_a_hook_goes_through_the_probe_proxy(name: str) -> None:
+def test_an_http_lifecycle_hook_is_rewritten_to_use_the_probe_proxy(name: str) -> None:
     result = injected(pod({"name": "app", "lifecycle": {name: {"httpGet": {"port": 80, "path": "/hook"}}}}))
     assert result.container("app")["lifecycle"][name] == proxied("/80/hook", ("X-Kuma-Probes-Hook", name))
     paths = {each.partition("#")[0] for each in result.variables["RAFTMESH_APPLICATION_PROBES"].split()}
@@ -84,7 +84,9 @@ def test_a_hook_goes_through_the_probe_proxy(name: str) -> None:
         ({"param_format": "text"}, "9001", "/scrape/80/metrics /scrape/80/metrics?format=text"),
     ],
 )
-def test_scrape_annotations_lead_to_the_probe_proxy(given: Json, port: str, declared: str) -> None:
+def test_prometheus_scrape_annotations_are_rewritten_to_use_the_probe_proxy(
+    given: Json, port: str, declared: str
+) -> None:
     annotations = {f"prometheus.io/{name}": value for name, value in (given | {"scrape": "true"}).items()}
     result = injected(pod({"name": "app", "ports": [{"containerPort": 80}]}, annotations=annotations))
     changed = result.pod["metadata"]["annotations"]

@@ -10,7 +10,7 @@ from tests.support.kube.injection import injected, pod
 PROXYLESS = {"raftmesh.io/proxyless": "enabled"}
 
 
-def test_the_pod_gets_the_runner_and_its_files_but_no_redirection() -> None:
+def test_a_proxyless_pod_gets_a_sidecar_and_a_grpc_bootstrap_but_no_init_container() -> None:
     probe = {"tcpSocket": {"port": 8080}}
     result = injected(pod({"name": "app", "readinessProbe": probe}, annotations=PROXYLESS))
     app = result.container("app")

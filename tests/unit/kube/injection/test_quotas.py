@@ -51,5 +51,7 @@ def test_a_resource_quota_conflict_is_reported_if_an_injected_container_has_no_l
         ({"containers": [{"resources": {"limits": {"cpu": "much", "memory": None}}}]}, BURSTABLE, False),
     ],
 )
-def test_only_the_loss_of_the_class_guaranteed_is_warned_of(spec: Json, added: Json, is_warned: bool) -> None:
+def test_injection_warns_only_if_the_pod_loses_its_guaranteed_qos_class(
+    spec: Json, added: Json, is_warned: bool
+) -> None:
     assert bool(qos_warnings(spec, [added])) == is_warned

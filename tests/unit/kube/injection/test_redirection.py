@@ -37,7 +37,7 @@ ANNOTATIONS = {
 @pytest.mark.parametrize(
     "annotations", [{}, ANNOTATIONS, {"kuma.io/gateway": "enabled", "kuma.io/builtin-dns": "disabled"}]
 )
-def test_the_agent_installs_what_the_init_container_would(
+def test_node_agent_and_init_container_use_the_same_redirection_settings(
     annotations: Json, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     found: list[Settings] = []
@@ -85,7 +85,7 @@ def explained(init_status: Json, now: float = 0.0) -> PodSidecar:
     return explain(msgspec.convert(starting(init_status), AnyPod), Meta("shop"), load_tree({}), now)
 
 
-def test_a_pod_that_has_waited_too_long_is_blocked() -> None:
+def test_a_pod_waiting_too_long_for_the_node_agent_is_reported_as_blocked() -> None:
     running = {"state": {"running": {"startedAt": "1970-01-01T00:01:00Z"}}}
     assert explained(running, 59 + PATIENCE_S).state == "injected"
     found = explained(running, 60 + PATIENCE_S)
@@ -123,7 +123,7 @@ def test_a_failure_of_the_init_container_is_reported_until_it_succeeds() -> None
         (RESTRICTED, {}, False),
     ],
 )
-def test_a_namespace_that_refuses_injected_pods_is_found(
+def test_a_namespace_is_reported_if_its_pod_security_level_would_reject_injected_pods(
     labels: Json, settings: Json, is_refusing: bool
 ) -> None:
     config = load_tree({"runtime": {"kubernetes": settings}})

@@ -22,7 +22,7 @@ def test_a_restarted_init_container_gets_redirection_installed_again() -> None:
     assert second and second != first
 
 
-def test_a_pod_of_another_node_is_not_served() -> None:
+def test_the_node_agent_skips_a_pod_on_another_node() -> None:
     assert served(starting(RUNNING), "other") is None
 
 
@@ -40,13 +40,13 @@ def test_the_agent_skips_pods_that_are_not_waiting_or_have_no_ip_of_their_own(do
     assert served(document) is None
 
 
-def test_a_pod_in_the_network_of_the_node_is_not_served() -> None:
+def test_the_node_agent_skips_a_host_network_pod() -> None:
     document = starting(RUNNING)
     document["spec"]["hostNetwork"] = True
     assert served(document) is None
 
 
-def test_a_pod_without_a_sidecar_is_not_served() -> None:
+def test_the_node_agent_skips_a_pod_without_a_sidecar() -> None:
     document = starting(RUNNING)
     del document["spec"]["initContainers"][1]
     assert served(document) is None

@@ -94,7 +94,9 @@ def pod_on_other_node() -> Json:
         ON_NODE,
     ],
 )
-def test_a_strict_policy_holds_for_one_replica_by_its_name_or_node(target: Json, labels: Json) -> None:
+def test_strict_meshtls_by_pod_name_or_node_removes_only_that_unmeshed_pod_from_the_endpoints(
+    target: Json, labels: Json
+) -> None:
     objects = (*WEB, pod_on_other_node(), kubernetes_node(), kubernetes_node("other"))
     found = zone(*objects, more=[PERMISSIVE, strict_for(target) | {"labels": labels}])
     assert endpoints(found) == {"10.244.1.3"}
@@ -122,7 +124,7 @@ def test_a_meshtls_that_selects_only_unmeshed_pods_is_reported_as_active() -> No
         assert ("selects-no-proxy" in codes) == (state == "NoProxies")
 
 
-def test_a_health_check_does_not_keep_a_pod_that_is_no_endpoint_any_more() -> None:
+def test_health_checked_clusters_with_unmeshed_pods_set_ignore_health_on_host_removal() -> None:
     """By default, Envoy goes on calling a removed endpoint for as long as it passes its checks."""
     check = policy("MeshHealthCheck", "all", to=[{"targetRef": {"kind": "Mesh"}, "default": {"http": {}}}])
     (cluster,) = of_client(zone(*WEB, more=[PERMISSIVE, check]), CLUSTER)
@@ -147,7 +149,7 @@ def test_a_service_that_pods_without_a_sidecar_serve_has_no_problem(mode: str, s
     assert problems_of_web(zone(*WEB, *starting, more=[PERMISSIVE], mode=mode)) == []
 
 
-def test_a_service_whose_pods_are_not_ready_still_has_a_problem() -> None:
+def test_a_service_with_only_unready_pods_is_reported_as_having_no_proxies() -> None:
     found = zone(service(), unmeshed_pod(unready=["app"]), more=[PERMISSIVE])
     assert [code for code, _ in problems_of_web(found)] == ["no-proxies"]
 

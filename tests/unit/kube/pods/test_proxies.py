@@ -66,7 +66,7 @@ def test_pods_without_an_address_or_a_running_sidecar_have_no_dataplane(change: 
     assert zone(changed).names("Dataplane") == []
 
 
-def test_a_node_that_seems_lost_costs_no_endpoint_whose_proxy_is_connected() -> None:
+def test_a_pod_on_a_not_ready_node_stays_ready_while_its_proxy_is_connected() -> None:
     """Kubernetes marks the pods of all nodes as not ready after a long outage of its API server."""
     marked = pod()
     marked["status"]["conditions"] = [
@@ -84,7 +84,7 @@ def test_a_node_that_seems_lost_costs_no_endpoint_whose_proxy_is_connected() -> 
 
 
 @pytest.mark.parametrize("port", [9901, 15001, 15006])
-def test_a_service_for_a_port_of_the_sidecar_leaves_the_other_ports_alone(port: int) -> None:
+def test_a_service_port_that_collides_with_a_sidecar_port_gets_an_event_and_no_inbound(port: int) -> None:
     found = zone(pod(), service(), service("odd", selector={"app": "web"}, ports=[{"port": port}]))
     assert [each["port"] for each in networking(found)["inbound"]] == [8080]
     assert found.reasons("web-1") == ["PortOfSidecar"]
@@ -98,7 +98,7 @@ def test_a_pod_gets_an_event_if_its_service_is_not_in_the_mesh() -> None:
     assert zone_of([*opted_in, service()], [mesh()]).reasons("web-1") == []
 
 
-def test_two_services_cannot_give_a_port_two_protocols() -> None:
+def test_conflicting_service_protocols_on_a_port_resolve_to_one_and_emit_an_event() -> None:
     plain = service("all", selector={"app": "web"}, ports=[{"port": 8080}])
     found = zone(pod(), plain, service())
     assert [each["protocol"] for each in networking(found)["inbound"]] == ["http", "http"]
@@ -114,7 +114,9 @@ def test_two_services_cannot_give_a_port_two_protocols() -> None:
         ("DaemonSet", "agent", "agent"),
     ],
 )
-def test_a_pod_without_a_service_is_named_after_its_owner(kind: str, owner: str, name: str) -> None:
+def test_the_service_tag_of_a_pod_without_a_service_is_derived_from_its_owner(
+    kind: str, owner: str, name: str
+) -> None:
     owned = pod(labels={"pod-template-hash": "5d9f"}, ownerReferences=[{"kind": kind, "name": owner}])
     (inbound,) = networking(zone(owned))["inbound"]
     assert (inbound["port"], inbound["tags"]["kuma.io/service"]) == (49151, f"{name}_shop_svc")
@@ -122,7 +124,7 @@ def test_a_pod_without_a_service_is_named_after_its_owner(kind: str, owner: str,
 
 @pytest.mark.parametrize("of", [mesh(), mesh(compatibility="3.0")])
 @pytest.mark.parametrize("services", [[], [service()]])
-def test_labels_do_not_give_a_pod_another_identity(of: Json, services: list[Json]) -> None:
+def test_pod_labels_cannot_spoof_the_service_tag_or_spiffe_id(of: Json, services: list[Json]) -> None:
     claimed = {
         **dict.fromkeys(("kuma.io/service", "kuma.io/workload", "kuma.io/display-name"), "claimed"),
         **dict.fromkeys(("k8s.kuma.io/namespace", "k8s.kuma.io/service-account", "kuma.io/zone"), "claimed"),
@@ -189,13 +191,15 @@ def test_reachability_and_metrics_annotations_are_copied_to_the_dataplane() -> N
         ("prometheus.metrics.kuma.io/aggregate-app-path", "/metrics"),
     ],
 )
-def test_an_invalid_annotation_is_reported_and_does_not_end_the_dataplane(name: str, value: str) -> None:
+def test_a_pod_with_an_invalid_annotation_gets_an_event_and_keeps_its_dataplane(
+    name: str, value: str
+) -> None:
     found = zone(pod(annotations={name: value}))
     assert found.names("Dataplane") == ["web-1.shop"] and found.reasons("web-1") == ["InvalidAnnotation"]
     assert annotation_errors({name: value}) == [found.events["web-1"][0].message]
 
 
-def test_envoy_serves_the_virtual_probes_of_a_pod_that_kuma_injected() -> None:
+def test_virtual_probes_of_a_kuma_injected_pod_are_copied_to_its_dataplane() -> None:
     probed = pod(annotations={"kuma.io/virtual-probes": "enabled", "kuma.io/virtual-probes-port": "9000"})
     probed["spec"]["containers"][0]["livenessProbe"] = {"httpGet": {"port": 9000, "path": "/8080/live"}}
     endpoint = {"inboundPort": 8080, "inboundPath": "/live", "path": "/8080/live"}
@@ -211,7 +215,9 @@ def test_a_delegated_gateway_has_no_inbounds_and_no_mesh_service() -> None:
 @pytest.mark.parametrize(
     ("asked", "is_admitted"), [("edge_shop_svc", True), ("edge_bank_svc", False), ("edge", False)]
 )
-def test_a_builtin_gateway_has_a_service_of_its_namespace(asked: str, is_admitted: bool) -> None:
+def test_a_builtin_gateway_pod_gets_a_dataplane_only_if_its_service_tag_names_its_namespace(
+    asked: str, is_admitted: bool
+) -> None:
     tags = f'{{"kuma.io/service": "{asked}", "team": "a"}}'
     found = zone(pod(annotations={"kuma.io/gateway": "builtin", "kuma.io/tags": tags}))
     if is_admitted:
@@ -253,7 +259,7 @@ def test_a_zone_ingress_advertises_the_address_from_its_service_or_annotations(
 
 
 @pytest.mark.parametrize("role", ["ingress", "egress"])
-def test_only_the_system_namespace_has_zone_proxies_of_all_meshes(role: str) -> None:
+def test_only_pods_in_the_system_namespace_become_a_zone_ingress_or_egress(role: str) -> None:
     kind, annotations = f"Zone{role.title()}", {f"kuma.io/{role}": "enabled"}
     assert zone(pod(annotations=annotations), service()).names(kind) == []
     system = {"namespace": "kuma-system"}
@@ -262,7 +268,9 @@ def test_only_the_system_namespace_has_zone_proxies_of_all_meshes(role: str) -> 
 
 
 @pytest.mark.parametrize("namespaces", ["shop", "*"])
-def test_labelled_services_make_a_zone_proxy_of_one_mesh(namespaces: str) -> None:
+def test_labelled_services_give_a_pod_zone_proxy_listeners_only_in_allowed_namespaces(
+    namespaces: str,
+) -> None:
     def front(role: str, port: int, **spec: Any) -> Json:
         labelled = {"labels": {"k8s.kuma.io/zone-proxy-type": role}}
         return service(role, metadata=labelled, selector={"app": "web"}, ports=[{"port": port}], **spec)

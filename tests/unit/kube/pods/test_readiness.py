@@ -69,7 +69,7 @@ def test_terminating_pods_are_called_only_while_none_is_ready(
     assert called(zone_of([namespace(), first, GREEN, service(), listed], [of])) == expected
 
 
-def test_each_service_of_a_port_has_its_own_readiness() -> None:
+def test_a_pod_can_be_a_ready_endpoint_of_one_service_and_unready_for_another_on_the_same_port() -> None:
     early = service("early", "10.96.0.3", selector={"app": "web"}, publishNotReadyAddresses=True)
     slices = endpoint_slice("early", {"web-1": "ready"}), endpoint_slice("web", {"web-1": ""})
     objects = [namespace(), BLUE, service(), early, *slices]
@@ -120,7 +120,7 @@ def test_a_selector_change_opens_the_new_pods_inbound_first_and_keeps_the_old_on
 
 
 @with_and_without_tags
-def test_a_port_closes_only_with_its_pod_or_if_its_service_is_ignored(of: Json) -> None:
+def test_an_inbound_outlives_service_deletion_or_deselection_but_not_an_ignored_service(of: Json) -> None:
     before = zone_of([namespace(), pod(), service()], [of])
     ignored = service(metadata={"annotations": {"kuma.io/ignore": "true"}})
     assert ports(zone_of([namespace(), pod()], [of], before)) == [8080]

@@ -83,13 +83,13 @@ def test_a_service_outside_the_mesh_gets_no_meshservice(objects: list[Json]) -> 
     assert zone(pod(), *objects).names("MeshService") == []
 
 
-def test_a_selector_with_a_label_that_is_no_tag_still_finds_its_pods() -> None:
+def test_a_service_selects_its_pods_by_a_label_that_is_not_copied_to_inbound_tags() -> None:
     wanted = {"app": "web", "example.kuma.io/part": "a"}
     found = zone(pod(labels=wanted), service(selector=wanted))
     assert found.get("MeshService", "web.shop")["spec"]["state"] == "Available"
 
 
-def test_each_pod_of_a_headless_service_has_a_name_of_at_most_63_characters() -> None:
+def test_a_headless_service_gets_one_meshservice_per_pod_named_within_63_characters() -> None:
     long = [pod("x" * 60 + suffix, labels={"app": "web"}) for suffix in ("-1", "-2")]
     found = zone(pod(), *long, service(address="None"))
     services = found.view.list("MeshService")
@@ -108,7 +108,7 @@ def test_workloads_are_counted_by_namespace_and_go_with_their_last_pod() -> None
     assert [each.name for each in generated(view, settings()).list("Workload")] == ["default.shop"]
 
 
-def test_a_pod_does_not_join_the_service_of_a_machine_by_its_service_account() -> None:
+def test_a_pod_whose_service_account_is_named_like_a_vm_service_does_not_join_that_service() -> None:
     machine = {
         "type": "Dataplane",
         "mesh": "default",
@@ -121,7 +121,7 @@ def test_a_pod_does_not_join_the_service_of_a_machine_by_its_service_account() -
     assert found.get("Workload", "db")["status"]["dataplaneProxies"]["total"] == 1
 
 
-def test_a_service_does_not_take_the_host_name_of_a_machine() -> None:
+def test_a_kubernetes_service_cannot_take_over_the_hostname_of_a_vm_service() -> None:
     generators = hostname_generators("zone", on_kubernetes=True)
     found = zone(pod("vm-1"), service("vm"), more=[*generators, MACHINE])
     assert "addresses" not in found.get("MeshService", "vm.shop")["status"]
@@ -132,7 +132,9 @@ def test_a_service_does_not_take_the_host_name_of_a_machine() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("features", [(), ("feature-unified-resource-naming",)])
-def test_every_address_of_kubernetes_has_exactly_one_listener(mode: str, features: tuple[str, ...]) -> None:
+def test_cluster_ips_and_headless_pod_ips_get_dns_names_and_no_duplicate_listeners(
+    mode: str, features: tuple[str, ...]
+) -> None:
     members = [
         pod(f"db-{n}", f"10.244.1.{n}", labels={"statefulset.kubernetes.io/pod-name": f"db-{n}"})
         for n in (1, 2)
@@ -159,7 +161,9 @@ def test_every_address_of_kubernetes_has_exactly_one_listener(mode: str, feature
         ("Disabled", "kuma.io/transparent-proxying-reachable-services", "db_shop_svc_80"),
     ],
 )
-def test_a_pod_reaches_only_what_it_declares(mode: str, annotation: str, value: str) -> None:
+def test_a_pod_gets_outbound_listeners_only_for_its_declared_reachable_services(
+    mode: str, annotation: str, value: str
+) -> None:
     others = [
         pod("db-1", "10.244.0.3"),
         service("db", "10.96.0.3"),
@@ -193,14 +197,14 @@ def test_a_pod_in_two_services_gets_no_double_share_of_requests() -> None:
     assert weights == [1, 1]
 
 
-def test_a_service_is_in_the_mesh_of_an_annotation_of_its_namespace() -> None:
+def test_a_meshservice_takes_its_mesh_from_the_namespace_annotation() -> None:
     annotated = namespace()
     annotated["metadata"]["annotations"] = {"kuma.io/mesh": "other"}
     found = zone(service(), annotated, more=[mesh("other", meshServices={"mode": "Exclusive"})])
     assert [each.mesh for each in found.view.list("MeshService")] == ["other"]
 
 
-def test_an_invalid_switch_on_a_service_is_reported() -> None:
+def test_an_invalid_boolean_annotation_on_a_service_gets_an_event() -> None:
     found = zone(service(metadata={"annotations": {"kuma.io/ignore": "True"}}))
     assert found.reasons("web") == ["InvalidAnnotation"]
 
@@ -219,7 +223,7 @@ def test_pods_reach_both_addresses_of_a_dual_stack_service(mode: str, features: 
     )
 
 
-def test_the_pod_of_a_headless_service_is_called_at_a_target_port_that_has_a_name() -> None:
+def test_a_named_target_port_of_a_headless_service_is_resolved_for_the_outbound_listener() -> None:
     headless = service("db", "None", ports=[{"port": 80, "targetPort": "http"}])
     found = zone(pod(), pod("db-1", "10.244.1.1"), headless)
     assert ("10.244.1.1", 8080) in addresses(config(found, "web-1.shop"))
@@ -227,7 +231,9 @@ def test_the_pod_of_a_headless_service_is_called_at_a_target_port_that_has_a_nam
 
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize(("stale", "running"), [("cart", "stock"), ("stock", "cart")])
-def test_an_address_that_was_reused_leads_to_the_pod_that_runs(mode: str, stale: str, running: str) -> None:
+def test_a_reused_pod_ip_maps_to_the_running_pod_and_not_the_stale_one(
+    mode: str, stale: str, running: str
+) -> None:
     def member(name: str, **more: Any) -> list[Json]:
         labels = {"statefulset.kubernetes.io/pod-name": f"{name}-0"}
         return [pod(f"{name}-0", "10.244.1.1", labels=labels, **more), service(name, "None")]

@@ -108,7 +108,7 @@ def test_with_mtls_unmeshed_pods_are_endpoints_only_if_plain_text_is_allowed(
     assert endpoints["10.244.0.2"] is False
 
 
-def test_callers_are_prepared_for_a_pod_before_it_is_ready_and_until_it_is_gone() -> None:
+def test_an_unready_unmeshed_pod_is_no_endpoint_but_keeps_the_cluster_on_http1() -> None:
     waiting = unmeshed_pod(unready=["app"])
     terminating = unmeshed_pod(deletionTimestamp="2026-01-01T00:00:00Z")
     for other in (waiting, terminating):
@@ -159,7 +159,7 @@ def test_a_service_stays_in_the_mesh_until_its_last_sidecar_is_gone(labels: dict
 
 
 @pytest.mark.parametrize("mode", ["Exclusive", "Disabled"])
-def test_session_affinity_hashes_the_client_unless_a_policy_chooses(mode: str) -> None:
+def test_session_affinity_uses_source_ip_ring_hash_unless_a_policy_sets_the_load_balancer(mode: str) -> None:
     objects = [namespace(), CALLER, service(sessionAffinity="ClientIP"), pod()]
     own = mesh(meshServices={"mode": mode})
     sticky = zone_of(objects, [own])
@@ -176,7 +176,7 @@ def direct(zone: Zone) -> set[str]:
     }
 
 
-def test_with_mtls_a_pod_has_listeners_for_the_pods_of_its_namespace() -> None:
+def test_direct_pod_ip_listeners_exist_only_with_mtls_and_for_the_same_namespace() -> None:
     elsewhere = [
         namespace("other"),
         pod("web-5", "10.244.0.5", namespace="other"),
@@ -287,7 +287,7 @@ def errors(pods: list[Json], *documents: Json, injection: str = "") -> list[tupl
     return [(each.check, each.message) for each in found.findings if each.severity == "error"]
 
 
-def test_doctor_names_what_joining_would_break() -> None:
+def test_doctor_reports_what_would_break_if_a_namespace_joined_the_mesh() -> None:
     strict, bare = exclusive(mtls=MTLS), [unmeshed_pod()]
     assert [check for check, _ in errors(bare)] == ["mesh"]
     assert errors(bare, exclusive()) == []

@@ -41,7 +41,7 @@ def after(days: int) -> datetime.datetime:
     return NOW + datetime.timedelta(days=days)
 
 
-def test_clients_of_the_old_cluster_trust_the_new_one(tmp_path: Path) -> None:
+def test_a_cluster_recreated_with_the_same_ca_key_is_trusted_by_clients_of_the_old_ca(tmp_path: Path) -> None:
     old = certificates.new_cluster_ca()
     new = certificates.new_cluster_ca(old.key)
     server = serve(tmp_path, new.ca, new.key)
@@ -84,7 +84,7 @@ def test_a_renewed_ca_outlives_its_first_certificate_and_keeps_the_cluster_id(tm
     assert certificates.renewed_ca(renewed, key, after(2000)) == renewed
 
 
-def test_replicas_with_different_cas_do_not_fight_over_a_bundle() -> None:
+def test_merging_a_ca_into_a_bundle_keeps_other_cas_and_is_idempotent_and_bounded() -> None:
     first, second = (certificates.new_cluster_ca().ca for _ in range(2))
     both = certificates.completed_bundle(certificates.completed_bundle(b"", first), second)
     assert both == second + first

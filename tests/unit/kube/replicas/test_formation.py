@@ -48,18 +48,18 @@ def test_only_replicas_with_a_log_from_before_a_recovery_are_superseded() -> Non
     assert not is_superseded(status("cp-1"), record(MEMBER, REMOVED))
 
 
-def test_a_replica_with_damaged_data_does_not_replace_its_own_cluster() -> None:
+def test_a_replica_with_damaged_data_does_not_bootstrap_a_new_cluster() -> None:
     assert "cp-0 hold data" in why_not_found("cp-0", PODS[:1], record(DAMAGED), ())
 
 
-def test_the_volume_of_a_pod_that_is_scaled_away_counts_until_its_claim_is_deleted() -> None:
+def test_the_volume_of_a_scaled_down_pod_blocks_bootstrap_until_its_pvc_is_deleted() -> None:
     left = record(EMPTY, MEMBER, MEMBER)
     assert "cp-2 hold data" in why_not_found("cp-0", PODS[:1], left, ["cp-1"])
     assert not why_not_found("cp-0", PODS[:1], left, ["cp-1", "cp-2"])
     assert why_not_found("cp-0", [], record(EMPTY), ())
 
 
-def test_a_new_cluster_outdates_the_data_of_the_old_one() -> None:
+def test_replicas_discard_their_old_data_after_a_new_cluster_is_bootstrapped() -> None:
     founded = record(EMPTY, EMPTY, MEMBER).founded("cp-0", b"ca2", b"key", "newer")
     assert founded.replicas == {"cp-0": MEMBER, "cp-1": EMPTY}
     assert start_with_data("cp-2", "new", founded) is Start.DISCARD
@@ -96,7 +96,7 @@ def test_start_mode_with_existing_data_depends_on_the_cluster_record(
         (record(MEMBER, MEMBER, DAMAGED), ("leader", "follower", "unknown"), [Step("admit", "cp-2")]),
     ],
 )
-def test_a_replica_is_known_to_the_cluster_before_it_is_admitted(
+def test_the_leader_adds_a_new_replica_as_observer_then_admits_it_then_promotes_it(
     known: Record, roles: tuple[str, ...], steps: list[Step]
 ) -> None:
     assert list(leader_steps(PODS, (), known, status("cp-0", *roles))) == steps
@@ -113,7 +113,7 @@ def test_a_surplus_replica_is_retired_only_after_its_removal_and_the_leader_goes
     assert not list(leader_steps([], PODS, known, whole))
 
 
-def test_a_replica_stops_once_the_others_can_spare_it() -> None:
+def test_replica_shutdown_waits_until_the_other_replicas_are_ready() -> None:
     whole = status("cp-2", "leader", "follower", "follower")
     assert not why_needed(PODS, whole, ["cp-0", "cp-1"])
     assert "cp-1 must become ready" in why_needed(PODS, whole, ["cp-0"])

@@ -36,7 +36,7 @@ def test_secrets_of_one_name_in_two_meshes_get_different_names() -> None:
     assert names_for(CA.key)[-1] != names_for(ResourceKey("Secret", "other", CA.name))[-1]
 
 
-def test_a_secret_cannot_bring_any_record_into_the_log() -> None:
+def test_a_kubernetes_secret_with_a_disallowed_record_or_damaged_data_is_not_imported() -> None:
     assert resource_of(mirror_of(ADMINISTRATORS_BOUND.resource(True), "system", "name")) is None
     damaged = {"type": TYPES["Secret"], "metadata": {"name": "x", "labels": {"raftmesh.io/mirror": "true"}}}
     damaged["metadata"]["annotations"] = {"raftmesh.io/resource": "{"}
@@ -53,13 +53,13 @@ def test_no_signing_key_is_generated_until_mirrored_keys_are_restored() -> None:
     ]
 
 
-def test_a_secret_that_an_operator_labelled_is_the_mirror_of_its_resource() -> None:
+def test_a_manually_labelled_kubernetes_secret_maps_to_the_mesh_secret_it_mirrors() -> None:
     labels = {"kuma.io/mesh": "shop", "raftmesh.io/mirror": "true"}
     labelled = mirror_of(CA, "system", CA.name) | {"metadata": {"name": CA.name, "labels": labels}}
     assert resource_of(labelled).key == CA.key
 
 
-def test_a_restored_log_gets_the_revocations_that_only_the_mirror_has() -> None:
+def test_revocations_missing_after_a_restore_are_merged_from_the_kubernetes_secret() -> None:
     def revocations(entries: bytes) -> Resource:
         spec = SecretSpec(base64.b64encode(entries).decode())
         return Resource("GlobalSecret", "", "user-token-revocations", spec=spec)

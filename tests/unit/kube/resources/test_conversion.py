@@ -180,7 +180,7 @@ def test_the_namespace_suffix_of_a_meshservice_name_causes_no_validation_warning
     assert (result.key.name, result.message, result.warnings) == ("web.shop", "", ())
 
 
-def test_secrets_and_kinds_of_the_cluster_keep_their_names() -> None:
+def test_secrets_and_cluster_scoped_kinds_get_no_namespace_suffix_in_their_names() -> None:
     resource = admitted(secret("password", b"1234", NEW)).resource
     assert (resource.key, resource.spec.value()) == (("Secret", "new", "password"), b"1234")
     assert admitted(secret("token", b"", kind="global-secret")).resource.key == ("GlobalSecret", "", "token")
@@ -201,7 +201,7 @@ def test_the_example_of_each_kind_is_accepted_as_a_manifest(kind: str) -> None:
     assert not [each for each in result.warnings if "unknown field" in each]
 
 
-def test_a_producer_configures_nothing_outside_its_namespace() -> None:
+def test_a_producer_policy_applies_only_to_destinations_in_its_own_namespace() -> None:
     """Its policy applies to all proxies."""
     services = [
         mesh_service(f"web.{each}", mesh="new") | {"labels": {NAME: "web", NAMESPACE: each}}
@@ -214,7 +214,7 @@ def test_a_producer_configures_nothing_outside_its_namespace() -> None:
     assert [entry.target["name"] for entry in expand_routes(MESHES, [policy])] == ["web_shop_svc_80"]
 
 
-def test_a_producer_does_not_configure_a_route_of_global() -> None:
+def test_a_producer_policy_cannot_target_a_route_synced_from_global() -> None:
     of_global = policy_document("MeshHTTPRoute", "split") | {"labels": {"kuma.io/origin": "global"}}
     target = {"kind": "MeshHTTPRoute", "name": "split"}
     for namespace, found in ((SYSTEM, 1), ("shop", 0)):
@@ -247,7 +247,7 @@ def test_a_mesh_service_selects_only_in_its_namespace(selector: Json, is_accepte
     assert "dataplaneRef" in selector or "web-1.shop" in selected(SYSTEM)
 
 
-def test_only_the_namespaces_of_zone_proxies_publish_an_address() -> None:
+def test_a_zone_address_is_accepted_only_from_namespaces_allowed_to_run_zone_proxies() -> None:
     limited = {"RAFTMESH_RUNTIME_KUBERNETES_ZONE_PROXY_NAMESPACES": "border"}
     for namespace, reason in (("border", "Accepted"), (SYSTEM, "Accepted"), ("shop", "Refused")):
         address = custom("MeshZoneAddress", "a", namespace, address="192.0.2.9", port=1)
@@ -305,7 +305,7 @@ def test_objects_left_behind_by_kuma_are_recognized(
     assert is_left_by_kuma(obj, config_of(**environ), MESHES) == is_left
 
 
-def test_the_author_is_the_user_or_else_the_newest_manager_of_the_content() -> None:
+def test_the_author_comes_from_the_annotation_or_else_the_newest_field_manager() -> None:
     managers = [
         {"manager": "helm", "time": "2026-01-02T00:00:00Z"},
         {"manager": "kubectl", "time": "2026-01-01T00:00:00Z"},
@@ -360,7 +360,7 @@ def policies_with_format(text: str, namespace: str = "shop") -> list[Json]:
         ("%START_TIME(%UNKNOWN(b)%", "Refused"),
     ],
 )
-def test_a_producer_may_use_only_the_allowed_command_operators(text: str, reason: str) -> None:
+def test_a_producer_policy_may_use_only_allowlisted_envoy_format_operators(text: str, reason: str) -> None:
     for policy in policies_with_format(text):
         assert admitted(policy, **TRUSTED).reason == reason, policy
 

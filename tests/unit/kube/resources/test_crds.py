@@ -24,14 +24,14 @@ def test_policies_have_crds_and_log_only_kinds_do_not() -> None:
     assert not SPECS.keys() & {"Dataplane", "ZoneIngress", "DataplaneInsight", "Secret", "Config"}
 
 
-def test_names_and_scopes_cannot_change_while_objects_exist() -> None:
+def test_crd_plural_names_and_cluster_scoped_kinds_match_the_pinned_values() -> None:
     of_cluster = {kind for kind, spec in SPECS.items() if spec["scope"] == "Cluster"}
     assert of_cluster == {"AccessRole", "AccessRoleBinding", "Mesh", "MeshGateway", "Zone"}
     plurals = [SPECS[kind]["names"]["plural"] for kind in ("Mesh", "MeshTLS", "MeshRetry", "AccessRole")]
     assert plurals == ["meshes", "meshtlses", "meshretries", "accessroles"]
 
 
-def test_the_api_server_neither_drops_nor_adds_a_field() -> None:
+def test_crd_schemas_preserve_unknown_fields_and_set_no_spec_defaults() -> None:
     for spec in SPECS.values():
         for schema in schemas(spec["versions"][0]["schema"]["openAPIV3Schema"]):
             assert schema.get("default") in (None, {"observedGeneration": -1})  # that of `status`

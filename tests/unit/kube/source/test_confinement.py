@@ -74,7 +74,9 @@ def grant_for(route: Json, name: str = "pay", namespace: str = "shop") -> Json:
         {"kind": "MeshService", "labels": {DISPLAY_NAME: "pay", K8S_NAMESPACE: "shop"}, "port": 80},
     ],
 )
-def test_a_backend_in_another_namespace_needs_its_grant(backend: Json) -> None:
+def test_a_cross_namespace_route_backend_needs_a_reference_grant_or_a_trusted_namespace(
+    backend: Json,
+) -> None:
     for route in routes(backend):
         others = [grant_for(route, name="stock"), grant_for(route, namespace="guest")]
         assert "without a ReferenceGrant in namespace shop" in translated(route, others).refusal
@@ -92,7 +94,7 @@ def test_a_backend_in_another_namespace_needs_its_grant(backend: Json) -> None:
         {"kind": "MeshExternalService", "name": "bank", "port": 80},
     ],
 )
-def test_only_a_consumer_may_have_a_backend_without_a_namespace(backend: Json) -> None:
+def test_only_a_consumer_route_may_reference_a_backend_that_has_no_namespace(backend: Json) -> None:
     for route in routes(backend)[:2]:
         assert "trustedNamespaces" in translated(route).refusal
     for route in routes(backend, service("web", namespace="shop"))[:2]:
@@ -100,7 +102,7 @@ def test_only_a_consumer_may_have_a_backend_without_a_namespace(backend: Json) -
 
 
 @pytest.mark.parametrize("backend", [service("web-v2", port=80), SUBSET])
-def test_an_own_backend_needs_no_grant(backend: Json) -> None:
+def test_a_route_backend_in_the_same_namespace_needs_no_reference_grant(backend: Json) -> None:
     assert all(translated(route).resources for route in routes(backend))
 
 
@@ -115,7 +117,7 @@ def test_the_labels_of_a_backend_select_in_the_namespace_of_the_route() -> None:
     assert [destination.meta.name for destination in resolved] == ["pay.guest"]
 
 
-def test_an_invalid_edit_does_not_preserve_a_route_without_its_grant() -> None:
+def test_the_last_valid_version_of_a_route_is_dropped_when_its_reference_grant_is_gone() -> None:
     route = routes(PAY)[0]
     stored = translated(route, [grant_for(route)]).resources
     invalid = route | {"spec": {"to": 1}}
@@ -143,7 +145,7 @@ def test_privileged_policy_fields_are_rejected_outside_trusted_namespaces(kind: 
         assert translated(custom(kind, "a", namespace, **spec), **TRUSTED).refusal == ""
 
 
-def test_not_even_a_trusted_namespace_refers_to_a_secret() -> None:
+def test_a_policy_referencing_a_secret_is_rejected_even_in_a_trusted_namespace() -> None:
     policy = custom("MeshOPA", "a", "guest", default={"agentConfig": {"secret": "agent"}})
     assert 'refers to the Secret "agent"' in translated(policy, **TRUSTED).refusal
 

@@ -239,7 +239,7 @@ async def test_only_dependents_of_a_changed_object_are_translated_again() -> Non
 
 
 @virtual_time
-async def test_a_new_leader_writes_nothing() -> None:
+async def test_a_new_leader_rewrites_no_resources_or_statuses_that_are_already_in_sync() -> None:
     async with running() as world:
         await world.start((policy("p"),), (pod("web"),))
         index, patches = world.live.index, len(world.cluster.patches)
@@ -302,7 +302,7 @@ async def test_deletions_caused_by_an_etcd_restore_are_held(has_new_leader: bool
 
 
 @virtual_time
-async def test_many_missing_policies_are_held_but_not_many_that_were_seen_being_deleted() -> None:
+async def test_mass_deletion_is_held_for_policies_missing_from_a_list_but_not_for_watched_deletes() -> None:
     async with running() as world:
         policies = tuple(policy(f"p{number}") for number in range(30))
         await world.start(policies)
@@ -391,7 +391,7 @@ async def test_a_policy_over_the_namespace_budget_is_stored_once_another_is_dele
 
 
 @virtual_time
-async def test_a_resource_from_a_kind_that_is_no_longer_translated_is_held() -> None:
+async def test_deletion_is_held_for_a_resource_whose_source_kind_is_no_longer_translated() -> None:
     async with running() as world:
         await world.start()
         await world.write(decode(policy("p").document | {"labels": {SOURCE_KIND: "Removed"}}))
@@ -400,7 +400,7 @@ async def test_a_resource_from_a_kind_that_is_no_longer_translated_is_held() -> 
 
 
 @virtual_time
-async def test_nothing_is_deleted_by_a_list_whose_watch_has_failed_since() -> None:
+async def test_no_resource_is_deleted_based_on_a_stale_list_after_its_watch_fails() -> None:
     async with running() as world:
         await world.start(pods=(pod("web"),))
         await world.lead()
@@ -430,7 +430,7 @@ async def test_the_first_stage_of_the_sync_ends_only_after_all_policies_are_stor
 
 
 @virtual_time
-async def test_an_object_that_loses_its_name_to_another_is_not_reported_as_stored() -> None:
+async def test_an_object_that_loses_a_name_collision_reports_the_conflict_in_its_status() -> None:
     async with running() as world:
         await world.start((policy("p"),))
         await world.event(POLICIES, Ref("a", "same"), policy("p"))
@@ -441,7 +441,7 @@ async def test_an_object_that_loses_its_name_to_another_is_not_reported_as_store
 
 
 @virtual_time
-async def test_a_new_log_does_not_skip_policies_while_the_api_server_is_unreachable() -> None:
+async def test_the_initial_sync_does_not_move_on_to_pods_while_the_api_server_is_unreachable() -> None:
     async with running() as world:
         await world.lead()
         await world.list(MESHES, mesh())
@@ -452,7 +452,7 @@ async def test_a_new_log_does_not_skip_policies_while_the_api_server_is_unreacha
 
 
 @virtual_time
-async def test_nothing_is_deleted_for_a_cluster_that_lacks_the_restore_counter() -> None:
+async def test_deletions_are_held_if_the_etcd_restore_counter_is_missing_from_kubernetes() -> None:
     async with running() as world:
         await world.start((policy("p"),))
         world.cluster.position = None

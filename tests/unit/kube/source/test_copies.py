@@ -87,7 +87,7 @@ def test_an_object_does_not_replace_a_resource_of_another_control_plane(
     assert isinstance(result, Refused if is_refused else Resource)
 
 
-def test_an_object_cannot_claim_to_come_from_the_global_control_plane() -> None:
+def test_a_forged_global_origin_label_is_overwritten_with_zone() -> None:
     claimed = replace(TIMEOUT, labels={**TIMEOUT.labels, ORIGIN: "global"})
     stored = FromKubernetes(config_of(), View.empty()).stored_as(claimed, None)
     assert isinstance(stored, Resource)
@@ -178,7 +178,7 @@ def test_only_newly_synced_configuration_counts_towards_the_restore_counter(
     assert copies.created == expected
 
 
-def test_the_endpoints_of_a_gateways_backend_outlast_its_last_route_each_time() -> None:
+def test_gateway_backend_endpoints_are_deleted_only_after_a_delay_that_restarts_on_reuse() -> None:
     record = OUTSIDE_BACKEND.resource(OutsideBackend("http"), "web.shop.80")
     stored = replace(record, labels={**record.labels, SOURCE_KIND: "Custom"})
     view = View.of([stored])

@@ -21,7 +21,7 @@ def translate(team: str, inputs: Inputs) -> Translation:
     return Translation()
 
 
-def test_a_deletion_reaches_the_translations_that_still_depend_on_it() -> None:
+def test_deleting_an_input_invalidates_only_the_translations_that_still_depend_on_it() -> None:
     graph = Graph(Config())
     objects = graph.objects[TEAMS] = Objects(TEAMS)
     translator = Translator(watch=TEAMS, translate=translate)

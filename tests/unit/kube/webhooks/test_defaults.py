@@ -31,7 +31,7 @@ def written(obj: Json, old: Json | None = None, user: str = "alice", **environ: 
     return result
 
 
-def test_writing_an_object_again_changes_nothing() -> None:
+def test_the_defaulting_webhook_is_idempotent_and_keeps_the_author_on_reapply() -> None:
     manifest = timeout("shop", ALL)
     stored = written(manifest)
     assert stored["metadata"]["labels"][ROLE] == "consumer"

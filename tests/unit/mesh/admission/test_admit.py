@@ -21,14 +21,14 @@ def dataplane(**fields: Any) -> dict[str, Any]:
     return {"type": "Dataplane", "name": "web", "networking": networking} | fields
 
 
-def test_a_zone_writes_its_name_into_a_dataplane() -> None:
+def test_admission_sets_the_zone_label_and_inbound_zone_tag_on_a_dataplane() -> None:
     admitted = admit_document(dataplane(), EAST, view_of([MESH]))
     assert admitted.resource is not None and not admitted.faults
     assert admitted.resource.zone == "east"
     assert admitted.resource.spec.networking.inbound[0].tags["kuma.io/zone"] == "east"
 
 
-def test_a_document_that_is_not_a_resource_is_refused_as_a_whole() -> None:
+def test_a_document_of_an_unknown_type_is_rejected() -> None:
     admitted = admit_document({"type": "Nothing"}, EAST)
     assert admitted.resource is None and "Nothing" in admitted.refusal
 
@@ -47,7 +47,7 @@ def test_errors_come_from_the_first_failing_validation_step() -> None:
         assert fields <= {fault.field for fault in admitted.faults}
 
 
-def test_a_workload_label_is_refused_like_a_malformed_request() -> None:
+def test_an_invalid_workload_label_is_rejected_at_the_request_validation_step() -> None:
     admitted = admit_document(dataplane(labels={"kuma.io/workload": "A_b"}), EAST)
     assert admitted.step == "request" and "kuma.io/workload" in admitted.refusal
 

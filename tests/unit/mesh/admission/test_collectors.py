@@ -26,7 +26,7 @@ def documents(host: str) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("host", ["collector.svc.mesh.local", "collector.mesh"])
-def test_a_mesh_hostname_is_refused_unless_it_is_stored(host: str) -> None:
+def test_a_mesh_hostname_as_collector_address_is_rejected_unless_already_stored(host: str) -> None:
     for document in documents(host):
         (error,) = validate(decode(document))
         assert "is a hostname of the mesh" in error.reason
@@ -34,6 +34,6 @@ def test_a_mesh_hostname_is_refused_unless_it_is_stored(host: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["collector.mesh.example.com", "collector.mesh-system", "10.0.0.1"])
-def test_other_hosts_are_accepted(host: str) -> None:
+def test_collector_addresses_outside_the_mesh_dns_domain_are_accepted(host: str) -> None:
     for document in documents(host):
         assert validate(decode(document)) == []

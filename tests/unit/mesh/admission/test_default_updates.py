@@ -27,7 +27,7 @@ def test_unmodified_kuma_default_policies_are_updated_to_the_raftmesh_defaults()
     assert [policy.spec for policy in updates] == [policy.spec for policy in default_policies(default_mesh())]
 
 
-def test_an_edit_is_kept_and_a_second_update_changes_nothing() -> None:
+def test_updating_default_policies_keeps_user_edits_and_is_idempotent() -> None:
     updates = updated_defaults(default_mesh(), edited(KUMA, '"15s"', '"40s"'))
     config = updates[0].spec.to[0].default
     assert (config.http.request_timeout, config.idle_timeout) == ("40s", "0s")
@@ -40,7 +40,9 @@ def test_update_keeps_a_user_edit_that_happens_to_equal_a_kuma_default() -> None
 
 
 @pytest.mark.parametrize("present", [[], KUMA])
-def test_a_new_field_does_not_override_a_users_policy(present: list[dict[str, Any]]) -> None:
+def test_update_does_not_add_retry_conditions_that_would_override_a_users_policy(
+    present: list[dict[str, Any]],
+) -> None:
     entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"retryOn": ["5xx"]}}}
     own = {"type": "MeshRetry", "mesh": "default", "name": "retries", "spec": {"to": [entry]}}
     http = updated_defaults(default_mesh(), edited([*present, own, *FALLBACKS]))[-1].spec.to[0].default.http
@@ -48,7 +50,9 @@ def test_a_new_field_does_not_override_a_users_policy(present: list[dict[str, An
 
 
 @pytest.mark.parametrize(("skipped", "count"), [("*", 6), ("MeshRetry", 5), ("MeshCircuitBreaker", 4)])
-def test_missing_policies_are_created_in_the_form_of_the_mesh(skipped: str, count: int) -> None:
+def test_update_creates_missing_default_policies_without_fields_removed_in_kuma_3_0(
+    skipped: str, count: int
+) -> None:
     mesh = {"type": "Mesh", "name": "m", "compatibility": "3.0", "skipCreatingInitialPolicies": [skipped]}
     updates = updated_defaults(decode(mesh), [])
     assert len(updates) == count
@@ -56,7 +60,9 @@ def test_missing_policies_are_created_in_the_form_of_the_mesh(skipped: str, coun
 
 
 @pytest.mark.parametrize("http", [{"numRetries": 2, "perTryTimeout": "16s"}, {"numRetries": 3}])
-def test_a_retry_policy_with_few_of_kumas_values_gets_safe_conditions(http: dict[str, Any]) -> None:
+def test_update_limits_an_edited_default_retry_policy_to_connect_failures_and_refused_streams(
+    http: dict[str, Any],
+) -> None:
     entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": http}}
     retry = {**KUMA[-1], "spec": {"to": [entry]}}
     updates = updated_defaults(default_mesh(), edited([*KUMA[:-1], retry]))
@@ -67,6 +73,6 @@ def test_a_retry_policy_with_few_of_kumas_values_gets_safe_conditions(http: dict
     assert updated_defaults(default_mesh(), updates) == []
 
 
-def test_a_mesh_of_an_earlier_build_gets_the_fallback_policies() -> None:
+def test_update_adds_the_fallback_default_policies_that_an_older_mesh_is_missing() -> None:
     earlier = default_policies(default_mesh())[:-2]
     assert updated_defaults(default_mesh(), earlier) == edited(FALLBACKS)

@@ -23,7 +23,7 @@ def test_a_new_mesh_gets_six_valid_default_policies() -> None:
     assert all(validate(item, view) == [] for item in (mesh, *policies))
 
 
-def test_policies_can_be_skipped() -> None:
+def test_a_mesh_can_skip_creating_all_or_some_default_policies() -> None:
     none = resource({"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["*"]})
     assert default_policies(none) == []
     some = resource({"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["MeshTimeout"]})

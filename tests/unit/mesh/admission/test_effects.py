@@ -70,7 +70,7 @@ def test_a_mesh_service_that_selects_the_service_tag_as_a_label_gets_a_warning()
     assert told(service) == ['spec.selector.dataplaneLabels.matchLabels["kuma.io/service"]']
 
 
-def test_the_log_at_start_names_each_field_once() -> None:
+def test_the_startup_log_has_one_line_per_ineffective_field_across_resources() -> None:
     other = {**HTTPS, "port": 444}
     stored = [mesh(), *(gateway(name, HTTPS, HTTP, other) for name in ("a", "b"))]
     (line,) = stored_without_effect(view_of(stored))

@@ -23,7 +23,7 @@ def states(written: Resource) -> list[tuple[str, bool | None]]:
 
 
 @pytest.mark.parametrize("sent", [{}, {"state": "Ready"}, {"health": {"ready": True}}])
-def test_a_new_inbound_waits_for_its_probe(sent: dict[str, Any]) -> None:
+def test_a_new_inbound_with_a_service_probe_starts_as_not_ready(sent: dict[str, Any]) -> None:
     written = with_probed_states(dataplane(PROBED | sent, {"port": 81}), None)
     assert states(written) == [("NotReady", False), ("Ready", None)]
 

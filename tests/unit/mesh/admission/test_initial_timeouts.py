@@ -34,14 +34,14 @@ def timeout(value: str, target: Json = API, **fields: Any) -> Json:
     return to("MeshTimeout", {"http": {"requestTimeout": value}}, target, **fields)
 
 
-def test_only_harmless_failures_are_retried() -> None:
+def test_default_retries_cover_only_connect_failures_refused_streams_and_retriable_headers() -> None:
     sidecar = new_mesh()
     http, grpc = (sidecar.routes(name)[0]["route"]["retryPolicy"] for name in (HTTP_OUT, GRPC_OUT))
     assert http["retryOn"] == grpc["retryOn"] == HARMLESS
     assert "perTryTimeout" not in grpc
 
 
-def test_neither_end_limits_a_response_or_a_silent_connection() -> None:
+def test_default_policies_disable_request_and_tcp_idle_timeouts_inbound_and_outbound() -> None:
     sidecar = new_mesh()
     assert {sidecar.routes(name)[0]["route"]["timeout"] for name in (HTTP_OUT, GRPC_OUT, HTTP_IN)} == {"0s"}
     assert {sidecar.manager(name)["idleTimeout"] for name in (TCP_OUT, TCP_IN)} == {"0s"}
@@ -67,7 +67,7 @@ def test_neither_end_limits_a_response_or_a_silent_connection() -> None:
         ),
     ],
 )
-def test_the_initial_timeout_yields_to_that_of_a_user(
+def test_the_default_per_try_timeout_applies_unless_a_user_policy_sets_a_request_timeout(
     policies: list[Json], per_try_timeout: str | None
 ) -> None:
     assert (

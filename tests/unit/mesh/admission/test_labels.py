@@ -77,12 +77,12 @@ def test_a_zone_adds_mesh_origin_zone_and_env_labels() -> None:
     }
 
 
-def test_kinds_of_global_are_not_stamped_in_a_zone() -> None:
+def test_a_zone_computes_no_labels_for_global_only_kinds() -> None:
     computed, _ = in_zone(resource({"type": "Mesh", "name": "m"}))
     assert computed == {}
 
 
-def test_global_stamps_its_origin() -> None:
+def test_global_adds_the_mesh_label_and_the_global_origin_label() -> None:
     assert labels.check(resource(EXTERNAL), GLOBAL) == []
     assert labels.compute_labels(resource(EXTERNAL), GLOBAL) == {
         "kuma.io/mesh": "m",
@@ -96,7 +96,7 @@ def test_a_resource_with_global_origin_gets_no_zone_label() -> None:
     assert "kuma.io/zone" not in computed
 
 
-def test_origin_zone_and_display_name_never_change() -> None:
+def test_changing_the_origin_zone_or_display_name_label_is_rejected() -> None:
     stored = resource(EXTERNAL, {"kuma.io/origin": "zone", "kuma.io/zone": "z1", "kuma.io/display-name": "a"})
     now = resource(EXTERNAL, {"kuma.io/origin": "global", "kuma.io/display-name": "b"})
     _, errors = in_zone(now, stored)
@@ -151,7 +151,7 @@ def test_a_synced_resource_can_be_deleted_only_on_its_origin_control_plane() -> 
     assert labels.check_delete(foreign, ControlPlane(mode="zone", zone="z1")) == []
 
 
-def test_a_workload_is_a_dns_label() -> None:
+def test_a_workload_label_that_is_not_a_valid_dns_label_is_rejected() -> None:
     proxy = {"type": "Dataplane", "name": "dp", "networking": {"address": "1.1.1.1"}}
     assert in_zone(resource(proxy, {"kuma.io/workload": "my-workload"}))[1] == []
     for name in ("MyWorkload", "1workload", "a" * 64):

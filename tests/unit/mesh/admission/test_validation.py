@@ -39,7 +39,7 @@ def test_resource_name_validation_returns_the_expected_errors(item: Resource, ex
     assert validate(item) == expected
 
 
-def test_names_of_older_versions_stay_writable() -> None:
+def test_an_invalid_legacy_name_is_accepted_on_update_but_rejected_on_create() -> None:
     old = secret("a_b")
     assert validate(old, view_of([MESH, old])) == []
     assert validate(old, view_of([MESH])) == [("name", NOT_A_NAME)]
@@ -54,13 +54,13 @@ def test_names_that_are_no_dns_labels_are_deprecated() -> None:
     assert warnings(decode({"type": "Secret", "name": "aa.a"})) == []
 
 
-def test_a_document_with_many_faults_is_not_read_to_its_end() -> None:
+def test_the_number_of_validation_errors_per_document_is_capped() -> None:
     inbounds = [{"port": 0}] * (2 * ERRORS_MAX)
     document = {"type": "Dataplane", "name": "x", "networking": {"address": "10.0.0.1", "inbound": inbounds}}
     assert len(validate(decode(document))) == ERRORS_MAX
 
 
-def test_a_mesh_with_a_dot_in_its_name_has_no_proxies() -> None:
+def test_a_dataplane_is_rejected_if_its_mesh_name_contains_a_dot() -> None:
     networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
     proxy = decode({"type": "Dataplane", "mesh": "a.b", "name": "web", "networking": networking})
     assert [each.field for each in validate(proxy)] == ["mesh"]

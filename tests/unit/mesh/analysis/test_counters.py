@@ -38,14 +38,14 @@ def test_blackhole_cluster_is_reported_for_its_connections_but_not_for_having_no
 
 
 @pytest.mark.parametrize("unified", [False, True])
-def test_an_application_is_named_by_the_address_that_envoy_calls(unified: bool) -> None:
+def test_a_connection_failure_finding_names_the_application_address_and_port(unified: bool) -> None:
     name = naming.local_cluster_name(8080, unified=unified)
     clusters = f"{name}::added_via_api::true\n{name}::10.0.0.7:8080::cx_total::2\n"
     (found,) = findings({f"cluster.{stat_name(name)}.upstream_cx_connect_fail": 2}, clusters)
     assert found.startswith("2 connections to the application at 10.0.0.7:8080 failed")
 
 
-def test_a_refused_certificate_and_a_rejected_update_are_named() -> None:
+def test_tls_verify_error_and_cds_rejection_counters_produce_findings() -> None:
     assert "trust-zones" in findings({"cluster.backend.ssl.fail_verify_error": 1})[0]
     assert "41 updates of cds were rejected" in findings({"cluster_manager.cds.update_rejected": 41})[0]
 
@@ -61,6 +61,6 @@ def test_failure_counters_are_attributed_to_a_direction_and_cluster() -> None:
     ]
 
 
-def test_an_idle_timeout_of_tcp_is_named_with_its_field() -> None:
+def test_a_tcp_idle_timeout_finding_names_the_idle_timeout_policy_field() -> None:
     (finding,) = findings({"tcp.localhost_5432.idle_timeout": 2})
     assert "idleTimeout" in finding

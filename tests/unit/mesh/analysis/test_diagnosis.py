@@ -44,7 +44,9 @@ def test_problems_are_sorted_by_urgency_and_quote_the_envoy_error() -> None:
 @pytest.mark.parametrize(
     ("minutes", "codes"), [(50, []), (52, ["certificate-expiring"]), (60, ["certificate-expired"])]
 )
-def test_a_certificate_is_near_its_end_once_its_renewal_is_overdue(minutes: int, codes: list[str]) -> None:
+def test_a_certificate_is_reported_as_expiring_once_renewal_is_overdue_and_then_as_expired(
+    minutes: int, codes: list[str]
+) -> None:
     an_hour = {"lastCertificateRegeneration": NOON, "certificateExpirationTime": "2026-05-04T13:00:00Z"}
     mesh = topology(proxy("p", a="Ready"), insight("p") | {"mTLS": an_hour})
     now_s = datetime.fromisoformat(NOON).timestamp() + minutes * 60

@@ -80,7 +80,7 @@ def test_each_obstacle_to_cross_zone_failover_is_reported_with_a_command_to_fix_
     assert command in warning
 
 
-def test_a_caller_that_is_denied_in_its_own_zone_is_not_reported() -> None:
+def test_no_failover_warning_for_a_caller_that_is_also_denied_in_its_own_zone() -> None:
     assert not warnings(east_permission=None, west_permission=None)
 
 

@@ -77,7 +77,7 @@ def route(method: str) -> Json:
         (NEW, policy("MeshTimeout", "own", rules=[{"default": {"idleTimeout": "8h"}}]), [], []),
     ],
 )
-def test_hazards_are_evaluated_on_the_merged_policy(
+def test_risky_setting_warnings_are_computed_from_the_merged_policies(
     present: list[Json], written: Json, once: list[str], lasting: list[str]
 ) -> None:
     findings = Statuses(context_of(world(*present, written), "")).status(resource(written)).findings

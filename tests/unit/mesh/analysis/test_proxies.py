@@ -24,7 +24,7 @@ def test_proxy_status_is_computed_from_its_dataplane_and_insight(documents: list
     assert [each.status for each in topology(*documents).proxies.values()] == [status]
 
 
-def test_only_the_row_of_a_changed_proxy_is_made_again() -> None:
+def test_a_topology_update_rebuilds_only_the_entry_of_the_changed_proxy() -> None:
     view = view_of([proxy("p", a="Ready"), proxy("q", a="Ready")])
     before, connected = topology_of(view, "east"), resource(insight("q"))
     later, _ = view.with_changes(2, [(connected.key, connected)])

@@ -217,11 +217,11 @@ def test_a_mesh_without_proxies_has_no_warning() -> None:
     assert warnings_in(view) == warnings_in(view, zone="") == ""
 
 
-def test_a_route_from_global_is_reported_where_it_breaks_calls() -> None:
+def test_a_zone_warns_about_a_global_route_whose_backend_has_no_instances() -> None:
     assert "no instances" in warnings_in(world(route(subset("v1")) | OF_GLOBAL, outbound=BY_TAG))
 
 
-def test_a_status_that_is_too_costly_is_unknown() -> None:
+def test_policy_status_is_unknown_when_its_computation_budget_is_exceeded() -> None:
     view = world(timeout("t"))
     assert {
         Statuses(context_of(view, "default"), 5).status(each).state for each in view.list("MeshRetry")
@@ -241,7 +241,7 @@ def random_policy(chance: random.Random, name: str) -> Json:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
-def test_a_policy_affects_the_proxies_that_would_change_without_it(seed: int) -> None:
+def test_affected_proxy_count_covers_the_proxies_whose_config_changes_without_the_policy(seed: int) -> None:
     chance = random.Random(seed)
     policies = [random_policy(chance, name) for name in ("a", "b", "x", "y")]
     mode, outbound = chance.choice([("Disabled", BY_TAG), ("Exclusive", BY_TAG), ("Exclusive", BY_REF)])
@@ -312,7 +312,7 @@ def test_global_does_not_report_a_missing_secret_for_a_zone_owned_gateway(
     assert ("unresolved-reference" in codes) == is_listed
 
 
-def test_a_status_without_counts_says_that_a_mesh_has_no_proxies() -> None:
+def test_policy_status_is_no_proxies_in_an_empty_mesh_even_when_counting_is_skipped() -> None:
     stored = resource(timeout("all"))
     context = replace(context_of(View.of([resource(mesh()), stored], 1)), counts_proxies=False)
     assert Statuses(context).status(stored).state == "NoProxies"

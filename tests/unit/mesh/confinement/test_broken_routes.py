@@ -8,7 +8,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER
 
 
-def test_a_route_to_an_unknown_port_fails_instead_of_passing_through() -> None:
+def test_a_route_to_an_unknown_port_returns_500_instead_of_passing_through() -> None:
     web = {"kind": "MeshService", "name": "web"}
     rule = {
         "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],

@@ -63,7 +63,7 @@ def refusal(write: Any, *arguments: Any) -> str:
     return raised.value.detail
 
 
-def test_a_refusal_names_the_field_the_limit_and_who_can_raise_it() -> None:
+def test_a_budget_rejection_names_the_field_the_limit_and_the_setting_to_raise() -> None:
     large = custom(BALANCING, "a", "guest", to=ring(400_000))
     reason = refusal(applied, EMPTY, large)
     assert reason.startswith("spec.to[0].default.loadBalancer.ringHash.minRingSize: ")
@@ -131,7 +131,7 @@ def test_owner_budget_record_guards_concurrent_writes_and_is_deleted_with_the_me
     assert CHARGED_POLICIES.all(deletion.view) == []
 
 
-def test_a_mesh_owner_is_charged_for_the_shared_egress() -> None:
+def test_external_services_on_the_shared_egress_count_against_the_mesh_owners_budget() -> None:
     def external(name: str) -> Json:
         spec = {"match": {"port": 80}, "endpoints": [{"address": "192.0.2.1", "port": 80}]}
         return {"type": "MeshExternalService", "mesh": "default", "name": name, "spec": spec}
@@ -161,7 +161,7 @@ def test_costly_tenant_policies_are_rejected_unless_they_target_only_the_tenants
     written(EMPTY, owner_of("api"), policy(kind, "a", targetRef=service("api"), to=to))
 
 
-def test_a_mesh_owner_cannot_put_a_machine_into_a_namespace() -> None:
+def test_a_mesh_owner_cannot_set_the_namespace_label_on_a_vm_dataplane() -> None:
     written(EMPTY, owner_of(), dataplane("web"))
     labelled = dataplane("web") | {"labels": {K8S_NAMESPACE: "shop"}}
     assert "only pods may have" in refusal(written, EMPTY, owner_of(), labelled)
@@ -182,7 +182,7 @@ def test_the_number_of_service_ports_in_a_namespace_is_limited() -> None:
     limited(full, with_ports("a", "guest", 1), with_ports("c", "shop", 3), with_ports("c", SYSTEM, 4))
 
 
-def test_many_stored_services_and_those_of_the_same_transaction_are_counted() -> None:
+def test_the_namespace_port_limit_counts_stored_services_and_those_in_the_same_transaction() -> None:
     objects = [custom("MeshService", f"web-{number}", "guest", ports=[{"port": 80}]) for number in range(20)]
     *stored, pending, new = applied(EMPTY, *objects).list("MeshService")
     config = config_of(RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict", RAFTMESH_ACCESS_PORTS_PER_NAMESPACE="19")

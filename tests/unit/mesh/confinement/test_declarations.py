@@ -16,17 +16,17 @@ from mesh.registry import KINDS
 from mesh.resource import Resource
 
 
-def test_every_writable_kind_is_declared() -> None:
+def test_every_writable_kind_has_a_tenant_permission_declaration() -> None:
     assert KIND_EFFECTS.keys() == {kind.name for kind in KINDS.values() if kind.path and not kind.read_only}
 
 
 @pytest.mark.parametrize("kind", KIND_EFFECTS)
-def test_every_field_is_declared(kind: str) -> None:
+def test_every_spec_field_has_a_tenant_permission_declaration(kind: str) -> None:
     missing = [path for path, field in all_fields(KINDS[kind].spec_type) if UNDECLARED in field.declaration]
     assert missing == [], "add them to declarations.py or plain_fields.py in mesh/confinement"
 
 
-def test_no_declaration_is_stale_or_repeated() -> None:
+def test_tenant_permission_declarations_list_each_existing_field_exactly_once() -> None:
     for struct in {*PLAIN_FIELDS, *FIELD_EFFECTS}:
         declared = [*PLAIN_FIELDS.get(struct, "").split(), *FIELD_EFFECTS.get(struct, ())]
         assert sorted(declared) == sorted(field.name for field in fields_of(struct)), struct
@@ -40,7 +40,7 @@ def test_no_owner_may_set_an_undeclared_field() -> None:
     assert not UNDECLARED.owners | UNDECLARED.producers
 
 
-def test_a_mesh_owner_writes_the_declared_kinds() -> None:
+def test_the_mesh_owner_role_may_write_exactly_the_kinds_declared_as_allowed_for_it() -> None:
     user = User("jane", (builtin_roles.group_of(builtin_roles.MESH_OWNER, "shop", ""),))
     rules = builtin_roles.rules_of(user, reaches_pods=True)
     for kind, effect in KIND_EFFECTS.items():

@@ -42,7 +42,9 @@ TAGS = pytest.mark.parametrize(("tag", "namespace"), [("pay", ""), ("pay_shop_sv
 
 
 @TAGS
-def test_a_caller_accepts_only_the_certificates_of_the_service(tag: str, namespace: str) -> None:
+def test_accepted_spiffe_ids_exclude_a_same_named_service_in_another_namespace(
+    tag: str, namespace: str
+) -> None:
     assert service_ids(Names(VIEW, "east"), "default", tag, "east") == (spiffe_id(namespace),)
 
 
@@ -51,7 +53,7 @@ def test_identity_lookup_for_a_denied_service_excludes_other_namespaces(tag: str
     assert list(dict(_of_service(Names(VIEW, "east"), "default", "east", tag))) == [spiffe_id(namespace)]
 
 
-def test_an_identifier_finds_the_resource_of_its_namespace() -> None:
+def test_a_kri_distinguishes_same_named_services_in_different_namespaces() -> None:
     assert [find_by_kri(VIEW, kri_of(service)) for service in SERVICES] == SERVICES
 
 
@@ -73,7 +75,7 @@ def test_a_guarded_change_monitors_only_the_services_in_the_targeted_namespace(
     assert {call.service for call in scope_of(VIEW, after, [timeout.key], None, "")} == names
 
 
-def test_a_route_of_a_namespace_does_not_attract_the_policies_of_others() -> None:
+def test_a_bare_route_name_resolves_only_for_policies_in_the_routes_namespace() -> None:
     labels = {DISPLAY_NAME: "split", K8S_NAMESPACE: "guest", POLICY_ROLE: "producer"}
     route = replace(unvalidated(policy("MeshHTTPRoute", "split.guest")), labels=labels)
     view = View.of([route])
@@ -94,7 +96,7 @@ def test_zone_lookup_of_a_service_ignores_a_same_named_one_in_another_namespace(
     assert (_zone_of(view, "default", tag, "default", {"north", "west"}) == "west") == is_remote
 
 
-def test_diagnosis_follows_only_the_routes_of_the_service() -> None:
+def test_diagnosis_ignores_the_routes_of_a_same_named_service_in_another_namespace() -> None:
     rule = {"default": {"backendRefs": [{"kind": "MeshService", "name": "till", "port": 80}]}}
     to = [{"targetRef": {"kind": "MeshService", "name": "pay"}, "rules": [rule]}]
     labels = {K8S_NAMESPACE: "guest", POLICY_ROLE: "producer"}
@@ -103,7 +105,7 @@ def test_diagnosis_follows_only_the_routes_of_the_service() -> None:
     assert destinations.routed_to(view, "default", "pay.guest") == {"till.guest"}
 
 
-def test_a_reference_by_labels_stays_with_the_older_service() -> None:
+def test_a_backend_ref_whose_labels_match_two_services_resolves_to_the_older_one() -> None:
     older, newcomer = replace(pay("shop"), created_ms=1), replace(pay("guest"), created_ms=2)
     ref = {"kind": "MeshService", "labels": {DISPLAY_NAME: "pay"}}
     caller = Meta("Dataplane", "default", "web", {ZONE: "west"})

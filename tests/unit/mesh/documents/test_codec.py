@@ -110,7 +110,7 @@ def test_spec_fields_of_flat_kinds_do_not_collide_with_metadata_fields() -> None
 @pytest.mark.slow
 @QUICK
 @given(strategies.documents)
-def test_kubernetes_manifests_mean_the_same(document: dict[str, Any]) -> None:
+def test_a_resource_round_trips_through_its_kubernetes_manifest(document: dict[str, Any]) -> None:
     resource = decode(document)
     again = decode(to_kubernetes(resource))
     assert again.key == resource.key
@@ -159,7 +159,7 @@ def test_arbitrary_json_decodes_or_raises_a_client_error(document: Any) -> None:
         assert str(error)
 
 
-def test_all_faults_are_reported_with_their_paths() -> None:
+def test_decoding_reports_all_field_errors_with_their_paths() -> None:
     document = {
         "type": "Dataplane",
         "name": 1,
@@ -230,7 +230,7 @@ def test_large_documents_are_refused() -> None:
         decode({"type": "Secret", "name": "a", "data": "x" * (4 * 1024 * 1024)})
 
 
-def test_null_means_absent() -> None:
+def test_a_null_field_is_decoded_as_if_it_were_absent() -> None:
     document = {
         "type": "Dataplane",
         "name": "a",
@@ -274,19 +274,19 @@ def trust() -> dict[str, Any]:
     return {"type": "MeshTrust", "name": "t", "spec": {"trustDomain": "d", "caBundles": [bundle]}}
 
 
-def test_unreadable_stored_values_say_so() -> None:
+def test_decoding_a_corrupt_stored_value_or_unknown_kind_raises_a_descriptive_error() -> None:
     with pytest.raises(Undecodable, match="unknown kind"):
         decode_value(ResourceKey("Old", "", "x"), b"{}", 1, 0, 0)
     with pytest.raises(Undecodable, match="Mesh /x"):
         decode_value(ResourceKey("Mesh", "", "x"), b"{", 1, 0, 0)
 
 
-def test_values_are_readable_json() -> None:
+def test_a_resource_is_stored_as_plain_json() -> None:
     value = json.loads(encode_value(decode({"type": "Zone", "name": "z", "enabled": False})))
     assert value == {"spec": {"enabled": False}}
 
 
-def test_every_kind_has_a_minimal_document() -> None:
+def test_mesh_zone_global_secret_and_config_are_global_scoped_kinds() -> None:
     assert {kind for kind in KINDS if KINDS[kind].scope == "global"} >= {
         "Mesh",
         "Zone",

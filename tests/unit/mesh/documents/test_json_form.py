@@ -17,7 +17,7 @@ from mesh.documents.json_form import plain, rfc3339
         (1_700_000_000_000, "2023-11-14T22:13:20Z"),
     ],
 )
-def test_times_are_written_as_go_writes_them(time_ms: int, text: str) -> None:
+def test_timestamps_are_formatted_as_rfc_3339_like_in_go(time_ms: int, text: str) -> None:
     assert rfc3339(time_ms) == text
 
 

@@ -11,7 +11,7 @@ from mesh.kinds.base import Model
 from mesh.registry import KINDS
 
 
-def test_one_component_per_kind() -> None:
+def test_every_kind_has_one_schema_with_its_own_type_enum() -> None:
     schemas = components()
     assert list(schemas) == list(KINDS)
     for name, schema in schemas.items():
@@ -66,7 +66,7 @@ class _Limits(Model):
     from_: str = msgspec.field(default="", name="from")
 
 
-def test_attributes_describe_fields_by_their_document_names() -> None:
+def test_docstring_attributes_become_field_descriptions_keyed_by_json_name() -> None:
     assert _meanings(_Limits) == {
         "": "The limits. A paragraph after the section.",
         "maxSize": "The size in bytes. It continues, and from: here it names no field.",
@@ -74,7 +74,7 @@ def test_attributes_describe_fields_by_their_document_names() -> None:
     }
 
 
-def test_attributes_are_inherited_and_can_be_overridden() -> None:
+def test_field_descriptions_are_inherited_and_can_be_overridden() -> None:
     class Derived(_Limits):
         """Other limits.
 
@@ -89,7 +89,7 @@ def test_attributes_are_inherited_and_can_be_overridden() -> None:
     }
 
 
-def test_a_base_can_describe_the_fields_of_some_subclasses() -> None:
+def test_a_base_class_docstring_can_describe_fields_that_only_subclasses_have() -> None:
     class Server(Model):
         """A server.
 
@@ -105,7 +105,7 @@ def test_a_base_can_describe_the_fields_of_some_subclasses() -> None:
     assert _meanings(GrpcServer) == {"": "A gRPC server.", "grpcPort": "The port."}
 
 
-def test_an_attribute_must_be_a_field() -> None:
+def test_a_docstring_attribute_that_names_no_field_raises_an_error() -> None:
     class Misspelled(_Limits):
         """Other limits.
 

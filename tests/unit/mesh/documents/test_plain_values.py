@@ -17,7 +17,7 @@ def test_typed_specs_become_plain_values_with_canonical_durations() -> None:
     }
 
 
-def test_only_durations_are_rewritten() -> None:
+def test_a_duration_like_string_in_a_non_duration_field_is_not_normalized() -> None:
     health = policy(
         "MeshHealthCheck",
         "h",

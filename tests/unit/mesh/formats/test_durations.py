@@ -76,7 +76,7 @@ def test_schema_pattern_agrees_with_the_parser(text: str) -> None:
     assert taken == bool(re.search(DURATION_PATTERN.replace("$", r"\Z"), text))
 
 
-def test_long_texts_are_refused_even_if_they_have_the_form() -> None:
+def test_an_overlong_duration_string_is_rejected_with_a_short_error() -> None:
     valid = "0" * DURATION_CHARS_MAX + "1s"
     for text in (valid, "1" * 10**6, "1s" * 10**6, "1." * 10**6, "1h" * (DURATION_CHARS_MAX // 2) + "1"):
         for parse in (parse_ns, parse_s, parse_long_ms):
@@ -152,5 +152,5 @@ def test_a_resource_with_a_duration_out_of_range_is_refused() -> None:
 @pytest.mark.parametrize(
     ("ms", "text"), [(4.12, "4.1 ms"), (9.97, "10 ms"), (999.7, "1.0 s"), (4_490, "4.5 s"), (14_999, "15 s")]
 )
-def test_a_latency_has_few_digits(ms: float, text: str) -> None:
+def test_latencies_are_formatted_as_rounded_milliseconds_or_seconds(ms: float, text: str) -> None:
     assert format_latency(ms) == text

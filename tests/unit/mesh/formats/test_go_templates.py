@@ -146,7 +146,7 @@ def parse_again(text: str) -> None:
     ["{{ " + " " * 4_000, "{{ .A }}\n" * 450, "{{" * 2_000, "{{ " + " -" * 2_000 + "}}"],
     ids=["spaces", "lines", "braces", "dashes"],
 )
-def test_no_template_takes_long(text: str) -> None:
+def test_adversarial_templates_parse_within_ten_times_the_cost_of_ordinary_ones(text: str) -> None:
     """It is parsed for whoever sends it; some took a second for each kilobyte."""
     assert cost_ratio(lambda: parse_again(text), lambda: parse_again("{{ .A }}" * 500)) < 10
 

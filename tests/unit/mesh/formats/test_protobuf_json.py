@@ -62,7 +62,7 @@ SPELLINGS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize("spelling", SPELLINGS)
-def test_another_spelling_is_the_same_document(spelling: str) -> None:
+def test_alternative_protobuf_json_spellings_decode_to_the_same_document(spelling: str) -> None:
     given, plain = (decode(document) for document in SPELLINGS[spelling])
     assert to_document(given) == to_document(plain)
 
@@ -77,7 +77,7 @@ def test_an_invalid_number_is_rejected_with_its_field(port: Any) -> None:
         assert [error.field.rpartition(".")[2] for error in refused.value.errors] == ["port"]
 
 
-def test_fields_beside_a_missing_spec_are_named() -> None:
+def test_the_missing_spec_error_lists_the_fields_misplaced_at_the_top_level() -> None:
     with pytest.raises(Invalid) as refused:
         decode({"type": "MeshTimeout", "name": "t", "targetRef": {"kind": "Mesh"}, "to": []})
     (error,) = refused.value.errors

@@ -40,14 +40,14 @@ def test_a_pattern_that_takes_long_to_compile_is_refused(pattern: str) -> None:
     assert pattern_error(pattern)
 
 
-def test_work_is_counted_whether_or_not_the_result_is_cached() -> None:
+def test_regex_compile_cost_is_charged_equally_on_cache_hit_and_miss() -> None:
     first, second = Meter("first"), Meter("second")
     for meter in (first, second):
         run_metered(meter, pattern_error, r"\pL{7}cached")
     assert first.spent == second.spent > 1_000
 
 
-def test_a_literal_matches_itself_only() -> None:
+def test_an_escaped_literal_regex_matches_only_its_own_text() -> None:
     text = "".join(map(chr, range(1, 200)))
     assert searcher(f"^{literal(text)}$")(text)
     assert not searcher(literal("a.c"))("abc")

@@ -103,7 +103,7 @@ def test_valid_values_yield_no_errors() -> None:
     assert structural.validation_errors(Whole, value, "") == []
 
 
-def test_the_report_is_bounded() -> None:
+def test_the_number_of_validation_errors_is_capped() -> None:
     value = {"parts": [{} for _ in range(ERRORS_MAX * 2)]}
     assert len(structural.validation_errors(Whole, value, "")) == ERRORS_MAX
 

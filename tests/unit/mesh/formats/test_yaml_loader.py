@@ -137,7 +137,7 @@ def test_alias_expansion_counts_towards_the_value_limit() -> None:
     assert load("[1, 2, 3]", values_max=4) == [1, 2, 3]
 
 
-def test_documents_come_one_by_one() -> None:
+def test_multi_document_yaml_yields_valid_documents_before_raising_on_a_later_one() -> None:
     documents = load_all("a: &x 1\n---\n---\nb: &x 2\nc: *x\n---\n[")
     assert [next(documents) for _ in range(3)] == [{"a": 1}, None, {"b": 2, "c": 2}]
     with pytest.raises(YamlError, match="line 8"):

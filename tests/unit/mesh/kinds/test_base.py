@@ -23,7 +23,7 @@ def test_names_in_documents_are_camel_case() -> None:
     assert msgspec.to_builtins(Sample(max_size=1)) == {"maxSize": 1, "unit": "s"}
 
 
-def test_schema_defaults_are_written_and_absent_stays_absent() -> None:
+def test_serialization_writes_schema_defaults_and_omits_unset_fields() -> None:
     sample = msgspec.convert({"maxSize": 1, "unit": "s", "note": "x"}, Sample)
     assert msgspec.to_builtins(sample) == {"maxSize": 1, "unit": "s", "note": "x"}
 

@@ -176,7 +176,7 @@ def test_oversized_ca_keys_are_rejected(kind: str, conf: dict[str, Any], field: 
     assert (found, "at most" in reason) == (f"mtls.backends[0].conf.{field}", True)
 
 
-def test_the_authority_does_not_change_while_it_is_in_use() -> None:
+def test_switching_the_enabled_ca_backend_is_rejected_while_mtls_is_on() -> None:
     other = edited(GOOD, ("mtls.enabledBackend", "b"), ("mtls.backends.0.name", "b"))
     message = "Changing CA when mTLS is enabled is forbidden. Disable mTLS first and then change the CA"
     assert faults(other, GOOD) == only("mtls.enabledBackend", message)

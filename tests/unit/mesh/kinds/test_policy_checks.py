@@ -133,7 +133,7 @@ def test_invalid_target_refs_yield_the_expected_errors(ref: TargetRef, faults: l
     assert _faults(ref) == faults
 
 
-def test_a_kind_that_is_not_supported_hides_other_faults() -> None:
+def test_an_unsupported_target_ref_kind_is_the_only_error_reported() -> None:
     ref = TargetRef(kind="MeshService", tags={"": ""})
     assert _faults(ref, "Mesh") == [("targetRef.kind", "value 'MeshService' is not supported")]
 
@@ -159,7 +159,7 @@ def test_inbound_policies_may_select_one_inbound() -> None:
         ("spiffe://mesh/a b", "Exact", "path segment characters are limited to"),
     ],
 )
-def test_identities(value: str, kind: str, fault: str) -> None:
+def test_a_spiffe_id_match_is_accepted_only_if_well_formed(value: str, kind: str, fault: str) -> None:
     match = SpiffeIDMatch(type=kind, value=value)  # type: ignore[arg-type]
     found = list(policy_checks.identity(match, None, "m"))
     if not fault:

@@ -111,7 +111,7 @@ def planned(
 
 @pytest.mark.parametrize("proxies", [[], [sidecar("web")]], ids=["no proxy", "a proxy"])
 @pytest.mark.parametrize("case", CASES)
-def test_a_write_that_would_weaken_a_binding_policy_is_refused(case: str, proxies: list[Document]) -> None:
+def test_a_write_that_would_weaken_a_mandatory_policy_is_rejected(case: str, proxies: list[Document]) -> None:
     platform, weakening, honest = CASES[case]
     for policy in (weakening, at_web(weakening))[: 1 if case in ("version", "ciphers") else 2]:
         with pytest.raises(Problem, match=f'would weaken the binding {platform["type"]} "platform"'):
@@ -120,7 +120,7 @@ def test_a_write_that_would_weaken_a_binding_policy_is_refused(case: str, proxie
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_a_stored_policy_says_in_its_status_that_it_is_overruled(case: str) -> None:
+def test_a_policy_overruled_by_a_mandatory_one_gets_a_warning_and_overridden_status(case: str) -> None:
     platform, weakening, _ = CASES[case]
     written = planned([sidecar("web"), weakening], PutOp(binding(platform)))
     assert f'"{weakening["name"]}" is overruled' in " ".join(written.results[0].warnings)
@@ -135,7 +135,7 @@ def test_a_stored_policy_says_in_its_status_that_it_is_overruled(case: str) -> N
 @pytest.mark.parametrize(
     "case", [name for name, case in CASES.items() if case[1]["type"] != NO_GUEST["type"]]
 )
-def test_an_overruled_policy_changes_no_proxy(case: str) -> None:
+def test_a_policy_overruled_by_a_mandatory_one_does_not_change_the_envoy_config(case: str) -> None:
     platform, weakening, _ = CASES[case]
     alone = Sidecar(binding(platform)).config
     assert Sidecar(binding(platform), weakening).config == alone
@@ -172,17 +172,17 @@ def test_a_client_must_be_allowed_by_both_the_mandatory_and_the_merged_permissio
         assert admits(bound, uris) == (admits(alone, uris) and admits(merged, uris))
 
 
-def test_a_proxy_that_sheds_its_identity_accepts_no_plain_text() -> None:
+def test_a_mandatory_permission_denies_plaintext_even_if_no_meshidentity_selects_the_proxy() -> None:
     assert not admits(identified(binding(NO_GUEST), labels={"absent": "label"}), [])
 
 
-def test_a_zone_cannot_make_an_exception_from_the_policy_of_global_nor_block_its_writes() -> None:
+def test_a_zone_can_neither_override_a_mandatory_global_policy_nor_block_its_updates() -> None:
     with pytest.raises(Problem, match='"platform" of Global'):
         planned([binding(NO_GUEST, origin="global")], PutOp(binding(LET_GUEST_IN, "own")))
     planned([binding(NO_GUEST)], PutOp(LET_GUEST_IN), config=GLOBAL)
 
 
-def test_an_exception_frees_the_proxies_that_it_selects() -> None:
+def test_an_exception_to_a_mandatory_policy_lets_the_selected_proxies_override_it() -> None:
     exception = binding(at_web(jwt(disabled=True)), "exception")
     own = at_web(jwt(disabled=False, providers=[Issuer().provider()])) | {"name": "a"}
     written = planned([binding(READERS), sidecar("web")], PutOp(exception), PutOp(own))
@@ -206,7 +206,7 @@ def test_an_exception_frees_the_proxies_that_it_selects() -> None:
     ],
     ids=["delete", "unlabel", "bind", "mesh", "mtls", "identity", "external service", "secret"],
 )
-def test_only_an_administrator_changes_what_a_binding_policy_relies_on(
+def test_only_an_admin_may_change_a_mandatory_policy_or_the_resources_it_depends_on(
     platform: Document, operation: Operation
 ) -> None:
     with pytest.raises(Problem, match=r'the binding \w+ "platform"'):
@@ -231,11 +231,11 @@ def test_binding_label_is_rejected_on_a_policy_where_it_cannot_be_enforced(
     assert reason in refused.value.invalid[-1].reason
 
 
-def test_a_binding_allow_list_that_is_quarantined_admits_nobody_else() -> None:
+def test_a_quarantined_mandatory_allow_list_still_denies_unlisted_clients() -> None:
     for substitute, _ in substitutes(decode(binding(permission(SHOP))), []):
         assert not admits(Sidecar(substitute, permission(GUEST)), old("guest"))
 
 
-def test_a_zone_cannot_keep_a_binding_policy_out_by_taking_its_name() -> None:
+def test_a_mandatory_global_policy_overwrites_a_zone_policy_of_the_same_name() -> None:
     copy = decode(binding(NO_GUEST, "own", "global"))
     assert FromGlobal().stored_as(copy, decode(LET_GUEST_IN)) == copy

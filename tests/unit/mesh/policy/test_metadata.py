@@ -13,7 +13,7 @@ def _meta(**labels: str) -> Meta:
     return Meta("MeshTimeout", "default", "t-hash", named)
 
 
-def test_copies_share_the_identity_of_the_original() -> None:
+def test_a_synced_copy_has_the_same_kri_as_its_original() -> None:
     original = Meta("MeshTimeout", "default", "t", {"kuma.io/origin": "zone", "kuma.io/zone": "east"})
     assert (
         _meta(display_name="t", origin="zone", zone="east").kri == original.kri == "kri_mt_default_east__t_"

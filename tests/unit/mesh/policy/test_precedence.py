@@ -73,7 +73,7 @@ def test_outbound_entries_are_ordered_by_role_then_target_then_name() -> None:
     assert ordered == [("a", 0), ("z", 1), ("z", 0), ("y", 0)]
 
 
-def test_equal_elements_keep_their_position_in_the_policy() -> None:
+def test_entries_of_equal_precedence_keep_their_order_within_the_policy() -> None:
     spec = {"to": [TO_MESH, TO_MESH, TO_MESH]}
     entries = list(outbound_entries(items(policy("MeshTimeout", "a", spec))))
     assert [entry.source.rule_index for entry in sort_outbound(entries)] == [0, 1, 2]

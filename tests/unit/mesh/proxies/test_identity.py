@@ -39,7 +39,7 @@ def test_the_mesh_identity_with_the_most_matching_labels_is_chosen() -> None:
     assert chosen(proxy, everybody, identity("other", {"app": "db"})) == "everybody"
 
 
-def test_among_equals_the_first_by_name_wins() -> None:
+def test_equally_specific_mesh_identities_are_chosen_by_name_order() -> None:
     proxy = dataplane(app="web", team="a")
     assert chosen(proxy, identity("b", {"app": "web"}), identity("a", {"team": "a"})) == "a"
 

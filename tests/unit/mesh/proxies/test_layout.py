@@ -83,7 +83,7 @@ def test_ingress_layout_lists_local_services_and_egress_layout_lists_external_se
     ]
 
 
-def test_without_a_choice_all_destinations_are_reachable() -> None:
+def test_layout_lists_all_destinations_if_the_dataplane_does_not_restrict_them() -> None:
     two_ports = service("web", {"port": 80, "name": "main"}, {"port": 81, "appProtocol": "http"})
     found = layout(dataplane(), two_ports, EXTERNAL)["outbounds"]
     assert [(each["kri"], each["port"], each["protocol"]) for each in found] == [
@@ -100,7 +100,7 @@ def test_outbounds_with_backend_refs_limit_the_destinations() -> None:
     assert outbounds(proxy, web, service("db")) == ["kri_msvc_default___web_81"]
 
 
-def test_an_outbound_may_choose_by_labels() -> None:
+def test_an_outbound_backend_ref_selects_its_service_by_labels() -> None:
     ref = {"kind": "MeshService", "labels": {"team": "a"}, "port": 80}
     proxy = dataplane(outbound=[{"port": 9000, "backendRef": ref}])
     assert outbounds(proxy, service("web", team="a"), service("db", team="b")) == [

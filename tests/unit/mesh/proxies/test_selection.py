@@ -48,7 +48,7 @@ def test_a_mesh_service_selector_returns_the_matching_dataplanes(
     assert [each.name for each in dataplanes_of(View.of([service, *PROXIES]), service)] == names
 
 
-def test_proxies_of_a_gateway_are_those_that_it_selects_best() -> None:
+def test_each_gateway_dataplane_belongs_only_to_its_most_specific_meshgateway() -> None:
     def gateway(name: str, **match: str) -> Resource:
         return resource(
             {

@@ -45,6 +45,6 @@ def rows() -> Iterator[str]:
                 yield f"| {subject} | {', '.join(names)} | {rule.value} |\n"
 
 
-def test_the_documentation_shows_the_table() -> None:
+def test_token_docs_contain_the_current_self_registration_permission_table() -> None:
     table = "".join(rows())
     assert f"|---|\n{table}\n" in (ROOT / "docs/security/tokens.md").read_text(), table

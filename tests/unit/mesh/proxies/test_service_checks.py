@@ -33,7 +33,7 @@ def test_a_check_targets_the_application_address_and_port() -> None:
     assert check.address == "127.0.0.1"
 
 
-def test_two_applications_with_one_port_are_checked_apart() -> None:
+def test_inbounds_with_the_same_application_port_but_different_addresses_get_separate_checks() -> None:
     both = networking(PROBED, PROBED | {"port": 81, "serviceAddress": "10.0.0.9"})
     first, second = service_checks(both).items()
     assert (first[0], first[1].address) == ("localhost:8080", "10.0.0.1")

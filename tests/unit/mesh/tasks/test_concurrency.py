@@ -25,7 +25,7 @@ async def job(seconds: float, result: object = None, cleanup: Exception | None =
     return result
 
 
-def test_a_race_ends_with_its_first_job_once_the_others_have_stopped() -> None:
+def test_race_returns_the_first_result_after_the_losing_jobs_are_cancelled() -> None:
     async def main() -> None:
         assert await race(job(9, "slow"), job(2, "fast")) == "fast"
         assert await race(job(9, "slow"), timeout_s=2) is None
@@ -48,7 +48,7 @@ def test_race_does_not_cancel_a_losing_future_passed_by_the_caller() -> None:
 
 
 @pytest.mark.parametrize("together", [race, run_all])
-def test_a_cancellation_that_meets_a_failure_is_not_lost(together: type) -> None:
+def test_cancellation_propagates_even_if_a_job_fails_at_the_same_time(together: type) -> None:
     async def main() -> None:
         async def fail() -> None:
             task.cancel()
@@ -61,7 +61,7 @@ def test_a_cancellation_that_meets_a_failure_is_not_lost(together: type) -> None
     run(main())
 
 
-def test_all_jobs_run_unless_one_fails() -> None:
+def test_run_all_waits_for_every_job_but_cancels_the_rest_when_one_fails() -> None:
     async def main() -> None:
         clock = asyncio.get_running_loop().time
         began = clock()
@@ -74,7 +74,7 @@ def test_all_jobs_run_unless_one_fails() -> None:
     run(main())
 
 
-def test_a_slow_job_does_not_delay_the_next_one_for_long() -> None:
+def test_hedge_starts_the_next_job_after_a_delay_or_a_failure_without_awaiting_a_slow_one() -> None:
     async def main() -> None:
         jobs = (job(*each) for each in [(99, "hangs"), (1, "refused"), (1, "accepted"), (0, "not needed")])
         async with aclosing(hedge(jobs, 2)) as results:

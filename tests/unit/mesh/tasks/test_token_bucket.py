@@ -22,7 +22,7 @@ def test_unused_tokens_accumulate_up_to_the_burst() -> None:
     assert [bucket.take(100.0) for _ in range(3)] == [True, True, False]
 
 
-def test_no_rate_is_no_limit() -> None:
+def test_a_bucket_with_rate_zero_never_limits() -> None:
     bucket = TokenBucket(rate=0, burst=1)
     assert all(bucket.take(0.0) for _ in range(1000))
     assert bucket.wait(0.0) == 0
@@ -30,7 +30,9 @@ def test_no_rate_is_no_limit() -> None:
 
 @pytest.mark.slow
 @given(st.lists(st.floats(0, 10), max_size=60), st.integers(1, 5), st.integers(1, 50))
-def test_never_more_than_burst_and_rate_allow(times: list[float], burst: int, rate: int) -> None:
+def test_tokens_taken_in_any_interval_never_exceed_burst_plus_refill(
+    times: list[float], burst: int, rate: int
+) -> None:
     bucket = TokenBucket(rate, burst)
     taken = [at for at in sorted(times) if bucket.take(at)]
     for first in range(len(taken)):

@@ -69,7 +69,7 @@ def fields_in(info: mi.Type) -> Iterator[mi.Field]:
 
 
 @pytest.mark.parametrize("kind", [name for name in KINDS if not name.endswith(("Insight", "Overview"))])
-def test_each_kind_with_a_certificate_or_a_secret_is_watched(kind: str) -> None:
+def test_every_kind_that_holds_a_certificate_or_secret_reference_is_checked_for_expiry(kind: str) -> None:
     for field in fields_in(mi.type_info(KINDS[kind].model)):
         if re.search(r"cert|pem|secret|(^|_)ca($|_)", field.name):
             assert kind in WATCHED_KINDS, field.name
@@ -77,7 +77,7 @@ def test_each_kind_with_a_certificate_or_a_secret_is_watched(kind: str) -> None:
             assert "'refers'" in repr(field.type), f"declare {field.name} as a SecretName"
 
 
-def test_each_setting_with_a_file_is_watched_or_has_no_certificate() -> None:
+def test_every_file_setting_is_checked_for_expiry_or_known_to_hold_no_certificate() -> None:
     names = {
         field.name for field in fields_in(mi.type_info(Config)) if field.name.endswith(("_file", "_dir"))
     }
@@ -109,7 +109,7 @@ def test_a_ca_file_in_a_list_valued_setting_is_checked_for_expiry(tmp_path: Path
         patch(json.dumps({"ca": EXPIRED.decode()})),
     ],
 )
-def test_an_expired_intermediate_is_found_in_any_form(document: Json) -> None:
+def test_an_expired_intermediate_certificate_is_reported_for_every_data_source_form(document: Json) -> None:
     assert codes(secret("pem", EXPIRED), document) == ["certificate-expired"]
 
 
@@ -131,7 +131,7 @@ def test_expiry_diagnosis_of_a_trust_bundle_considers_all_its_root_certificates(
     assert codes(trust("other", b"".join(root(*facts) for facts in roots))) == expected
 
 
-def test_only_what_has_changed_is_read_again() -> None:
+def test_the_expiry_index_parses_only_new_or_changed_certificates() -> None:
     index = CertificateIndex()
     view = view_with(
         external(caCert={"inlineString": EXPIRED.decode()}),

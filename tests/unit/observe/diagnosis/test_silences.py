@@ -30,7 +30,7 @@ def is_muted(problem: Diagnostic, now_s: float = 0, from_zone: str = "") -> bool
     return listed.silence is not None
 
 
-def test_the_same_or_a_smaller_problem_is_muted_until_the_end() -> None:
+def test_a_silence_mutes_the_same_or_a_narrower_problem_until_it_expires() -> None:
     assert is_muted(SEEN, now_s=99)
     assert is_muted(replace(SEEN, instances=("a",), severity="unknown", message="other words"))
     assert not is_muted(SEEN, now_s=100)
@@ -49,7 +49,7 @@ def test_the_same_or_a_smaller_problem_is_muted_until_the_end() -> None:
         {"calls": (CALL, replace(CALL, caller="web"))},
     ],
 )
-def test_another_or_a_larger_problem_is_not_muted(difference: dict[str, Any]) -> None:
+def test_a_silence_does_not_mute_a_different_or_wider_problem(difference: dict[str, Any]) -> None:
     assert not is_muted(replace(SEEN, **difference))
 
 
@@ -58,7 +58,7 @@ def test_on_global_a_zone_only_mutes_its_own_problems() -> None:
     assert not is_muted(SEEN, from_zone="west")
 
 
-def test_a_caller_from_another_zone_is_recognized_by_its_identity() -> None:
+def test_a_silence_matches_a_denied_cross_zone_caller_by_its_spiffe_id() -> None:
     in_zone = replace(SEEN, calls=(replace(CALL, caller="", caller_mesh=""),))
     assert is_muted(in_zone)
     assert not is_muted(replace(in_zone, detail="denied spiffe://default/web"))

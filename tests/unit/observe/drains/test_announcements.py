@@ -49,7 +49,7 @@ def announced(zone: Zone, change: Json | ResourceKey, visible_mesh: str = "defau
 
 
 @pytest.mark.parametrize("change", [allowing("web", "job", "another"), TIMEOUT, routed("next")])
-def test_a_change_that_closes_nothing_is_not_announced(change: Json) -> None:
+def test_a_change_that_closes_no_connections_gets_no_drain_warning(change: Json) -> None:
     assert announced(Zone(*map(connected, ("web", "api", "db"))), change) == []
 
 
@@ -72,7 +72,9 @@ def test_a_change_that_closes_nothing_is_not_announced(change: Json) -> None:
         ("web", NO_PASSTHROUGH, "access: some open connections from web to addresses outside the mesh"),
     ],
 )
-def test_a_drain_is_announced_with_its_reason(proxy: str, change: Json | ResourceKey, expected: str) -> None:
+def test_a_change_that_closes_connections_gets_a_drain_warning_with_the_reason(
+    proxy: str, change: Json | ResourceKey, expected: str
+) -> None:
     assert announced(Zone(connected(proxy)), change) == [expected]
 
 
@@ -84,12 +86,12 @@ def test_one_drain_warning_lists_all_affected_services_and_their_known_callers()
     ]
 
 
-def test_only_a_proxy_without_filter_discovery_drains_for_a_timeout() -> None:
+def test_a_timeout_change_warns_of_a_drain_only_for_proxies_without_ecds() -> None:
     (warning,) = announced(Zone(connected("web"), connected("job", features=())), TIMEOUT)
     assert warning.startswith("filters: open connections from job to ") and "db:80" in warning
 
 
-def test_offline_and_hidden_proxies_are_not_announced() -> None:
+def test_drain_warnings_omit_offline_proxies_and_meshes_the_user_cannot_see() -> None:
     offline = connected("db")
     offline["subscriptions"][0]["disconnectTime"] = "2026-01-02T00:00:00Z"
     assert announced(Zone(offline), allowing("web")) == []
@@ -116,12 +118,14 @@ def test_drain_prediction_for_a_route_change_samples_one_connected_zone_ingress(
 
 
 @pytest.mark.parametrize(("reported", "expected"), [("5", 5), ("soon", 30), ("86400", 600)])
-def test_a_guard_waits_for_the_drain_time_that_the_proxy_reports(reported: str, expected: int) -> None:
+def test_the_drain_wait_uses_the_proxys_reported_drain_time_with_a_default_and_a_cap(
+    reported: str, expected: int
+) -> None:
     zone = Zone(connected("db", drainTimeSeconds=reported))
     assert longest_drain_s(zone.view, [], impact_of(zone, allowing("web"))) == expected
     assert longest_drain_s(zone.view, [], impact_of(zone, TIMEOUT)) is None
 
 
-def test_the_message_of_a_zone_is_one_printable_line() -> None:
+def test_a_drain_warning_from_a_zone_is_rejected_unless_it_is_one_printable_line() -> None:
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert({"mesh": "", "reason": "access", "message": "one\n"}, Announcement)

@@ -39,7 +39,7 @@ def test_closed_connections_reported_late_by_a_caller_are_attributed_to_the_serv
     assert reasons(zone, 15) == {"drained": 3}
 
 
-def test_a_drain_does_not_hide_failures_that_go_on() -> None:
+def test_closed_connections_beyond_those_drained_are_still_counted_as_failures() -> None:
     zone = Zone()
     zone.count(web=closed(100), api=drained(3))
     for _ in range(2):

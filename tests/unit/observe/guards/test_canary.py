@@ -78,7 +78,7 @@ def test_canary_to_another_service_shifts_traffic_and_rollback_deletes_its_resou
 
 
 @dialects
-def test_a_rule_without_a_path_keeps_its_precedence(by_tags: bool) -> None:
+def test_a_canary_does_not_override_an_existing_route_rule_without_a_path_match(by_tags: bool) -> None:
     view = world(by_tags, route((TESTERS, to(by_tags, other=1))))
     made = planned(view)
     first = written(view, made.steps[0])
@@ -87,7 +87,7 @@ def test_a_rule_without_a_path_keeps_its_precedence(by_tags: bool) -> None:
 
 
 @dialects
-def test_a_route_keeps_its_filters_and_its_other_destinations(by_tags: bool) -> None:
+def test_a_canary_preserves_the_filters_and_other_backends_of_an_existing_route(by_tags: bool) -> None:
     filters = [{"type": "RequestHeaderModifier", "requestHeaderModifier": {"remove": ["x-debug"]}}]
     api = {"path": {"type": "Exact", "value": "/api"}}
     view = world(by_tags, route((api, {"filters": filters}), (ROOT, to(by_tags, backend=1, other=1))))
@@ -98,7 +98,7 @@ def test_a_route_keeps_its_filters_and_its_other_destinations(by_tags: bool) -> 
     assert to_document(only)["spec"]["to"][0]["rules"][0]["default"]["filters"] == filters
 
 
-def test_pinned_versions_stay_and_the_retreat_restores_a_route_to_the_stable_version() -> None:
+def test_a_canary_keeps_version_pinned_routes_and_rollback_restores_the_original_split() -> None:
     def subset(version: str) -> Json:
         return {
             "backendRefs": [{"kind": "MeshServiceSubset", "name": "backend", "tags": {"version": version}}]
@@ -127,13 +127,13 @@ def test_the_next_canary_starts_from_the_version_that_has_the_traffic(by_tags: b
     assert shares(written(first, made.retreat))[0] == {"2": 100}
 
 
-def test_a_tcp_route_is_not_disabled_by_an_http_route() -> None:
+def test_a_canary_preserves_the_backend_weights_of_an_existing_tcp_route() -> None:
     to_backend = [{"targetRef": BACKEND, "rules": [{"default": to(True, backend=1, other=1)}]}]
     view = world(True, policy("MeshTCPRoute", "mine", to=to_backend))
     assert shares(written(view, planned(view).steps[0])) == [{"1": 22.5, "2": 22.5, "3": 5, "9": 50}]
 
 
-def test_versions_may_be_labels_of_dataplanes() -> None:
+def test_a_canary_can_select_its_version_by_dataplane_labels() -> None:
     labelled = [
         dataplane(f"backend-{n}", address=f"10.0.0.{n}", service="backend", tags={"kuma.io/protocol": "http"})
         | {"labels": {"app": "backend", "track": track}}
@@ -153,7 +153,7 @@ def test_versions_may_be_labels_of_dataplanes() -> None:
         (("v1",), "backend", "must differ"),
     ],
 )
-def test_versions_that_cannot_be_told_apart_are_refused(
+def test_a_canary_is_rejected_if_its_target_is_missing_or_already_has_all_the_traffic(
     by_tags: bool, versions: Sequence[str], target: str, reason: str
 ) -> None:
     with pytest.raises(Problem) as refused:
@@ -162,7 +162,9 @@ def test_versions_that_cannot_be_told_apart_are_refused(
 
 
 @pytest.mark.parametrize(("namespace", "is_shifted"), [("shop", False), ("bank", True)])
-def test_a_route_in_kubernetes_is_named_and_left_alone(namespace: str, is_shifted: bool) -> None:
+def test_a_kubernetes_managed_route_is_not_edited_and_blocks_a_canary_only_in_its_namespace(
+    namespace: str, is_shifted: bool
+) -> None:
     """That of another namespace only applies there."""
     pods = [derived.pod(f"web-{n}", labels={"version": f"v{n}"}) for n in (1, 2)]
     objects, meshes = (
@@ -204,7 +206,7 @@ def sample_of(kind: str) -> Json:
 @pytest.mark.slow
 @dialects
 @pytest.mark.parametrize("kind", POLICY_KINDS)
-def test_a_canary_changes_nothing_that_a_policy_has_configured(kind: str, by_tags: bool) -> None:
+def test_a_canary_preserves_the_envoy_config_generated_by_every_policy_kind(kind: str, by_tags: bool) -> None:
     def configs(view: View) -> list[Json]:
         # The shares of a global rate limit follow the traffic, which has its own test.
         servers = () if kind == "MeshGlobalRateLimit" else ("backend-1", "backend-3")
@@ -239,7 +241,7 @@ def test_a_canary_changes_nothing_that_a_policy_has_configured(kind: str, by_tag
 
 
 @dialects
-def test_a_global_rate_limit_is_divided_like_the_traffic(by_tags: bool) -> None:
+def test_a_global_rate_limit_is_divided_among_instances_by_their_canary_traffic_share(by_tags: bool) -> None:
     def tokens(view: View, number: int) -> int:
         return int(re.findall(r"'maxTokens': (\d+)", str(config_of_proxy(view, f"backend-{number}")))[0])
 
@@ -267,14 +269,14 @@ def test_a_failed_version_stays_out_of_the_next_canary(by_tags: bool) -> None:
 
 
 @dialects
-def test_a_canary_to_the_stable_version_does_not_revive_the_failed_one(by_tags: bool) -> None:
+def test_a_canary_to_the_stable_version_after_a_rollback_plans_no_steps(by_tags: bool) -> None:
     view = world(by_tags)
     failed = written(view, planned(view).retreat)
     assert not planned(failed, "version=v1").steps
 
 
 @pytest.mark.parametrize("service", ["backend_shop_svc_80", "a" * 70])
-def test_a_service_tag_need_not_be_a_valid_name(service: str) -> None:
+def test_a_canary_works_for_a_service_tag_that_is_not_a_valid_resource_name(service: str) -> None:
     outbound = {"port": 10001, "tags": {"kuma.io/service": service}}
     instances = [instance(n, f"v{n}", service=service) | {"name": f"own-{n}", "labels": {}} for n in (1, 2)]
     view = applied(world(True), *instances, dataplane("web", networking={"outbound": [outbound]}))
@@ -296,7 +298,7 @@ def test_canary_sets_the_active_request_bias_to_zero_unless_a_policy_configures_
     assert cluster["leastRequestLbConfig"]["activeRequestBias"].get("defaultValue", 0) == bias
 
 
-def test_a_canary_does_not_mix_versions_that_routes_keep_apart() -> None:
+def test_a_canary_is_rejected_if_it_would_mix_versions_that_routes_separate() -> None:
     def only(version: str) -> Json:
         return {"backendRefs": [BACKEND | {"kind": "MeshServiceSubset", "tags": {"version": version}}]}
 
@@ -325,7 +327,7 @@ def test_a_traffic_split_expires_only_after_its_fallback_instances_stay_gone() -
     assert [isinstance(result, Writes) for result in results] == [False] * 5 + [True]
 
 
-def test_a_split_of_global_only_reaches_zones_that_may_know_its_mesh() -> None:
+def test_a_global_traffic_split_is_synced_only_to_zones_with_access_to_its_mesh() -> None:
     split = VersionSplit(mesh="default", service="backend", key="version", value="v2", share=10)
     record = GLOBAL_VERSION_SPLIT.resource(split, "x")
     limited = ZONE_PERMISSIONS.resource(Permissions(meshes=("other",)), "limited")

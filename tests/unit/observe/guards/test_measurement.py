@@ -58,7 +58,7 @@ def judged(
     "report",
     [None, heard(due=NOW - 1), heard(detailed=False), heard(capped_at=NOW - 5), heard(heard_at=NOW + 60)],
 )
-def test_calls_are_unknown_while_a_proxy_at_either_end_does_not_count_them(
+def test_missing_client_or_server_proxy_stats_are_reported_as_a_measurement_gap(
     name: str, report: Reporting | None
 ) -> None:
     verdict, gap = judged({}, None, **{name: report})
@@ -71,12 +71,12 @@ def test_missing_reports_from_unrelated_proxies_do_not_affect_the_verdict() -> N
     assert verdict.is_harmless and not gap
 
 
-def test_calls_have_not_vanished_if_their_counts_were_lost_with_a_replica() -> None:
+def test_stats_lost_with_a_control_plane_replica_are_not_judged_as_vanished_traffic() -> None:
     assert judged({})[0].evidence[0].verdict == "vanished"
     assert judged({OUTBOUND: Values(1, NOW, rate=0.5)}, web=heard(observed_s=3))[0].is_harmless
 
 
-def test_a_new_call_is_counted_from_when_it_was_first_seen() -> None:
+def test_requests_on_a_new_service_edge_are_counted_from_when_it_was_first_seen() -> None:
     assert judged({OUTBOUND: Values(NOW - 10, NOW, rate=10)})[0].evidence[0].after.calls == 100
 
 
@@ -96,14 +96,16 @@ def test_a_canary_needs_calls_to_its_new_version_which_is_compared_with_the_stab
 
 
 @pytest.mark.parametrize("response", [(404, 0), (200, 5)])
-def test_a_version_with_other_statuses_is_not_promoted(response: tuple[int, int]) -> None:
+def test_a_canary_version_with_more_404_or_grpc_not_found_responses_is_judged_harmful(
+    response: tuple[int, int],
+) -> None:
     rejected = [(Failure(Reason.APPLICATION_ERROR, *response), 0.4)]
     instances = {"v1": Values(1, NOW, rate=2), "v2": Values(1, NOW, rate=2, suspects=rejected)}
     edges = {OUTBOUND: Values(1, NOW, rate=4), RECEIVED: Values(1, NOW, rate=4, instances=instances)}
     assert judged(edges, Canary("backend", "track=v2", (50,)))[0].is_harmful
 
 
-def test_health_checks_alone_do_not_verify_a_version() -> None:
+def test_health_check_traffic_alone_is_no_evidence_for_a_canary_version() -> None:
     instances = {"v1": Values(1, NOW, rate=2), "v2": Values(1, NOW, rate=2)}
     edges = {RECEIVED: Values(1, NOW, rate=4, instances=instances)}
     assert not judged(edges, Canary("backend", "track=v2", (50,)), web=None)[0].evidence
@@ -133,7 +135,9 @@ def test_a_change_after_which_most_calls_get_a_4xx_is_harmful() -> None:
 @pytest.mark.parametrize(
     ("reason", "is_harmful"), [(Reason.DRAINED, False), (Reason.CONNECTION_CLOSED, True)]
 )
-def test_drained_calls_are_no_reason_to_undo_a_change(reason: Reason, is_harmful: bool) -> None:
+def test_drained_connections_do_not_make_a_change_harmful_but_other_closed_ones_do(
+    reason: Reason, is_harmful: bool
+) -> None:
     verdict, _ = judged({OUTBOUND: Values(1, NOW, rate=15, error_rate=5, failures=[(Failure(reason), 5)])})
     assert verdict.is_harmful == is_harmful
 
@@ -231,7 +235,7 @@ def test_rejected_calls_make_a_change_harmful_only_if_their_callers_succeeded_be
 
 
 @pytest.mark.parametrize(("restarted", "finding"), [(NOW - WINDOW_S - 10, "too-few"), (0, "errors")])
-def test_failures_are_not_new_if_a_restart_has_lost_the_baseline(restarted: float, finding: str) -> None:
+def test_failures_are_inconclusive_if_a_restart_has_lost_the_baseline(restarted: float, finding: str) -> None:
     reporting = {("Dataplane", "default", name): heard() for name in PROXIES}
     failing = Values(1, NOW, 10, 5, failures=[(Failure(Reason.APPLICATION_ERROR, 500), 5)])
     summary = Summary(0, NOW, restarted=restarted, edges={OUTBOUND: failing}, reporting=reporting)

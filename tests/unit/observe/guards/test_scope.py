@@ -67,7 +67,7 @@ def permission(name: str) -> Json:
         (mesh(), CALLS),
     ],
 )
-def test_only_the_calls_through_changed_resources_are_watched(
+def test_a_guarded_change_monitors_only_traffic_through_the_changed_envoy_resources(
     change: Json, calls: list[Any], by_tags: bool
 ) -> None:
     assert affected(change, by_tags) == set(calls)
@@ -78,7 +78,7 @@ def test_affected_calls_are_inferred_from_policy_targets_if_no_envoy_config_is_a
     assert affected(permission("backend"), False, is_derived=False) == set(CALLS)
 
 
-def test_scopes_overlap_if_one_call_can_be_in_both() -> None:
+def test_guard_scopes_overlap_only_if_they_can_cover_the_same_service_edge() -> None:
     def do(one: tuple[str, str], other: tuple[str, str]) -> bool:
         return overlaps([Call("m", *one)], [Call("m", *other)])
 

@@ -89,7 +89,7 @@ def test_too_few_calls_give_an_inconclusive_verdict() -> None:
         assert not verdict.is_harmless and not verdict.is_harmful
 
 
-def test_a_rare_call_is_named_but_does_not_prevent_success_unless_it_fails() -> None:
+def test_a_low_traffic_edge_is_listed_as_unverified_and_delays_the_verdict_only_if_it_fails() -> None:
     before = {BACKEND: counted(900).sample, DB: counted(3).sample}
     verdict = compare_calls(before, {BACKEND: counted(900), DB: counted(2)}, {})
     assert verdict.is_harmless and verdict.message.endswith("not verified: calls from web to db")
@@ -138,7 +138,7 @@ def test_callers_outside_the_mesh_count_at_the_destination() -> None:
     assert verdict.message.startswith("calls to backend: 50.0% of 60 failed")
 
 
-def test_without_a_baseline_for_most_calls_nothing_is_verified() -> None:
+def test_a_change_is_not_judged_harmless_if_most_traffic_has_no_baseline() -> None:
     inbound = BACKEND._replace(caller=ANY_CALLER)
     after = {BACKEND: counted(300, ms={1_000: 300}), inbound: counted(300)}
     for before in ({}, {inbound: counted(50).sample}):
@@ -158,7 +158,7 @@ def test_baseline_rate_is_zero_for_traffic_that_stopped_before_the_change() -> N
 
 
 @pytest.mark.parametrize(("failures", "finding"), [(0, "ok"), (100, "too-few"), (250, "errors")])
-def test_a_change_during_an_outage_is_only_verified_if_it_ends_it(failures: int, finding: str) -> None:
+def test_a_change_during_an_outage_is_judged_ok_only_if_the_errors_stop(failures: int, finding: str) -> None:
     latest, normal = choose_baseline([counted(3_000, 50).sample, counted(150, 50).sample])
     assert normal is not None
     verdict = compare_calls(
@@ -168,7 +168,7 @@ def test_a_change_during_an_outage_is_only_verified_if_it_ends_it(failures: int,
 
 
 @pytest.mark.parametrize("status", ["3xx", "4xx", "NOT_FOUND", "unanswered"])
-def test_any_status_that_replaces_successes_is_harm(status: str) -> None:
+def test_any_non_success_status_that_replaces_successes_is_judged_as_errors(status: str) -> None:
     assert compare(Sample(900), Counted(Sample(300, statuses={status: 60}))) == "errors"
 
 
@@ -183,7 +183,7 @@ def test_additional_4xx_responses_are_harmful_only_if_successful_requests_drop(
     assert compare_calls({BACKEND: Sample(600, rate=10)}, {BACKEND: after}, {}).is_harmful == is_harmful
 
 
-def test_a_crawler_does_not_undo_a_traffic_split() -> None:
+def test_extra_4xx_traffic_during_a_split_is_harmless_unless_successful_requests_drop() -> None:
     half = Counted(Sample(450, rate=7.5, statuses={"4xx": 150}))
     assert compare_calls({BACKEND: Sample(600, rate=10)}, {BACKEND: half, V2: half}, {}).is_harmless
     assert compare_calls({BACKEND: Sample(900, rate=15)}, {BACKEND: half, V2: half}, {}).is_harmful
@@ -196,5 +196,5 @@ def test_latency_regression_is_detected_against_a_baseline_without_histogram_buc
 
 
 @pytest.mark.parametrize("before", [Sample(refused=900), Sample(900, 900), Sample(900, client_errors=420)])
-def test_the_usual_4xx_of_a_repaired_call_are_no_harm(before: Sample) -> None:
+def test_4xx_responses_are_not_harmful_if_requests_already_failed_before_the_change(before: Sample) -> None:
     assert compare(before, Counted(Sample(300, client_errors=150))) == "ok"

@@ -30,19 +30,19 @@ def run(rates: Mapping[str, int], polls: int) -> tuple[Poll, Counter[str], TapSt
     return poll, shown, status
 
 
-def test_a_busy_proxy_samples_and_displaces_no_other() -> None:
+def test_a_busy_proxy_is_sampled_so_that_it_does_not_crowd_out_a_quiet_one() -> None:
     poll, shown, status = run({"busy": 200_000, "calm": 4}, 40)
     assert poll.shares["calm"] == 1 and ENTRIES_PER_S / 4 < poll.shares["busy"] * 200_000 <= ENTRIES_PER_S / 2
     assert shown["calm"] >= 2 * 38 and shown.total() <= TEMPLATE.rate * (40 * POLL_S + 2)
     assert status.share == poll.shares["busy"] and status.dropped > 0
 
 
-def test_only_some_proxies_of_a_large_service_are_tapped() -> None:
+def test_a_tap_is_capped_at_50_proxies_and_warns_about_the_rest() -> None:
     poll, _, status = run({f"web-{number}": 0 for number in range(PROXIES_MAX + 1)}, 3)
     assert set(poll.shares.values()) == {1.0} and status.warnings == ["only 50 of the 51 proxies are tapped"]
 
 
-def test_a_proxy_that_does_not_acknowledge_is_named() -> None:
+def test_a_tap_warns_about_a_proxy_that_does_not_acknowledge_it_in_time() -> None:
     session = Session(TEMPLATE, 0.0)
     session.polls([("east", "old")], 0.0)
     assert session.received({"east": Batch()}, 1.0)[1].warnings == []

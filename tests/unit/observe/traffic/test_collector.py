@@ -29,7 +29,9 @@ def test_a_steady_rate_does_not_drop_between_reports() -> None:
 
 
 @pytest.mark.parametrize(("begins_s", "reports"), [(0, 1), (30, 1), (50, 1), (30, 4), (50, 3)])
-def test_a_rate_is_right_from_the_first_report(begins_s: int, reports: int) -> None:
+def test_the_request_rate_is_accurate_in_every_window_from_the_first_report(
+    begins_s: int, reports: int
+) -> None:
     zone = Zone()
     zone.now += begins_s
     for _ in range(reports):
@@ -56,7 +58,7 @@ def test_a_proxy_that_moved_to_another_worker_does_not_count_twice() -> None:
     )
 
 
-def test_the_last_report_of_a_silent_proxy_does_not_hold_for_ever() -> None:
+def test_the_request_rate_drops_to_zero_when_a_proxy_stops_reporting() -> None:
     zone = Zone()
     zone.report(web=[load(API, 600)])
     zone.now += 120
@@ -91,7 +93,7 @@ def test_an_open_connection_keeps_a_service_edge_active_at_zero_request_rate() -
     assert (only(zone).rate, only(zone).active, only(zone).last_seen) == (0, 3, zone.now)
 
 
-def test_impossible_reports_are_left_out() -> None:
+def test_traffic_reports_with_invalid_values_do_not_affect_the_request_rate() -> None:
     zone = Zone()
     zone.report(web=[load(API), load("invented")], unknown=[load(API)])
     assert only(zone).rate == pytest.approx(1)
@@ -110,7 +112,7 @@ def test_traffic_metrics_cap_the_exported_service_edges_and_keep_the_first_ones(
         assert found["active"].labels.items() >= {"source": "web", "destination": "api", "port": "80"}.items()
 
 
-def test_coverage_names_what_was_not_observed() -> None:
+def test_coverage_gaps_list_short_observation_windows_and_services_without_reports() -> None:
     zone = Zone()
     zone.report(60, web=[], job=[], api=[], next=[])
     zone.now += 300
@@ -123,7 +125,7 @@ def test_coverage_names_what_was_not_observed() -> None:
     ]
 
 
-def test_observed_calls_follow_the_name_of_the_zone() -> None:
+def test_recorded_traffic_keeps_its_history_when_the_zone_is_renamed() -> None:
     zone = Zone()
     zone.report(web=[load(API)])
     saved = zone.collector.respond(Query())

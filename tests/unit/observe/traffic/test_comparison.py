@@ -53,12 +53,12 @@ def test_p_values_are_those_of_scipy(observed: Proportion, reference: Proportion
     )
 
 
-def test_the_rate_test_is_close_to_the_exact_one() -> None:
+def test_the_rate_comparison_p_value_is_close_to_the_exact_binomial_test() -> None:
     """The reference is SciPy's `binomtest(60, 70, 2 / 3, "greater")`."""
     assert compare_rates(Rate(10, 30), Rate(60, 30)).p_value == pytest.approx(0.0002656, rel=0.1)
 
 
-def test_extreme_counts_give_a_probability() -> None:
+def test_the_p_value_stays_between_0_and_1_for_extreme_counts() -> None:
     proportions = [
         Proportion(share * n, n) for n in (0, 0.3, 0.6, 1, 7.5, 1e9) for share in (0, 0.5, 1, 1.001)
     ]
@@ -86,11 +86,11 @@ def test_current_traffic_is_classified_against_its_baseline(
     assert compare_with_baseline(now, before).result is result
 
 
-def test_a_trivial_difference_is_no_harm_however_significant() -> None:
+def test_a_statistically_significant_but_tiny_error_increase_is_judged_no_worse() -> None:
     assert compare_proportions(Proportion(3e6, 1e9), Proportion(1e6, 1e9)).is_no_worse
 
 
-def test_an_instance_is_compared_with_its_peers() -> None:
+def test_an_instance_is_judged_worse_only_if_it_fails_more_than_existing_peers() -> None:
     assert compare_with_peers(sample(40, 20), [sample(400), sample(400)]).failures.is_worse
     assert compare_with_peers(sample(40), [sample(400), sample(400)]).result is Result.NO_WORSE
     assert compare_with_peers(sample(40, 40), []).result is Result.INCONCLUSIVE
@@ -124,7 +124,7 @@ def count_alarms(usual_share: float, share: float, runs: int) -> int:
 
 
 @pytest.mark.parametrize("share", [0.002, 0.05, 0.5])
-def test_repeated_looks_rarely_raise_a_false_alarm(share: float) -> None:
+def test_repeated_comparisons_at_an_unchanged_error_rate_rarely_raise_a_false_alarm(share: float) -> None:
     assert count_alarms(share, share, 300) <= 1
 
 

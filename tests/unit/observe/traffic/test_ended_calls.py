@@ -67,10 +67,10 @@ def test_calls_that_a_change_would_break_are_predicted(case: str) -> None:
     assert busy().ended_by(*written) == ended
 
 
-def test_a_call_that_is_denied_already_does_not_end() -> None:
+def test_already_denied_calls_are_not_predicted_to_break() -> None:
     assert busy(allowing("web")).ended_by(("MeshService", "db")) == {"web db unreachable"}
 
 
-def test_enabling_mtls_ends_the_calls_without_a_permission() -> None:
+def test_enabling_mtls_is_predicted_to_break_calls_without_a_traffic_permission() -> None:
     zone = busy(mesh(meshServices={"mode": "Exclusive"}), allowing("web"))
     assert zone.ended_by(DOCUMENTS[0]) == {"job db denied"}

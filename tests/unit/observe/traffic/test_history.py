@@ -15,7 +15,7 @@ def only_edge(zone: Zone) -> Values:
     return values
 
 
-def test_a_restarted_worker_reads_its_baselines_and_episodes(tmp_path: Path) -> None:
+def test_a_restarted_worker_restores_its_baselines_and_failure_history_from_disk(tmp_path: Path) -> None:
     file, before, after = tmp_path / "history", Zone(), Zone()
     before.count(web=sent(API, 60))
     before.count(web=sent(API, 60, ms=3000))
@@ -33,7 +33,7 @@ def test_a_damaged_file_is_ignored(tmp_path: Path) -> None:
     assert len(table) == 0
 
 
-def test_many_statuses_neither_fill_the_memory_nor_crowd_out_an_error() -> None:
+def test_tracked_status_codes_are_capped_without_dropping_a_500_error() -> None:
     zone = Zone()
     zone.count(web=report_of(*(sent(API, 1, status=status) for status in range(400, 500)), sent(API, 9000)))
     zone.count(web=report_of(*(sent(API, 100, status=status) for status in (*range(400, 420), 500))))

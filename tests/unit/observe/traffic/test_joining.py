@@ -40,7 +40,7 @@ def counter(name: str, count: int = 15) -> Report:
     return Report([(f"raftmesh.{name}".encode(), count)])
 
 
-def test_a_denial_counts_for_its_caller_alone_and_not_the_403_of_the_application() -> None:
+def test_an_rbac_denial_is_attributed_only_to_its_caller_and_an_application_403_is_no_failure() -> None:
     zone = Zone()
     at = port(zone, "api")
     denied, forbidden = (
@@ -66,7 +66,7 @@ def test_server_reports_cannot_add_failures_or_explain_calls_to_other_services()
     }
 
 
-def test_a_caller_cannot_blame_an_instance_of_another_service_or_report_for_one() -> None:
+def test_a_client_report_cannot_blame_another_services_instance_or_spoof_its_source() -> None:
     zone = Zone()
     tried = (
         attempted(API, f"10.0.0.{host}:{port(zone, name)}", 15, status=500)
@@ -155,7 +155,7 @@ def test_missing_lost_and_capped_reports_are_listed_as_coverage_gaps() -> None:
     assert not all(zone.collector.accepts(NodeInfo("default.web")) for _ in range(20))
 
 
-def test_impossible_statistics_are_left_out() -> None:
+def test_invalid_envoy_stats_create_no_service_edges() -> None:
     zone = Zone()
     ((name, _, counts),) = sent(API, 15).histograms
     impossible = Report(
@@ -189,7 +189,9 @@ def test_impossible_statistics_are_left_out() -> None:
         ("NC", "cluster_not_found", Reason.UNKNOWN_DESTINATION),
     ],
 )
-def test_the_reason_follows_from_flags_and_details(flags: str, details: str, reason: Reason) -> None:
+def test_the_failure_reason_is_derived_from_envoy_response_flags_and_details(
+    flags: str, details: str, reason: Reason
+) -> None:
     failure = of_request(Logged.parse("503", "-", flags, "1", details), is_last_hop=False).failure
     assert failure is not None and failure.reason == reason
 
@@ -199,7 +201,7 @@ def test_a_client_that_leaves_before_the_handshake_is_no_failure() -> None:
     assert of_handshake(logged, logged.details) is None
 
 
-def test_a_response_that_breaks_off_is_put_down_to_the_application() -> None:
+def test_a_truncated_response_is_classified_as_closed_by_the_application() -> None:
     zone = Zone()
     details = "upstream_reset_after_response_started{protocol_error}"
     broken = received(port(zone, "api"), 15, peer=WEB, status=200, flags="UPE", details=details)
@@ -216,7 +218,7 @@ def test_a_response_that_breaks_off_is_put_down_to_the_application() -> None:
         (400, "DPE", "http1.codec_error", "not valid HTTP"),
     ],
 )
-def test_a_request_that_the_callers_proxy_does_not_accept_has_failed(
+def test_a_request_rejected_by_the_client_sidecar_is_counted_as_a_failure_with_its_reason(
     status: int, flags: str, details: str, words: str
 ) -> None:
     zone = Zone()
@@ -228,7 +230,7 @@ def test_a_request_that_the_callers_proxy_does_not_accept_has_failed(
 @pytest.mark.parametrize(
     ("why", "reason"), [("connection_timeout", "connection-failed"), ("overflow", "circuit-open")]
 )
-def test_a_limit_that_only_prevents_a_retry_is_not_why_a_call_failed(why: str, reason: str) -> None:
+def test_a_retry_overflow_does_not_replace_the_original_failure_reason(why: str, reason: str) -> None:
     zone = Zone()
     details = f"upstream_reset_before_response_started{{{why}}}"
     zone.count(web=sent(API, 15, status=503, flags="UF,UO", details=details))

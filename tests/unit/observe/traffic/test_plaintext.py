@@ -85,7 +85,7 @@ def test_only_a_host_seen_calling_in_plaintext_gets_direct_access_and_stops_bloc
     assert hosts.rejected() == {OUTSIDER}
 
 
-def test_a_call_that_mtls_would_deny_stays_in_plaintext() -> None:
+def test_a_plaintext_caller_is_upgraded_to_mtls_only_once_a_permission_allows_it() -> None:
     hosts = Hosts(allowing("web"))
     hosts.call(JOB)
     assert hosts.learn() == 0
@@ -94,7 +94,7 @@ def test_a_call_that_mtls_would_deny_stays_in_plaintext() -> None:
     assert hosts.learn() == 1
 
 
-def test_a_server_cannot_capture_the_calls_to_another_address() -> None:
+def test_a_server_cannot_make_callers_redirect_traffic_for_an_address_it_does_not_own() -> None:
     hosts = Hosts(installed("db", "10.0.0.66"))
     hosts.call(JOB)
     assert hosts.learn() == 0
@@ -108,7 +108,7 @@ def test_a_server_cannot_capture_the_calls_to_another_address() -> None:
 
 
 @pytest.mark.parametrize("transition", ["joining", "leaving"])
-def test_a_host_without_redirection_gets_no_mtls(transition: str) -> None:
+def test_a_host_that_is_joining_or_leaving_the_mesh_is_not_called_directly_over_mtls(transition: str) -> None:
     hosts = Hosts()
     hosts.call(JOB)
     hosts.learn()
@@ -117,7 +117,7 @@ def test_a_host_without_redirection_gets_no_mtls(transition: str) -> None:
 
 
 @pytest.mark.parametrize(("event", "rejected"), [("TcpPeriodic", set()), (CONNECTED, {JOB})])
-def test_only_new_plaintext_connections_of_a_host_with_access_block_strict(
+def test_only_new_plaintext_connections_from_a_host_with_direct_access_block_strict_mtls(
     event: str, rejected: set[str]
 ) -> None:
     hosts = Hosts()
@@ -128,14 +128,14 @@ def test_only_new_plaintext_connections_of_a_host_with_access_block_strict(
     assert hosts.rejected() == rejected
 
 
-def test_old_connections_and_undeclared_ports_block_strict() -> None:
+def test_long_lived_plaintext_connections_and_undeclared_ports_block_strict_mtls() -> None:
     hosts = Hosts(installed("db", DB, bypassing=[{"address": OUTSIDER, "port": 80}]))
     hosts.call(JOB, port=9100)
     assert hosts.needs() == {OUTSIDER: "proxy", JOB: "port"}
     assert hosts.rejected() == {JOB, OUTSIDER}
 
 
-def test_the_clients_of_a_public_port_are_limited_and_survive_a_restart() -> None:
+def test_tracked_plaintext_clients_are_capped_per_port_and_survive_a_restart() -> None:
     hosts = Hosts()
     hosts.call(*(f"192.0.2.{number}" for number in range(200)), JOB)
     restarted = Hosts()
@@ -144,13 +144,13 @@ def test_the_clients_of_a_public_port_are_limited_and_survive_a_restart() -> Non
     assert restarted.rejected() >= {"", JOB}
 
 
-def test_an_open_direct_connection_is_a_call_to_its_service() -> None:
+def test_an_open_direct_ip_connection_is_predicted_to_break_if_its_service_denies_the_caller() -> None:
     hosts = Hosts()
     hosts.send("job", f"{STAT_SCOPE}.open.k.direct_access_{DB}:80")
     assert hosts.ended_by(allowing("web")) == {"job db denied"}
 
 
-def test_only_a_permissive_policy_is_named_in_the_status_of_the_mesh() -> None:
+def test_mesh_status_lists_permissive_meshtls_policies_but_not_strict_ones() -> None:
     hosts = Hosts()
     assert list(permissive_policies(hosts.view, "default")) == ["tls"]
     assert list(permissive_policies(hosts.changed(tls("Strict")), "default")) == []

@@ -24,7 +24,7 @@ def describes(profile: Resource, target: Target) -> bool:
     return Profiles(view).for_edge((Source("default", "web"), target), Values(0, 0)) is not NO_PROFILE
 
 
-def test_a_profile_stays_within_its_mesh_namespace_and_zone() -> None:
+def test_a_traffic_profile_matches_only_services_in_its_mesh_namespace_and_zone() -> None:
     labels = {ORIGIN: "zone", DISPLAY_NAME: "api", K8S_NAMESPACE: "shop"}
     profile = Resource("MeshServiceProfile", "default", "api.shop", labels, SPEC)
     assert describes(profile, API)
@@ -37,7 +37,7 @@ def test_a_profile_stays_within_its_mesh_namespace_and_zone() -> None:
     assert not describes(on_global, API._replace(zone="west"))
 
 
-def test_only_statuses_of_the_application_are_expected() -> None:
+def test_expected_statuses_excuse_application_responses_but_not_proxy_generated_failures() -> None:
     of_proxies = [(Failure(Reason.DENIED, 403), 1.0), (Failure(Reason.NO_ENDPOINTS, 503), 1.0)]
     missing = Failure(Reason.APPLICATION_ERROR, 404), 1.0
     values = Values(0, 0, rate=10, error_rate=5)
@@ -70,7 +70,7 @@ def test_a_guard_tolerates_errors_and_latency_only_within_the_profile() -> None:
     assert findings(calls(0, 3000)) == ["latency", "latency"]
 
 
-def test_a_share_of_errors_does_not_hide_the_outage_of_a_rarely_called_service() -> None:
+def test_a_tolerated_error_ratio_does_not_excuse_a_total_outage_at_low_traffic() -> None:
     assert LENIENT.tolerates(Values(0, 0, rate=10, error_rate=1.1), 30)
     assert not LENIENT.tolerates(Values(0, 0, rate=10, error_rate=3), 30)
     assert not LENIENT.tolerates(Values(0, 0, rate=1 / 30, error_rate=1 / 30), 30)

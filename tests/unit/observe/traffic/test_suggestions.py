@@ -21,7 +21,7 @@ UNTAGGED = [
 
 
 @pytest.mark.parametrize("more", [[], UNTAGGED], ids=["tags", "labels"])
-def test_permissions_allow_exactly_what_was_seen(more: list[Json]) -> None:
+def test_suggested_permissions_allow_only_the_observed_callers(more: list[Json]) -> None:
     zone = Zone(*more)
     zone.report(web=[load(API), load(DB)], job=[load(DB)])
     found = permissions(zone.summary(), zone.reachability(), "default")
@@ -30,7 +30,7 @@ def test_permissions_allow_exactly_what_was_seen(more: list[Json]) -> None:
     assert zone.ended_by(*found.items, ("MeshTrafficPermission", "all")) == {"job api denied"}
 
 
-def test_denied_attempts_earn_no_permission() -> None:
+def test_denied_callers_are_left_out_of_suggested_permissions_and_noted() -> None:
     zone = Zone(allowing("web"))
     zone.report(web=[load(API)], job=[load(API)])
     (item,), notes = permissions(zone.summary(), zone.reachability(), "default")
@@ -46,7 +46,7 @@ def test_if_all_calls_are_denied_the_attempted_ones_are_suggested() -> None:
     assert notes[0].startswith("all calls are denied now")
 
 
-def test_a_service_that_never_reported_is_not_limited() -> None:
+def test_no_reachable_backends_limit_is_suggested_for_a_service_without_traffic_reports() -> None:
     zone = Zone()
     zone.report(web=[load(API)])
     found = reachable_backends(zone.summary(), zone.reachability(), "default")
@@ -62,7 +62,7 @@ def test_suggested_reachable_backends_include_both_the_route_target_and_its_back
     assert [each["name"] for each in refs] == ["api", "next"]
 
 
-def test_a_mesh_of_meshservices_gets_permissions_that_select_by_label() -> None:
+def test_suggested_permissions_target_dataplane_labels_in_a_mesh_with_meshservices() -> None:
     zone = Zone(
         dataplane("api", address="10.0.0.3", tags={"kuma.io/protocol": "http"}) | {"labels": {"app": "api"}}
     )
@@ -72,7 +72,7 @@ def test_a_mesh_of_meshservices_gets_permissions_that_select_by_label() -> None:
     assert zone.ended_by(item, ("MeshTrafficPermission", "all")) == set()
 
 
-def test_a_pod_gets_an_annotation_and_a_permission_names_its_namespace() -> None:
+def test_suggestions_for_pods_use_a_reachable_backends_annotation_and_namespaced_permissions() -> None:
     labels = {"k8s.kuma.io/namespace": "shop", "raftmesh.io/pod-uid": "1"}
     zone = Zone(
         dataplane("web", address="10.0.0.1", networking=TRANSPARENT) | {"labels": labels},

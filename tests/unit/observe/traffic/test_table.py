@@ -31,7 +31,7 @@ def call(table: Table, now: float, *names: str) -> None:
     table.add(source, Sample(now - 30, now, series, [60] * len(series)), ())
 
 
-def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
+def test_a_full_traffic_table_counts_dropped_edges_and_later_reuses_the_oldest_rows() -> None:
     table, query = Table(edges_max=2), Query(window_s=3600)
     call(table, START, "a", "b", "c")
     table.expire_calls(START)
@@ -47,7 +47,7 @@ def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
     )
 
 
-def test_former_destinations_of_a_caller_make_room_for_new_ones() -> None:
+def test_stale_destinations_of_a_caller_are_evicted_to_admit_new_ones() -> None:
     table = Table()
     call(table, START, *(f"preview-{number}" for number in range(EDGES_PER_SOURCE_MAX)))
     table.expire_calls(now := START + 7200)
@@ -55,7 +55,7 @@ def test_former_destinations_of_a_caller_make_room_for_new_ones() -> None:
     assert "new" in {target.name for _, target, _ in table.edges()}
 
 
-def test_former_callers_make_room_for_new_ones() -> None:
+def test_stale_callers_are_evicted_to_admit_new_ones() -> None:
     table = Table()
     for number in range(SOURCES_MAX):
         table.add(Source("m", f"preview-{number}"), Sample(START - 30, START, [], []), ())

@@ -209,7 +209,7 @@ def test_voters_come_from_the_log_then_from_the_snapshot_then_from_the_configura
     assert a_core(("A",), wal=wal, snapshot=SnapshotMeta(7, 2, ("A", "C"))).voters == {"A", "C", "D"}
 
 
-def test_a_log_that_contradicts_the_snapshot_starts_anew_at_it() -> None:
+def test_a_log_that_contradicts_the_snapshot_is_reset_to_the_snapshot_index() -> None:
     wal = a_wal()
     for index in range(1, 9):
         wal.add(entry_types.NO_OP, index, 1)
@@ -217,7 +217,7 @@ def test_a_log_that_contradicts_the_snapshot_starts_anew_at_it() -> None:
     assert (core.first_index, core.last_index, core.applied_index, core.commit_index) == (5, 5, 5, 5)
 
 
-def test_a_log_without_its_beginning_and_without_a_snapshot_is_refused() -> None:
+def test_a_compacted_log_without_a_snapshot_is_rejected_as_corrupt() -> None:
     wal = a_wal()
     wal.add(entry_types.NO_OP, 7, 2)
     with pytest.raises(Corrupt, match="starts at index 7 but there is no snapshot"):

@@ -41,7 +41,7 @@ def test_startup_trims_the_log_to_be_consistent_with_the_snapshot(
     assert [index for _, index, _ in wal[:]] == left
 
 
-def test_a_log_without_its_beginning_is_refused() -> None:
+def test_startup_rejects_a_compacted_log_without_a_snapshot_as_corrupt() -> None:
     with pytest.raises(Corrupt, match=r"index 6 .*no snapshot"):
         align(journal(1, first=6), None)
 

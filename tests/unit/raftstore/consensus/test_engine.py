@@ -41,7 +41,7 @@ def id_of(private: PrivateName) -> str:
     return private.name
 
 
-def test_the_audited_version_is_installed() -> None:
+def test_the_installed_pysyncobj_is_the_audited_version() -> None:
     assert VERSION == SUPPORTED_VERSION == "0.3.17"
 
 
@@ -51,13 +51,13 @@ def test_each_private_pysyncobj_name_is_at_its_audited_line(private: PrivateName
 
 
 @pytest.mark.parametrize("private", OVERRIDDEN, ids=id_of)
-def test_each_overridden_method_exists(private: PrivateName) -> None:
+def test_each_overridden_method_exists_in_pysyncobj(private: PrivateName) -> None:
     name = private.name if not private.name.startswith("__") else f"_SyncObj{private.name}"
     assert callable(getattr(syncobj.SyncObj, name, None)), moved(private)
 
 
 @pytest.mark.parametrize("private", ATTRIBUTES, ids=id_of)
-def test_each_attribute_is_set_by_the_library(private: PrivateName) -> None:
+def test_each_private_attribute_in_use_is_set_by_pysyncobj(private: PrivateName) -> None:
     wal = Wal.open(MemoryDisk(), cluster_id="test", node_id="A")
     with Running(lambda: 1.0):
         plain = syncobj.SyncObj(

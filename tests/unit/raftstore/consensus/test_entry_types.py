@@ -12,7 +12,7 @@ from raftstore.consensus.entry_types import Change, is_payload
 ABC = frozenset("ABC")
 
 
-def test_a_change_names_the_whole_membership_before_and_after() -> None:
+def test_a_membership_change_holds_the_old_and_new_voters_and_round_trips() -> None:
     change = Change.of("add", "D", ABC)
     assert (change.before, change.after) == (("A", "B", "C"), ("A", "B", "C", "D"))
     assert Change.decode(change.encode()) == change
@@ -56,7 +56,7 @@ def test_a_malformed_change_is_refused(value: object) -> None:
 
 @pytest.mark.slow
 @given(st.binary(max_size=200))
-def test_no_bytes_make_decoding_raise_anything_else(data: bytes) -> None:
+def test_decoding_arbitrary_bytes_as_a_membership_change_raises_only_value_error(data: bytes) -> None:
     try:
         Change.decode(entry_types.MEMBERSHIP + data)
     except ValueError:

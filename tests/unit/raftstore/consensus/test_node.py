@@ -29,7 +29,7 @@ def leader(voters: str = "ABC", **fields: object) -> LoneNode:
 # --- proposals ---------------------------------------------------------------------------
 
 
-def test_a_proposal_is_applied_once_committed_and_says_so() -> None:
+def test_a_proposal_is_applied_and_its_result_reported_only_after_commit() -> None:
     lone, results, applied = leader(), list[ProposeResult](), list[int]()
     lone.node.on_applied = applied.append
     lone.node.propose(b"hello", results.append)
@@ -43,13 +43,13 @@ def test_a_proposal_is_applied_once_committed_and_says_so() -> None:
     assert lone.machine.commands == [b"hello"] and applied == [3]
 
 
-def test_only_a_leader_takes_proposals_in() -> None:
+def test_a_follower_rejects_proposals() -> None:
     lone, results = LoneNode(), list[ProposeResult]()
     lone.node.propose(b"x", results.append)
     assert results == [ProposeResult(Fate.REFUSED, reason="not the leader")]
 
 
-def test_a_command_beyond_the_limit_is_refused() -> None:
+def test_an_oversized_command_is_rejected_and_not_appended() -> None:
     lone, results = leader(), list[ProposeResult]()
     lone.node.propose(b"x" * (BATCH_BYTES_MAX + 1), results.append)
     assert results[0].fate is Fate.REFUSED and "the limit is" in results[0].reason
@@ -223,7 +223,7 @@ def test_an_observer_gets_the_log_and_has_no_vote_until_it_is_added() -> None:
 # --- transfer ----------------------------------------------------------------------------
 
 
-def test_leadership_goes_to_a_peer_that_is_caught_up() -> None:
+def test_leadership_transfer_sends_timeout_now_only_once_the_target_has_caught_up() -> None:
     lone, results = leader(), list[ProposeResult]()
     assert lone.node.transfer_leadership("C") == ""
     lone.node.tick()
@@ -259,7 +259,7 @@ def test_invalid_leadership_transfers_are_rejected_with_the_reason() -> None:
 # --- snapshots ---------------------------------------------------------------------------
 
 
-def test_a_peer_behind_the_log_is_reported_until_it_has_caught_up() -> None:
+def test_a_peer_behind_the_compacted_log_is_flagged_for_a_snapshot_and_then_gets_entries() -> None:
     lone, needed = leader(), list[str]()
     lone.node.on_snapshot_needed = needed.append
     for _ in range(4):
@@ -280,7 +280,7 @@ def test_a_peer_behind_the_log_is_reported_until_it_has_caught_up() -> None:
     assert [e[1] for peer, m in lone.out("append_entries") if peer == "C" for e in m["entries"]] == [7]
 
 
-def test_installing_a_snapshot_jumps_and_adopts_its_membership() -> None:
+def test_installing_a_snapshot_advances_the_applied_index_and_adopts_its_membership() -> None:
     lone, restored, applied = LoneNode(), list[bool](), list[int]()
     lone.node.on_applied = applied.append
     lone.append("B", term=3)
@@ -294,13 +294,13 @@ def test_installing_a_snapshot_jumps_and_adopts_its_membership() -> None:
     assert lone.machine.commands == [b"x"]
 
 
-def test_an_old_snapshot_changes_nothing() -> None:
+def test_a_snapshot_older_than_the_applied_state_is_not_installed() -> None:
     lone, restored = leader(), list[bool]()
     assert not lone.node.install_snapshot(SnapshotMeta(2, 1, ("A",)), lambda: restored.append(True))
     assert restored == [] and lone.node.voters == ("A", "B", "C")
 
 
-def test_a_snapshot_inside_the_log_keeps_what_follows() -> None:
+def test_installing_a_snapshot_that_matches_the_log_keeps_the_later_entries() -> None:
     lone = LoneNode()
     lone.append("B", term=1, entries=[(b"\x00x", i, 1) for i in range(2, 9)])
     assert lone.node.install_snapshot(SnapshotMeta(5, 1, ("A", "B", "C")), lambda: None)
@@ -317,7 +317,7 @@ def test_installing_a_snapshot_gives_pending_proposals_an_unknown_outcome() -> N
 # --- a full disk -------------------------------------------------------------------------
 
 
-def test_a_vote_that_cannot_be_kept_is_not_given() -> None:
+def test_no_vote_is_sent_if_a_full_disk_prevents_persisting_it() -> None:
     lone = LoneNode(disk=MemoryDisk(capacity=None))
     lone.out()
     lone.disk.capacity = lone.disk.used()
@@ -364,7 +364,7 @@ def test_a_vote_reply_is_sent_only_after_the_hard_state_is_durable() -> None:
     assert [peer for peer, _ in lone.out("pre_vote_reply")] == ["C"]
 
 
-def test_messages_that_wait_for_a_full_disk_are_lost() -> None:
+def test_messages_awaiting_a_disk_write_are_dropped_if_the_disk_is_full() -> None:
     lone = LoneNode()
     lone.wait(5)
     lone.wal.note_hard_state(7, "B")
@@ -375,7 +375,7 @@ def test_messages_that_wait_for_a_full_disk_are_lost() -> None:
     assert lone.out() == []
 
 
-def test_a_leader_whose_disk_is_full_steps_down_for_a_successor_and_keeps_silent() -> None:
+def test_a_leader_with_a_full_disk_steps_down_on_a_higher_term_and_sends_nothing() -> None:
     """Found by the simulation: the error left it leader, of a term that another had won."""
     lone = leader()
     lone.disk.capacity = lone.disk.used()

@@ -60,7 +60,7 @@ def test_a_stopped_procedure_cleans_up_immediately_without_its_callback() -> Non
     assert did == ["cleaned up"] and told == []
 
 
-def test_a_procedure_may_stop_itself() -> None:
+def test_a_procedure_that_stops_itself_runs_only_until_its_next_wait() -> None:
     clock, did = Clock(), []
 
     async def steps() -> None:

@@ -8,7 +8,7 @@ from raftstore.errors import DiskFailed, DiskFull
 from raftstore.log.disk import disk_error
 
 
-def test_errors_are_sorted_into_full_and_failed() -> None:
+def test_os_errors_are_classified_as_disk_full_or_disk_failed() -> None:
     for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
         assert isinstance(disk_error(OSError(number, "x"), "writing"), DiskFull)
     failed = disk_error(OSError(errno.EIO, "Input/output error"), "writing segment 3")

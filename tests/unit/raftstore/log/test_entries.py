@@ -67,7 +67,7 @@ def test_unsynced_or_uncommitted_entries_are_not_evicted() -> None:
     assert log.in_memory == 25
 
 
-def test_terms_sizes_and_kinds_need_no_disk() -> None:
+def test_entry_terms_sizes_and_types_are_looked_up_without_disk_reads() -> None:
     log, shelf = filled(50)
     log.evict(50, 50)
     assert (log.term(0), log.term(49), log.size(8), log.size(9)) == (1, 3, 10, 11)
@@ -127,7 +127,7 @@ def test_log_behaves_like_a_list_under_random_operations(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_log_reads_its_own_segments_back() -> None:
+def test_evicted_entries_are_read_from_segment_files_and_corruption_is_detected() -> None:
     disk = MemoryDisk()
     wal = Wal.open(disk, cluster_id="c", node_id="n", segment_bytes=1 << 18)
     count = LOG_MEMORY_ENTRIES + 5_000

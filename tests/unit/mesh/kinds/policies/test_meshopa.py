@@ -45,19 +45,19 @@ def rego(**source: Any) -> Any:
         ({"authConfig": {"statusOnError": 499}}, "authConfig.statusOnError", "standard"),
     ],
 )
-def test_errors_name_their_field(default: Any, field: str, reason: str) -> None:
+def test_an_invalid_meshopa_is_rejected_with_field_and_reason(default: Any, field: str, reason: str) -> None:
     (error,) = validate(policy(default), View.of([]))
     assert error.field == f"spec.default.{field}"
     assert reason in error.reason
 
 
-def test_one_listener_of_a_gateway_cannot_be_selected() -> None:
+def test_meshopa_rejects_a_target_ref_with_gateway_listener_tags() -> None:
     target = {"kind": "MeshGateway", "name": "edge", "tags": {"port": "http"}}
     (error,) = validate(policy({}, targetRef=target), View.of([]))
     assert error.field == "spec.targetRef.tags"
 
 
-def test_a_policy_that_is_quarantined_denies() -> None:
+def test_a_quarantined_meshopa_is_replaced_by_a_deny_all_policy_for_the_same_target() -> None:
     allowing = policy(rego(inlineString=REGO), targetRef={"kind": "Dataplane", "name": "a"})
     substitute = next(substitutes(allowing, [allowing])).resource
     assert substitute is not None

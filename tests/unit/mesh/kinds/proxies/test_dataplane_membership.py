@@ -64,7 +64,7 @@ def test_each_inbound_must_meet_the_mesh_constraints() -> None:
     assert faults(ignored, mesh([{"v": "2"}], [])) == []
 
 
-def test_gateways_are_checked_by_their_own_tags() -> None:
+def test_mesh_constraints_are_checked_against_the_tags_of_a_gateway_dataplane() -> None:
     gateway = {"tags": {"kuma.io/service": "web", "v": "1"}}
     document = edited(PROXY, ("networking", {"address": "1.1.1.1", "gateway": gateway}))
     assert faults(document, mesh([{"v": "2"}], [])) == [UNFULFILLED]

@@ -187,7 +187,7 @@ def test_an_invalid_outbound_backend_ref_is_rejected(ref: dict[str, Any], field:
     assert faults(document) == only(field, reason)
 
 
-def test_a_backend_ref_excludes_tags() -> None:
+def test_an_outbound_with_both_backend_ref_and_tags_is_rejected() -> None:
     ref = {"kind": "MeshService", "name": "a", "port": 1}
     found = faults(edited(GOOD, ("networking.outbound.0.backendRef", ref)))
     assert found == only(f"{OUT}.backendRef", "both backendRef and tags/service cannot be defined")
@@ -260,7 +260,7 @@ def test_an_invalid_dataplane_listener_is_rejected(
     assert faults(document) == only(field, reason)
 
 
-def test_aggregated_applications_have_names_of_their_own() -> None:
+def test_duplicate_metrics_aggregate_names_are_rejected() -> None:
     conf = {"aggregate": [{"name": "app", "port": 1}, {"name": "app", "port": 2}]}
     found = faults(edited(GOOD, ("metrics", {"type": "prometheus", "conf": conf})))
     assert found == only("metrics.conf.aggregate[1].name", "duplicate entry: app, values have to be unique")
@@ -307,11 +307,11 @@ def test_supported_protocols_are_accepted(protocol: str) -> None:
         ),
     ],
 )
-def test_the_field_at_fault_is_named(edit: Edit, field: str) -> None:
+def test_a_dataplane_validation_error_names_the_invalid_field(edit: Edit, field: str) -> None:
     assert [error.field for error in faults(edited(GOOD, edit))] == [field]
 
 
-def test_the_mesh_has_to_exist() -> None:
+def test_a_dataplane_in_a_nonexistent_mesh_is_rejected() -> None:
     other = {"type": "Mesh", "name": "other"}
     assert faults(GOOD, other) == only("mesh", "mesh of name default is not found")
     assert faults(edited(GOOD, ("mesh", "other")), other) == []

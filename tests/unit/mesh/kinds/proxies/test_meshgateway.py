@@ -109,7 +109,7 @@ def test_listeners_on_one_port_need_the_same_protocol_and_distinct_hostnames() -
     assert found == [("conf.listeners[1]", message), ("conf.listeners[2]", message)]
 
 
-def test_only_a_cross_mesh_gateway_has_one_selector() -> None:
+def test_multiple_selectors_are_rejected_only_for_a_cross_mesh_gateway() -> None:
     several = edited(
         GOOD,
         ("selectors.1", {"match": {"kuma.io/service": "b"}}),
@@ -120,7 +120,7 @@ def test_only_a_cross_mesh_gateway_has_one_selector() -> None:
     assert faults(cross) == only("selectors[1]", "there can be at most one selector")
 
 
-def test_connection_limits_of_a_port_agree() -> None:
+def test_listeners_on_one_port_with_different_connection_limits_are_rejected() -> None:
     def listener(host: str, limit: int) -> dict[str, Any]:
         return {"hostname": host, "port": 99, "protocol": "HTTP", "resources": {"connectionLimit": limit}}
 

@@ -113,7 +113,7 @@ def test_a_workload_name_over_253_characters_is_rejected() -> None:
     assert ("name", "must not be longer than 253 characters") in found
 
 
-def test_fields_of_the_schema_are_required() -> None:
+def test_a_meshtrust_without_ca_bundles_and_trust_domain_is_rejected() -> None:
     from mesh.errors import Invalid
 
     with pytest.raises(Invalid) as caught:

@@ -27,7 +27,7 @@ def mesh(backend: dict[str, Any]) -> dict[str, Any]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("data", ["e", "ä", "eA=", "!!!!"])
-def test_data_is_base64(data: str) -> None:
+def test_secret_data_that_is_not_base64_is_rejected(data: str) -> None:
     assert faults(secret("a", data)) == only("data", "has to be base64-encoded bytes")
 
 
@@ -52,7 +52,7 @@ def test_data_may_be_empty() -> None:
         ),
     ],
 )
-def test_a_secret_in_use_stays(name: str, backend: dict[str, Any]) -> None:
+def test_deleting_a_secret_used_by_a_mesh_ca_is_rejected(name: str, backend: dict[str, Any]) -> None:
     view = view_of([mesh(backend), secret(name), secret("other")])
     (error,) = validate_delete(decode(secret(name)), view)
     assert error == (
@@ -64,7 +64,7 @@ def test_a_secret_in_use_stays(name: str, backend: dict[str, Any]) -> None:
     assert validate_delete(decode(secret("other")), view) == []
 
 
-def test_a_mesh_with_dataplanes_stays() -> None:
+def test_deleting_a_mesh_that_has_dataplanes_is_rejected() -> None:
     first, second = ({"type": "Mesh", "name": name} for name in "ab")
     dataplane = {"type": "Dataplane", "mesh": "a", "name": "dp", "networking": {"address": "1.1.1.1"}}
     view = view_of([first, second, dataplane])

@@ -76,7 +76,7 @@ def test_valid_external_service_endpoint_addresses_are_accepted(address: str) ->
     assert faults(edited(EXTERNAL, ("spec.endpoints.0.address", address))) == []
 
 
-def test_names_that_do_not_fit_into_server_names_are_deprecated() -> None:
+def test_an_external_service_name_that_is_not_a_dns_label_gets_a_warning() -> None:
     assert warnings(decode(EXTERNAL)) == []
     found = warnings(decode({**EXTERNAL, "name": "mes.http"}))
     assert found == [

@@ -30,7 +30,7 @@ LIMIT_NAMES = ("maxConnections", "maxConnectionPools", "maxPendingRequests", "ma
 
 
 @pytest.mark.parametrize("name", LIMIT_NAMES)
-def test_limits_are_positive(name: str) -> None:
+def test_zero_connection_limits_are_rejected(name: str) -> None:
     found = to_faults(KIND, f"{{connectionLimits: {{{name}: 0}}}}")
     assert found == [(f"default.connectionLimits.{name}", POSITIVE)]
 

@@ -51,7 +51,7 @@ def test_an_expected_status_outside_the_http_range_is_rejected() -> None:
     ]
 
 
-def test_a_protocol_is_needed() -> None:
+def test_a_health_check_without_http_tcp_or_grpc_is_rejected() -> None:
     assert to_faults(KIND, "{}") == [("default", "must have at least one defined: http, tcp, grpc")]
 
 

@@ -139,7 +139,7 @@ def test_an_invalid_route_rule_is_rejected_with_field_and_reason(rule: str, fiel
     assert faults(KIND, _spec(rule)) == [(f"spec.to[0].rules[0].{field}", reason)]
 
 
-def test_routes_of_sidecars_are_for_services() -> None:
+def test_a_sidecar_route_with_the_whole_mesh_as_destination_is_rejected() -> None:
     assert faults(KIND, _spec(_rule(), "{kind: Mesh}")) == [
         ("spec.to[0].targetRef.kind", "value 'Mesh' is not supported")
     ]
@@ -155,7 +155,7 @@ def test_gateway_routes_must_target_the_mesh_and_have_backends() -> None:
     assert faults(KIND, _spec(led, "{kind: Mesh}", **top)) == []
 
 
-def test_hostnames_are_for_gateways() -> None:
+def test_hostnames_are_rejected_on_a_non_gateway_route() -> None:
     spec = _spec(_rule())
     spec["to"][0]["hostnames"] = ["a.example"]
     assert faults(KIND, spec) == [("spec.to[0].hostnames", "must not be defined")]

@@ -118,7 +118,7 @@ def test_an_invalid_load_balancing_strategy_is_rejected_with_field_and_reason(
     assert to_faults(KIND, default) == [(f"default.{field}", reason)]
 
 
-def test_only_hash_policies_are_for_routes() -> None:
+def test_load_balancer_and_locality_awareness_are_rejected_for_a_route_target() -> None:
     found = to_faults(
         KIND,
         "{loadBalancer: {type: Random}, localityAwareness: {}, hashPolicies: []}",
@@ -128,7 +128,7 @@ def test_only_hash_policies_are_for_routes() -> None:
     assert found == [("default.loadBalancer", text), ("default.localityAwareness", text)]
 
 
-def test_traffic_to_one_meshservice_stays_in_its_zone() -> None:
+def test_cross_zone_settings_are_rejected_for_a_meshservice_but_accepted_for_a_multizone_service() -> None:
     crossing = "{localityAwareness: {crossZone: {}}}"
     assert to_faults(KIND, crossing, "{kind: MeshService, labels: {a: b}}") == [
         (f"default.{CROSS}", "must not be set: MeshService traffic is local")

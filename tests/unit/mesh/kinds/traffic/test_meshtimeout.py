@@ -121,7 +121,7 @@ def test_invalid_timeout_values_are_rejected_with_field_and_reason(
     assert to_faults(KIND, default) == [(field, reason)]
 
 
-def test_a_policy_for_a_route_sets_only_timeouts_of_requests() -> None:
+def test_connection_level_timeouts_are_rejected_for_a_route_target() -> None:
     http = "{requestTimeout: 1s, maxStreamDuration: 1s, maxConnectionDuration: 1s}"
     found = to_faults(
         KIND,
@@ -132,7 +132,7 @@ def test_a_policy_for_a_route_sets_only_timeouts_of_requests() -> None:
     assert found == [(f"default.{name}", ON_ROUTE) for name in names]
 
 
-def test_timeouts_of_connections_do_not_depend_on_the_client() -> None:
+def test_connection_level_timeouts_are_rejected_in_a_rule_that_matches_a_spiffe_id() -> None:
     spec = """
     rules:
       - matches: [{spiffeID: {type: Exact, value: spiffe://mesh/a}}]
@@ -142,7 +142,7 @@ def test_timeouts_of_connections_do_not_depend_on_the_client() -> None:
     assert faults(KIND, spec) == [(f"spec.rules[0].default.{name}", BY_IDENTITY) for name in names]
 
 
-def test_only_operators_select_gateways_and_routes() -> None:
+def test_a_meshgateway_target_is_accepted_for_system_policies_but_not_consumer_policies() -> None:
     spec = "{targetRef: {kind: MeshGateway, name: g}, to: [{targetRef: {kind: Mesh}, default: {idleTimeout: 1s}}]}"
     assert faults(KIND, spec) == []
     assert faults(KIND, spec, policy_role="consumer") == [
@@ -150,7 +150,7 @@ def test_only_operators_select_gateways_and_routes() -> None:
     ]
 
 
-def test_all_faults_are_reported_at_once() -> None:
+def test_all_validation_errors_of_a_policy_are_reported_together() -> None:
     spec = """
     targetRef: {kind: Mesh, name: m}
     to:

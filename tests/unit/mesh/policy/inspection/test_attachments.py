@@ -72,7 +72,7 @@ def test_matched_policies_of_a_sidecar_are_listed_by_kind_without_their_specs() 
     assert "spec" not in matched["MeshTimeout"][0]
 
 
-def test_a_builtin_gateway_has_listeners_and_hosts() -> None:
+def test_inspecting_a_builtin_gateway_lists_its_listeners_and_hostnames() -> None:
     listeners = [
         {"port": 8080, "protocol": "HTTP", "hostname": "shop.test"},
         {"port": 8080, "protocol": "HTTP", "hostname": "pay.test"},

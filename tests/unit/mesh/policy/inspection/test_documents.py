@@ -37,7 +37,7 @@ def test_tag_based_rules_are_omitted_in_exclusive_mesh_services_mode() -> None:
     assert exclusive["toResourceRules"] == everywhere["toResourceRules"]
 
 
-def test_shadow_policies_show_when_asked() -> None:
+def test_inspected_rules_include_shadow_policies_only_on_request() -> None:
     reader = _reader("Exclusive", policy("MeshTimeout", "t", TO_MESH, effect="shadow"))
     assert _rules(reader) == []
     assert len(_rules(reader, shadow=True)) == 1

@@ -40,7 +40,7 @@ def metric(*teams: str) -> dict[str, Any]:
         ),
     ],
 )
-def test_a_policy_says_whether_its_collectors_exist(
+def test_policy_status_reports_whether_its_opentelemetry_backend_refs_resolve(
     teams: tuple[str, ...], status: str, message: str
 ) -> None:
     view = view_of([metric(*teams), backend("one", team="a", zone="east")])
@@ -51,7 +51,9 @@ def test_a_policy_says_whether_its_collectors_exist(
 
 
 @pytest.mark.parametrize(("teams", "reason"), [(("a", "b"), "Referenced"), (("b",), "NotReferenced")])
-def test_a_collector_says_whether_it_is_used(teams: tuple[str, ...], reason: str) -> None:
+def test_opentelemetry_backend_status_reports_whether_a_policy_references_it(
+    teams: tuple[str, ...], reason: str
+) -> None:
     view = view_of([metric(*teams), backend("one", team="a")])
     one = view.get("MeshOpenTelemetryBackend", "default", "one")
     assert one is not None

@@ -44,7 +44,7 @@ def test_an_outbound_name_never_resolves_to_a_service_in_another_namespace(
     assert bool(keys) == resolves
 
 
-def test_the_namespace_of_an_outbound_is_not_dropped() -> None:
+def test_a_namespace_field_in_an_outbound_backend_ref_is_rejected_rather_than_ignored() -> None:
     ref = {"kind": "MeshService", "name": "till", "namespace": "shop", "port": 80}
     document = dataplane("machine", networking={"outbound": [{"port": 10001, "backendRef": ref}]})
     faults = admit_document(document, ControlPlane(mode="zone")).faults

@@ -120,11 +120,11 @@ def test_a_consumer_policy_applies_only_in_its_own_namespace() -> None:
     assert _match(WEB, consumer).not_selected[0][1] == "applies in its own namespace 'shop' only"
 
 
-def test_shadow_policies_take_part_when_asked() -> None:
+def test_shadow_policies_match_a_proxy_when_explicitly_included() -> None:
     assert _match(WEB, _timeout(None, effect="shadow"), shadow=True).key == ("t",)
 
 
-def test_a_delegated_gateway_has_no_inbound_but_tags() -> None:
+def test_policies_match_a_delegated_gateway_by_tag_or_proxy_type_but_attach_to_no_inbound() -> None:
     found = _match(
         KONG,
         _timeout({"kind": "MeshService", "name": "kong"}, "by-tag"),
@@ -189,7 +189,7 @@ def test_listeners_of_a_gateway_are_selected_by_their_tags() -> None:
     assert [reason for _, reason in found.not_selected] == ["selects listeners with tags listener=x"]
 
 
-def test_a_gateway_that_nothing_defines_has_no_listener() -> None:
+def test_a_gateway_proxy_without_a_meshgateway_matches_policies_but_has_no_listeners() -> None:
     found = _match(EDGE, _timeout(None))
     assert found.key == ("t",)
     assert found.by_endpoint == {}

@@ -57,7 +57,7 @@ def test_equal_matches_of_two_policies_are_one_rule() -> None:
     assert len(rule.origins) == 2
 
 
-def test_each_match_of_a_rule_counts() -> None:
+def test_a_rule_with_two_matches_expands_into_two_rules() -> None:
     rules = _rules({"rules": [_rule(1, _spiffe("Exact", "spiffe://a/b"), _spiffe("Exact", "spiffe://a/c"))]})
     assert len(rules.rules) == 2
     assert rules.catch_all() is None

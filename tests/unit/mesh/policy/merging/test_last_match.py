@@ -100,7 +100,7 @@ def depth(conditions: Sequence[Clients]) -> int:
 
 
 @pytest.mark.parametrize("keys", [1, 6, 200, 4000])
-def test_size_and_depth_grow_slowly_when_actions_alternate(keys: int) -> None:
+def test_compiled_conditions_have_linear_size_and_logarithmic_depth_when_actions_alternate(keys: int) -> None:
     count = 4000
     selectors = [(Tag(f"k{n // 2 % keys}", str(n)),) for n in range(count)]
     conditions = chosen_clients(selectors, [n % 2 == 0 for n in range(count)])

@@ -61,7 +61,9 @@ def test_merging_a_conf_with_itself_is_idempotent(config: dict[str, Any]) -> Non
 @pytest.mark.slow
 @CALM
 @given(OBJECTS, OBJECTS)
-def test_the_later_conf_is_always_kept(one: dict[str, Any], other: dict[str, Any]) -> None:
+def test_reapplying_the_later_conf_to_a_merge_result_changes_nothing(
+    one: dict[str, Any], other: dict[str, Any]
+) -> None:
     merged = merge_patch(one, other)
     assert merge_patch(merged, other) == merged
 
@@ -75,7 +77,7 @@ def test_a_list_named_appendix_is_replaced_and_not_treated_as_an_append_field() 
     assert merge_configs("X", [{"appendix": [1]}, {"appendix": [2]}]) == [{"appendix": [2]}]
 
 
-def test_no_conf_makes_no_rule() -> None:
+def test_merging_no_confs_returns_an_empty_list() -> None:
     assert merge_configs("MeshTimeout", []) == []
 
 
@@ -83,7 +85,7 @@ def _route(path: str, **default: Any) -> dict[str, Any]:
     return {"matches": [{"path": {"type": "Exact", "value": path}}], "default": default}
 
 
-def test_routes_of_more_important_policies_stand_first() -> None:
+def test_merged_route_rules_list_those_of_higher_precedence_policies_first() -> None:
     low = {"rules": [_route("/a", x=1), _route("/b", x=1)]}
     high = {"rules": [_route("/c", x=2), _route("/b", y=2)]}
     (merged,) = merge_configs("MeshHTTPRoute", [low, high])

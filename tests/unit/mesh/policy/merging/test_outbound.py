@@ -75,22 +75,22 @@ def test_an_untargeted_destination_has_no_rule_without_a_mesh_wide_one() -> None
     assert rules.config_for(CACHE) is None
 
 
-def test_labels_select_any_number_of_destinations() -> None:
+def test_a_label_target_yields_a_rule_for_every_matching_destination() -> None:
     rules = _rules(_timeout("t", _to("2s", kind="MeshService", labels={"tier": "data"})))
     assert list(rules.rules) == [CACHE, DB]
 
 
-def test_ports_without_a_name_are_named_by_number() -> None:
+def test_section_name_selects_an_unnamed_service_port_by_its_number() -> None:
     rules = _rules(_timeout("t", _to("2s", kind="MeshService", name="db", sectionName="80")))
     assert list(rules.rules) == [DB + "80"]
 
 
-def test_the_port_of_an_external_service_is_a_section_too() -> None:
+def test_section_name_selects_the_port_of_an_external_service() -> None:
     rules = _rules(_timeout("t", _to("2s", kind="MeshExternalService", name="mail", sectionName="25")))
     assert list(rules.rules) == ["kri_extsvc_default___mail_25"]
 
 
-def test_old_service_names_mean_a_namespace_and_a_port() -> None:
+def test_a_legacy_service_tag_name_resolves_to_the_namespaced_meshservice_port() -> None:
     world = parse(
         """
         type: MeshService
@@ -124,7 +124,7 @@ def test_a_route_conf_merges_over_the_mesh_conf_and_other_routes_use_the_service
     assert other.config == {"idleTimeout": "2s"}
 
 
-def test_origins_are_the_contributing_elements_in_order() -> None:
+def test_a_merged_rule_lists_its_source_policies_and_entry_indexes_in_merge_order() -> None:
     rules = _rules(
         _timeout("a", _to("2s", kind="MeshService", name="db"), _to("1s", kind="Mesh")),
         _timeout("b", _to("3s", kind="MeshService", name="db")),
@@ -135,7 +135,7 @@ def test_origins_are_the_contributing_elements_in_order() -> None:
     assert rule.config == {"idleTimeout": "2s"}
 
 
-def test_reads_are_by_key_and_index_not_by_kind() -> None:
+def test_building_outbound_rules_uses_indexed_lookups_and_never_lists_all_services() -> None:
     reader = Recorder(WORLD)
     _rules(_timeout("t", _to("2s", kind="MeshService", name="db"), _to("1s", kind="Mesh")), reader=reader)
     assert ("list", "MeshService", "default") not in reader.asked

@@ -92,7 +92,7 @@ def test_unrelated_selectors_are_not_combined() -> None:
     assert steps.spent < 13 * 2000
 
 
-def test_repeated_selectors_are_one_group() -> None:
+def test_entries_with_identical_selectors_merge_into_one_rule() -> None:
     (rule,) = from_subset_rules(
         "MeshTrafficPermission", _entries(_permission(*[({"a": "x"}, "Allow")] * 2000))
     )
@@ -101,7 +101,7 @@ def test_repeated_selectors_are_one_group() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("keys", "values"), [(14, 1), (2000, 1), (6, 10)])
-def test_the_work_for_overlapping_selectors_is_limited(keys: int, values: int) -> None:
+def test_too_many_overlapping_selectors_exceed_the_step_limit_and_raise(keys: int, values: int) -> None:
     selectors = [({f"t{key}": str(value)}, "Allow") for key in range(keys) for value in range(values)]
     with pytest.raises(TooManySubsets, match="more than 250,000 steps"):
         from_subset_rules("MeshTrafficPermission", _entries(_permission(*selectors)))

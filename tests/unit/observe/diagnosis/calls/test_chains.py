@@ -52,7 +52,9 @@ def blamed(
 
 @pytest.mark.parametrize("delay_s", [0, 1], ids=["at once", "in the next report"])
 @pytest.mark.parametrize("interval_s", [5, 10, 15, 28])
-def test_a_service_that_passes_errors_on_is_never_blamed(interval_s: int, delay_s: int) -> None:
+def test_a_service_that_only_propagates_upstream_errors_is_never_the_root_cause(
+    interval_s: int, delay_s: int
+) -> None:
     def is_down(second: int) -> bool:
         return 60 <= second <= 120 or 165 <= second <= 180
 
@@ -63,7 +65,9 @@ def test_a_service_that_passes_errors_on_is_never_blamed(interval_s: int, delay_
 
 
 @pytest.mark.parametrize("interval_s", [5, 15])
-def test_a_service_that_goes_on_failing_is_blamed(interval_s: int) -> None:
+def test_a_service_still_failing_after_its_dependency_recovers_becomes_the_root_cause(
+    interval_s: int,
+) -> None:
     for order in permutations(("web", "api", "next")):
         seen = list(
             blamed(interval_s, order, lambda second: 60 <= second <= 120, lambda second: second >= 60)

@@ -27,7 +27,9 @@ def test_a_sustained_higher_request_rate_becomes_the_baseline_for_detecting_404_
 
 
 @pytest.mark.parametrize(("ms", "codes"), [(2_000, ["slow-application"]), (20_000, [])])
-def test_an_overload_is_listed_but_new_long_polls_are_not(ms: float, codes: list[str]) -> None:
+def test_overload_is_reported_as_a_slow_application_but_new_long_polls_are_not(
+    ms: float, codes: list[str]
+) -> None:
     site = Site(1)
     site.run(120, (1, always()))
     site.run(40, (1, always()), (7, always(ms=ms)))

@@ -89,7 +89,7 @@ def test_connections_without_requests_can_indicate_a_wrong_protocol(
     assert problems(zone) == ["error wrong-protocol"] * is_listed
 
 
-def test_one_empty_connection_is_listed_as_inconclusive() -> None:
+def test_one_requestless_connection_is_reported_as_an_inconclusive_wrong_protocol_problem() -> None:
     zone = Zone()
     zone.count(web=counter(f"empty.k.out;{API}", 1))
     assert problems(zone) == ["unknown wrong-protocol"]
@@ -104,7 +104,7 @@ def rare_calls(zone: Zone, count: int, **reports: Report) -> list[list[str]]:
     return lists
 
 
-def test_rare_empty_connections_stay_a_problem_until_they_cease() -> None:
+def test_sparse_requestless_connections_are_reported_as_wrong_protocol_until_they_stop() -> None:
     zone = Zone(insight("web"))
     rare_calls(zone, 3, web=counter(f"cx.k.out;{API};{API};,,default;;0;-;-;1;-", 1))
     assert rare_calls(zone, 4, web=counter(f"empty.k.out;{API}", 1))[4:] == [["error wrong-protocol"]] * 12

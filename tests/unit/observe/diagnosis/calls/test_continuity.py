@@ -149,7 +149,7 @@ def test_a_long_unqueried_outage_does_not_become_the_baseline(
 
 
 @pytest.mark.parametrize(("calls", "severity", "code"), OUTAGES)
-def test_a_problem_outlives_the_worker_that_counted_it(
+def test_a_problem_keeps_its_start_time_and_baseline_when_its_worker_process_is_replaced(
     cluster: Cluster, calls: list[Calls], severity: str, code: str
 ) -> None:
     cluster.run(60, answered(60))
@@ -179,7 +179,7 @@ def test_a_worker_that_first_sees_an_edge_during_an_outage_takes_over_its_histor
 
 
 @pytest.mark.slow
-def test_gradual_drift_is_learned_without_a_problem(cluster: Cluster) -> None:
+def test_gradual_latency_drift_becomes_the_baseline_and_is_not_reported(cluster: Cluster) -> None:
     for hour in range(12):
         cluster.run(HOUR_S, answered(60 - 2 * hour, ms=100 * 1.25**hour), answered(2 * hour, 404))
         assert cluster.brief() == []
@@ -188,7 +188,7 @@ def test_gradual_drift_is_learned_without_a_problem(cluster: Cluster) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("calls", "is_learned"), [(answered(60, ms=3000), True), (answered(60, 404), False)])
-def test_a_slowdown_is_normal_after_a_day_but_the_loss_of_all_calls_is_not(
+def test_a_day_long_slowdown_becomes_the_baseline_but_a_total_404_outage_does_not(
     cluster: Cluster, calls: Calls, is_learned: bool
 ) -> None:
     cluster.run(HOUR_S, answered(60))
@@ -252,7 +252,9 @@ def test_a_short_success_streak_does_not_clear_the_error_of_a_low_traffic_servic
     assert cluster.problems() == []
 
 
-def test_long_polls_that_end_after_the_first_fast_calls_are_normal(cluster: Cluster) -> None:
+def test_long_polls_that_complete_after_the_first_fast_requests_are_not_reported_as_slow(
+    cluster: Cluster,
+) -> None:
     cluster.run(15, answered(40))
     cluster.run(300, answered(40), answered(20, ms=20_000))
     assert cluster.brief() == []
@@ -275,7 +277,7 @@ def test_restarted_workers_restore_the_diagnosis_from_replicated_client_and_serv
     assert [problem for problem in cluster.brief() if problem[1] != "traffic-unknown"] == expected != []
 
 
-def test_a_problem_ends_when_a_route_has_moved_its_calls(cluster: Cluster) -> None:
+def test_a_problem_clears_when_a_route_moves_the_traffic_to_another_backend(cluster: Cluster) -> None:
     cluster.run(30, answered(60, 404))
     assert cluster.brief() != []
     cluster.run(60, ("web", sent("default_next___msvc_80", 60, requested=API), report_of()))
@@ -289,7 +291,7 @@ def test_a_second_outage_after_a_long_recovery_gets_a_new_start_time(cluster: Cl
     assert cluster.brief() == [("error", "application-unreachable", cluster.now - 30)]
 
 
-def test_the_successes_of_others_do_not_end_the_denial_of_a_rare_caller(cluster: Cluster) -> None:
+def test_a_denied_low_rate_caller_stays_reported_while_other_callers_succeed(cluster: Cluster) -> None:
     cluster.minute(answered(1))
     expected = [("error", "permission-denied", cluster.now)]
     for _ in range(3):
@@ -310,7 +312,7 @@ def remove_caller(cluster: Cluster) -> None:
         (remove_caller, []),
     ],
 )
-def test_a_problem_without_further_calls_is_cleared_only_by_certain_events(
+def test_an_idle_problem_clears_on_expiry_on_successful_requests_or_on_caller_removal(
     cluster: Cluster, event: Callable[[Cluster], None], severities: list[str]
 ) -> None:
     cluster.run(30, refused(60))
@@ -355,7 +357,7 @@ def test_a_short_burst_of_failures_is_inconclusive_soon_after(
         (denied(60), [denied(60)], False),
     ],
 )
-def test_a_change_is_named_only_if_calls_got_worse_after_it(
+def test_a_config_change_is_named_as_the_cause_only_if_requests_got_worse_after_it(
     cluster: Cluster, before: Calls, between: list[Calls], is_named: bool
 ) -> None:
     cluster.run(60, before)
@@ -366,7 +368,7 @@ def test_a_change_is_named_only_if_calls_got_worse_after_it(
     assert (problem.change is not None) == is_named
 
 
-def test_a_change_is_named_although_a_few_calls_have_always_failed(cluster: Cluster) -> None:
+def test_a_config_change_is_named_as_the_cause_despite_a_few_baseline_failures(cluster: Cluster) -> None:
     cluster.run(600, answered(57), answered(3, 500))
     cluster.update("Dataplane", "api")
     cluster.run(60, answered(60, 500))
@@ -384,7 +386,7 @@ def test_a_rollout_blames_the_instance_that_joined_and_not_the_one_that_left(clu
 
 
 @pytest.mark.slow
-def test_a_slowdown_keeps_its_beginning_and_its_change_when_calls_time_out(cluster: Cluster) -> None:
+def test_a_slowdown_escalating_to_timeouts_keeps_its_start_time_and_suspected_cause(cluster: Cluster) -> None:
     gave_up = {"status": 0, "flags": "DC", "details": "downstream_remote_disconnect"}
     abandoned = "web", sent(API, 60, **gave_up), received(PORT, 60, peer="spiffe://default/web", **gave_up)
     cluster.run(60, answered(60))

@@ -47,7 +47,7 @@ def problem(zone: Zone) -> Diagnostic:
 
 @pytest.mark.parametrize("minutes", [1, 20])
 @pytest.mark.parametrize(("usual", "words"), [([sent(API, 10)], "1"), ([], "none")])
-def test_a_surge_is_named_although_its_own_calls_succeed(
+def test_diagnosis_names_the_caller_whose_traffic_surged_even_if_its_own_requests_succeed(
     zone: Zone, minutes: int, usual: list[Report], words: str
 ) -> None:
     run(zone, 3, *usual)
@@ -57,14 +57,16 @@ def test_a_surge_is_named_although_its_own_calls_succeed(
 
 
 @pytest.mark.parametrize("is_earlier", [True, False])
-def test_a_surge_at_another_time_is_not_blamed(zone: Zone, is_earlier: bool) -> None:
+def test_a_traffic_surge_that_does_not_coincide_with_the_failures_is_not_named_as_the_cause(
+    zone: Zone, is_earlier: bool
+) -> None:
     run(zone, 3, sent(API, 10))
     run(zone, 10, sent(API, 150 if is_earlier else 10), status=200 if is_earlier else 500)
     run(zone, 2, sent(API, 150), status=500)
     assert "job" not in problem(zone).detail
 
 
-def test_retries_are_named_with_their_policy(zone: Zone) -> None:
+def test_diagnosis_names_retry_amplification_and_the_meshretry_that_causes_it(zone: Zone) -> None:
     run(zone, 2)
     run(zone, 1, status=500, attempts=6)
     assert problem(zone).detail.endswith("web sends each call 6 times, by MeshRetry eager")

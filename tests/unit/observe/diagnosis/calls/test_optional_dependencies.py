@@ -46,7 +46,9 @@ def errors(zone: Zone) -> set[str]:
 
 
 @pytest.mark.parametrize(("status", "code"), [(500, "application-errors"), (404, "client-errors")])
-def test_a_tolerated_failure_does_not_hide_a_later_outage(status: int, code: str) -> None:
+def test_a_dependency_failure_that_a_service_tolerated_does_not_explain_its_later_outage(
+    status: int, code: str
+) -> None:
     zone = zone_with(TRANSPARENT)
     run(zone, 120, 200, 200)
     run(zone, 120, 200, status)

@@ -142,7 +142,7 @@ def test_a_problem_ends_when_later_calls_succeed() -> None:
     assert problems(call("ab", last_error=NOW - 5)) and not problems(call("ab", last_error=NOW - 13))
 
 
-def test_callers_up_the_chain_are_not_blamed() -> None:
+def test_a_failing_call_chain_is_one_problem_attributed_to_the_last_service() -> None:
     (problem,) = problems(call("ab") | call("bc", REFUSED))
     assert (problem.name, problem.instances, [each.caller for each in problem.calls]) == (
         "c",
@@ -176,7 +176,7 @@ def test_two_failing_services_that_call_each_other_are_both_reported() -> None:
     assert {each.name for each in problems(call("ab") | call("ba"))} == {"a", "b"}
 
 
-def test_an_application_is_not_blamed_before_its_proxy_confirms_it() -> None:
+def test_errors_are_attributed_to_an_application_only_once_its_proxy_reports_or_goes_silent() -> None:
     unconfirmed = Failure(Reason.APPLICATION_ERROR, 503)
     assert brief(problems(call("ab", unconfirmed, errors_by=NOW - 1))) == ["unknown calls-failing b"]
     assert brief(problems(call("ab", unconfirmed))) == ["error calls-failing b"]
@@ -219,12 +219,12 @@ def test_every_failure_reason_is_an_error_except_inbound_cancellation(reason: st
     assert severities[:1] == ([] if (kind, reason) == (INBOUND, Reason.CANCELLED) else ["error"])
 
 
-def test_a_silent_proxy_is_unknown() -> None:
+def test_a_proxy_that_sends_no_traffic_reports_is_a_problem_of_unknown_severity() -> None:
     (problem,) = problems({}, silent="b-1")
     assert (problem.severity, problem.instances) == ("unknown", ("b-1",))
 
 
-def test_a_burst_of_clients_without_a_certificate_is_no_error() -> None:
+def test_a_burst_of_clients_without_a_certificate_is_only_a_warning() -> None:
     (((source, target), values),) = call("bb", Failure(Reason.CALLER_WITHOUT_MTLS), errors_by=NOW).items()
     assert brief(problems({(source, target._replace(kind=INBOUND)): values})) == [
         "warning clients-turned-away b"
@@ -265,7 +265,7 @@ def test_a_service_that_has_left_is_an_error_only_if_it_is_still_looked_up_or_di
     assert brief(problems(edges)) == ["error no-instances x"]
 
 
-def test_a_wrong_port_of_a_service_is_no_address_outside_the_mesh() -> None:
+def test_calling_a_wrong_service_port_is_reported_as_unknown_destination_with_the_valid_ports() -> None:
     (((source, _), values),) = call("ax", Failure(Reason.CONNECTION_FAILED, address="241.0.0.7:81")).items()
     edges = {(source, Target("Passthrough", "default", "passthrough", protocol="tcp")): values}
     service = builders.mesh_service("b", vip="241.0.0.7")
@@ -298,18 +298,20 @@ def test_a_cause_with_thousands_of_callers_is_one_problem() -> None:
 
 @pytest.mark.parametrize("aborted", [4.5, 5.1, 6, 9])
 @pytest.mark.parametrize("in_baseline", [False, True])
-def test_a_drill_that_aborts_about_half_of_the_calls_is_an_error(aborted: float, in_baseline: bool) -> None:
+def test_fault_injection_that_aborts_about_half_of_the_requests_is_reported_as_an_error(
+    aborted: float, in_baseline: bool
+) -> None:
     failure = Failure(Reason.FAULT_INJECTED, 500)
     usual = call("ac", failure, aborted, duration_s=300) if in_baseline else None
     assert brief(problems(call("ac", failure, aborted), usual=usual)) == ["error fault-injected c"]
 
 
 @pytest.mark.parametrize("limited", [4.9, 5.1])
-def test_a_rate_limit_stays_listed_when_its_share_passes_one_half(limited: float) -> None:
+def test_rate_limiting_is_reported_as_info_just_below_and_above_half_of_the_requests(limited: float) -> None:
     assert brief(problems(call("ac", Failure(Reason.RATE_LIMITED, 429), limited))) == ["info rate-limited c"]
 
 
-def test_all_silent_proxies_are_listed() -> None:
+def test_one_problem_names_every_proxy_of_a_service_that_sends_no_traffic_reports() -> None:
     names = [f"b-{number}" for number in range(1, 13)]
     more = [each for name in names for each in (proxy(name, b="Ready"), insight(name))]
     (problem,) = problems({}, *more, silent="b-")
@@ -317,7 +319,7 @@ def test_all_silent_proxies_are_listed() -> None:
 
 
 @pytest.mark.parametrize(("rejected_at", "name"), [(BEGAN + 1, "a-1"), (0, None)])
-def test_a_rejection_is_not_put_down_to_a_later_change(rejected_at: float, name: str | None) -> None:
+def test_a_config_nack_is_not_attributed_to_a_later_change(rejected_at: float, name: str | None) -> None:
     changes = (BEGAN, "Dataplane", "a-1"), (BEGAN + 20, "MeshTimeout", "later")
     documents = insight("a-1", status=REJECTED), timeout("later", "1s")
     (problem,) = problems({}, *documents, changes=changes, rejected_at=rejected_at)
@@ -341,7 +343,9 @@ def test_an_orderly_stop_is_a_problem_only_if_calls_fail_or_it_lasts(others: tup
 
 
 @pytest.mark.parametrize(("age_s", "expected"), [(3, []), (40, ["unknown traffic-unknown default"])])
-def test_a_restarted_proxy_has_time_for_its_first_report(age_s: float, expected: list[str]) -> None:
+def test_missing_traffic_reports_of_a_restarted_proxy_are_reported_only_after_a_grace_period(
+    age_s: float, expected: list[str]
+) -> None:
     restarted = insight("b-1", disconnectTime=ago(50), state="goodbye")
     restarted["subscriptions"].append({"id": "2", "connectTime": ago(age_s)})
     assert brief(problems({}, restarted, silent="b-1")) == expected
@@ -357,7 +361,7 @@ def test_a_generated_service_without_proxies_is_reported_only_if_an_outbound_ref
     assert brief(problems({}, retired, caller)) == ["warning no-proxies x"]
 
 
-def test_timeouts_at_a_frozen_instance_name_it() -> None:
+def test_timeouts_at_one_instance_are_reported_as_slow_application_or_as_proxy_offline() -> None:
     edges, other = (
         call("ab", Failure(Reason.TIMEOUT, instance="b-1"), 5),
         (proxy("b-2", b="Ready"), insight("b-2")),
@@ -371,7 +375,9 @@ def test_timeouts_at_a_frozen_instance_name_it() -> None:
 
 
 @pytest.mark.parametrize(("run_id", "actions"), [("same", []), ("other", ["joined", "left"])])
-def test_a_reconnection_is_no_change_and_no_new_rejection(run_id: str, actions: list[str]) -> None:
+def test_a_reconnect_records_no_second_nack_and_counts_as_a_change_only_for_a_new_process(
+    run_id: str, actions: list[str]
+) -> None:
     first = {"id": "1", "connectTime": NOON, "runId": "same"}
     second = {"id": "2", "connectTime": NOON, "runId": run_id}
     ended = first | {"status": REJECTED, "disconnectTime": NOON}
@@ -452,7 +458,9 @@ def test_an_old_proxy_registration_is_not_named_as_the_cause_of_its_disconnectio
 
 
 @pytest.mark.parametrize(("attempts", "is_slow"), [(10, False), (0.1, True)])
-def test_calls_that_are_abandoned_while_connecting_are_not_slow(attempts: float, is_slow: bool) -> None:
+def test_requests_cancelled_while_connecting_are_not_diagnosed_as_a_slow_application(
+    attempts: float, is_slow: bool
+) -> None:
     edges = call("ab", Failure(Reason.CANCELLED, address="10.0.0.1:80"))
     (values,) = edges.values()
     values.retried = [(Failure(Reason.CONNECTION_FAILED, address="10.0.0.1:80"), attempts)]
@@ -511,7 +519,7 @@ def https_gateway(**listener: Any) -> Json:
         (https_gateway(hostname="shop.test"), https_gateway(), ""),
     ],
 )
-def test_a_gateway_whose_calls_cease_with_a_listener_is_an_error(
+def test_traffic_that_stops_after_a_gateway_listener_change_is_reported_as_gateway_closed(
     present: Json, changed: Json, detail: str
 ) -> None:
     found = after_gateway_change(present, changed, BEGAN, BEGAN + 5)
@@ -581,7 +589,7 @@ def test_a_route_is_reported_if_weight_or_protocol_makes_its_existing_backends_u
 @pytest.mark.parametrize(
     ("limit", "expected"), [({}, ["error route-without-backend b"]), ({"hostnames": ["other.test"]}, [])]
 )
-def test_a_broken_route_for_one_host_name_does_not_break_all_backends_of_a_gateway(
+def test_a_route_without_backends_is_not_reported_for_traffic_to_another_gateway_hostname(
     limit: Json, expected: list[str]
 ) -> None:
     networking = {"address": "10.0.0.9", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "e"}}}
@@ -603,14 +611,16 @@ def test_a_broken_route_for_one_host_name_does_not_break_all_backends_of_a_gatew
     assert brief(found) == expected
 
 
-def test_timeouts_at_the_only_instance_which_has_frozen_are_no_second_problem() -> None:
+def test_timeouts_at_a_frozen_sole_instance_are_merged_into_the_no_healthy_endpoint_problem() -> None:
     edges = call("ab", Failure(Reason.TIMEOUT, instance="b-1"))
     (problem,) = problems(edges, insight("b-1", disconnectTime=ago(20)))
     assert (problem.code, len(problem.calls)) == ("no-healthy-endpoint", 1)
 
 
 @pytest.mark.parametrize(("failed", "expected"), [(5, []), (0, ["warning slow-application b"])])
-def test_past_failures_do_not_make_successes_look_slow(failed: float, expected: list[str]) -> None:
+def test_fast_failures_in_the_baseline_do_not_cause_a_false_slow_application_warning(
+    failed: float, expected: list[str]
+) -> None:
     """Half of the calls of the last hour took no time. Now, all take more than a second."""
     edges = call("ab", failed=0, last_error=0, buckets=[0] * 19 + [10])
     usual = call("ab", failed=failed, buckets=[5] + [0] * 18 + [5])
@@ -640,7 +650,7 @@ def test_missing_responses_are_a_problem_if_they_replace_complete_ones(
     assert brief(problems(edges, usual=usual)) == ["error no-response b"] * is_problem
 
 
-def test_a_mistyped_name_of_the_mesh_is_one_problem_of_its_caller() -> None:
+def test_a_mistyped_mesh_hostname_is_one_problem_for_the_caller_with_a_spelling_suggestion() -> None:
     misled = [insight(each, unknownName="bakend.mesh") for each in ("a-1", "a-2")]
     others = proxy("a-2", a="Ready"), proxy("backend-1", backend="Ready"), insight("backend-1")
     (problem,) = problems(call("ba"), *misled, *others)
@@ -648,7 +658,7 @@ def test_a_mistyped_name_of_the_mesh_is_one_problem_of_its_caller() -> None:
     assert problem.detail == "bakend.mesh; did you mean backend?"
 
 
-def test_a_refused_duplicate_is_a_problem_until_it_stops_trying() -> None:
+def test_a_rejected_duplicate_proxy_is_reported_until_it_stops_reconnecting() -> None:
     def problems_after(age_s: float) -> list[Diagnostic]:
         duplicate = {"address": "10.9.9.9", "time": rfc3339(int(NOW - age_s) * 1000), "refused": True}
         return problems({}, insight("a-1", duplicate=duplicate))
@@ -688,7 +698,7 @@ def on_global(edges: dict[Edge, Values], *documents: Json, frozen: str = "") -> 
     return diagnose(Evidence(view, topology, "", traffic, 30), diagnose_topology(topology, NOW))
 
 
-def test_global_sees_an_outbound_that_leads_nowhere() -> None:
+def test_global_reports_an_outbound_to_a_nonexistent_service_as_unknown_destination() -> None:
     def calling(name: str) -> Json:
         caller = proxy("a-1", a="Ready")
         caller["networking"]["outbound"] = [{"port": 1, "tags": {"kuma.io/service": name}}]
@@ -698,7 +708,7 @@ def test_global_sees_an_outbound_that_leads_nowhere() -> None:
     assert [(each.code, each.name) for each in on_global({}, calling("c"))] == [("unknown-destination", "a")]
 
 
-def test_tls_is_not_blamed_if_two_zones_advertise_one_address() -> None:
+def test_two_zones_sharing_an_ingress_address_are_reported_as_a_conflict_not_a_tls_mismatch() -> None:
     networking = {"address": "10.0.0.9", "port": 1, "advertisedAddress": "10.0.0.9", "advertisedPort": 1}
     east, west = (
         {"type": "ZoneIngress", "name": zone, "zone": zone, "networking": networking}
@@ -711,12 +721,12 @@ def test_tls_is_not_blamed_if_two_zones_advertise_one_address() -> None:
     assert "--advertise" in remedies["ingress-address-conflict"]
 
 
-def test_global_names_an_instance_as_its_zone_does() -> None:
+def test_problems_on_global_use_the_zone_local_instance_name() -> None:
     (problem,) = on_global(call("ab", REFUSED._replace(instance="b-1-x")))
     assert problem.instances == ("b-1",) and problem.detail.startswith("b-1: ")
 
 
-def test_an_application_is_not_blamed_for_an_ingress_that_has_frozen() -> None:
+def test_a_frozen_zone_ingress_is_reported_as_ingress_down_not_as_a_slow_application() -> None:
     waiting = call("ab", Failure(Reason.CANCELLED))
     assert brief(on_global(waiting)) == ["error slow-application b"]
     assert brief(on_global(waiting, frozen="door"))[0] == "error ingress-down west"
@@ -734,7 +744,7 @@ def test_a_service_that_fails_is_one_problem_by_whichever_name_it_is_called() ->
     assert (problem.name, [each.service for each in problem.calls]) == ("b", ["b", "m"])
 
 
-def test_a_zone_whose_calls_another_one_begins_to_deny_has_an_error() -> None:
+def test_new_cross_zone_rejections_are_an_error_that_points_to_the_remote_traffic_permission() -> None:
     (((source, target), values),) = call(
         "ab", failed=0, suspects=[(Failure(Reason.APPLICATION_ERROR, 403), 10)]
     ).items()
@@ -750,7 +760,9 @@ def test_a_zone_whose_calls_another_one_begins_to_deny_has_an_error() -> None:
 @pytest.mark.parametrize(
     ("state", "code"), [("Unavailable", "no-healthy-endpoint"), ("Available", "calls-failing")]
 )
-def test_a_service_of_another_zone_is_called_through_an_egress(state: str, code: str) -> None:
+def test_failures_through_a_zone_egress_are_attributed_to_the_remote_service_and_its_zone(
+    state: str, code: str
+) -> None:
     (((source, target), values),) = call(
         "ab", Failure(Reason.CONNECTION_CLOSED, 503, via="ZoneEgress")
     ).items()
@@ -767,7 +779,9 @@ def test_a_service_of_another_zone_is_called_through_an_egress(state: str, code:
         ("10.9.9.8", [], "clients-turned-away"),
     ],
 )
-def test_a_rejected_client_is_recognized_by_its_address(address: str, direct: list[str], code: str) -> None:
+def test_a_rejected_plaintext_client_is_matched_by_source_ip_to_diagnose_calls_by_address(
+    address: str, direct: list[str], code: str
+) -> None:
     caller = proxy("a-1", a="Ready")
     caller["networking"] |= {"address": "10.9.9.9", "transparentProxying": {"directAccessServices": direct}}
     (((source, target), values),) = call("bb", Failure(Reason.CALLER_WITHOUT_MTLS, peer=address)).items()
@@ -816,7 +830,7 @@ RAISED = [limit("MeshTimeout", "to", http={"requestTimeout": "2m", "streamIdleTi
         ),
     ],
 )
-def test_a_limit_is_named_with_its_proxy_and_field(
+def test_a_problem_caused_by_a_proxy_limit_states_the_limit_and_the_policy_field_to_change(
     failure: Failure, policies: list[Json], message: str, remedy: str
 ) -> None:
     (((source, target), values),) = call("ab", failure).items()
@@ -826,7 +840,7 @@ def test_a_limit_is_named_with_its_proxy_and_field(
     assert remedy in problem.remedy
 
 
-def test_a_servers_limit_is_that_of_the_port_that_was_called() -> None:
+def test_an_inbound_timeout_remedy_names_the_meshtimeout_of_the_called_port() -> None:
     server = proxy("b-1", admin="Ready", b="Ready")
     policy = limit("MeshTimeout", "rules", http={"requestTimeout": "2s"})
     policy["spec"]["targetRef"] = {"kind": "Dataplane", "name": "b-1", "sectionName": "81"}
@@ -856,7 +870,9 @@ def test_a_proxyless_server_is_not_blamed_for_the_denials_of_a_deleted_policy(
 
 
 @pytest.mark.parametrize(("earlier_s", "is_named"), [(30, True), (600, False)])
-def test_a_new_host_name_fails_calls_only_after_its_first_lookup(earlier_s: float, is_named: bool) -> None:
+def test_an_external_service_change_is_blamed_for_dns_failures_only_if_they_began_soon_after(
+    earlier_s: float, is_named: bool
+) -> None:
     spec = {
         "match": {"type": "HostnameGenerator", "port": 80},
         "endpoints": [{"address": "x.invalid", "port": 80}],
@@ -918,7 +934,7 @@ def test_drained_connections_are_attributed_to_the_policy_change_one_drain_time_
     assert problem.change and problem.change.name == "cause"
 
 
-def test_no_permission_is_advised_for_a_revoked_caller() -> None:
+def test_a_caller_with_a_revoked_certificate_is_reported_as_revoked_not_as_permission_denied() -> None:
     refused = Failure(Reason.DENIED, 403, seen_by=DESTINATION, policy="revoked-instance")
     assert [problem.code for problem in problems(call("ab", refused))] == ["revoked-caller"]
 
@@ -943,7 +959,9 @@ def test_a_down_egress_is_reported_unless_the_caller_reaches_the_external_servic
 
 
 @pytest.mark.parametrize(("first_seen", "severity"), [(BEGAN, "warning"), (0, "error")])
-def test_a_denial_is_no_outage_if_the_caller_has_never_succeeded(first_seen: float, severity: str) -> None:
+def test_a_denial_is_a_warning_instead_of_an_error_if_the_caller_has_never_succeeded(
+    first_seen: float, severity: str
+) -> None:
     edges = call("ab", Failure(Reason.DENIED, 403, seen_by=DESTINATION))
     next(iter(edges.values())).first_seen = first_seen
     assert brief(with_second_instance(edges, Values(0, NOW, 10))) == [f"{severity} permission-denied b"]
@@ -1004,7 +1022,7 @@ def test_a_host_condition_hides_no_failure_of_another_instance_or_caller() -> No
     assert "error instance-unreachable c" in brief(problems(of_both, caller))
 
 
-def test_a_crash_loop_stays_listed_between_two_envoys() -> None:
+def test_a_crash_looping_proxy_stays_reported_as_offline_between_envoy_restarts() -> None:
     just_now = rfc3339(int(NOW - 5) * 1000)
     killed = ailing("c-1", "CrashLoop", disconnectTime=just_now)
     assert brief(problems({}, killed)) == ["error proxy-offline c-1"]
@@ -1027,13 +1045,13 @@ def test_a_service_that_lost_the_control_plane_is_only_a_warning_while_its_calls
     assert problem.severity == "error" and "outdated endpoints" in problem.detail
 
 
-def test_calls_that_another_zone_answers_do_not_show_that_a_service_runs() -> None:
+def test_a_service_is_reported_as_having_no_healthy_endpoint_even_if_another_zone_answers() -> None:
     (((source, target), values),) = call("ac", failed=0).items()
     found = problems({(source, target._replace(zone="west")): values}, insight("c-1", disconnectTime=NOON))
     assert brief(found) == ["error no-healthy-endpoint c"]
 
 
-def test_a_failing_resolver_does_not_explain_an_unknown_name_of_the_mesh() -> None:
+def test_a_mistyped_mesh_hostname_is_still_reported_while_the_dns_resolver_is_failing() -> None:
     both = ailing("a-1", "ResolverFailing", unknownName="typo.mesh")
     assert any("typo.mesh" in problem.detail for problem in problems({}, both))
 

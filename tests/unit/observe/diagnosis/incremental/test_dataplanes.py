@@ -71,7 +71,7 @@ def test_incremental_analysis_equals_a_full_analysis_after_random_writes(seed: i
 @pytest.mark.parametrize(
     ("document", "proxies"), [(timeout("all", "1s"), 0), (insight("p7"), 1), (proxy("p99", s1="Ready"), 1)]
 )
-def test_a_write_costs_only_the_proxies_that_it_concerns(document: Json, proxies: int) -> None:
+def test_a_write_reanalyzes_only_the_affected_proxies(document: Json, proxies: int) -> None:
     dataplanes = [proxy(f"p{number}", **{f"s{number // 5}": "Ready"}) for number in range(50)]
     view = view_of([{**MESH, "meshServices": {"mode": "Exclusive"}}, *dataplanes], "east")
     analysis = DataplaneAnalysis()
@@ -84,7 +84,7 @@ def test_a_write_costs_only_the_proxies_that_it_concerns(document: Json, proxies
     assert sum(new is not old for new, old in zip(after.services, before.services, strict=True)) == proxies
 
 
-def test_a_service_that_keeps_its_ports_does_not_concern_its_clients() -> None:
+def test_a_service_update_with_unchanged_ports_does_not_reanalyze_its_clients() -> None:
     client = proxy("p1", web="Ready")
     backend = {"kind": "MeshService", "name": "api", "port": 80}
     client["networking"]["outbound"] = [{"port": 9000, "backendRef": backend}]

@@ -106,7 +106,7 @@ async def test_incremental_problem_list_equals_a_full_recomputation_under_random
     assert codes >= {"application-unreachable", "application-errors", "slow-application", "client-errors"}
 
 
-async def test_in_a_total_outage_only_a_destination_that_changes_is_examined() -> None:
+async def test_in_a_total_outage_only_a_destination_whose_traffic_changes_is_rediagnosed() -> None:
     world = World()
     await world.report(10)
     assert not world.examined
@@ -121,7 +121,9 @@ async def test_in_a_total_outage_only_a_destination_that_changes_is_examined() -
     assert world.examined == ["s3"]
 
 
-async def test_a_wide_outage_is_listed_in_bounded_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_wide_outage_is_diagnosed_in_batches_and_marked_partial_until_complete(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(examinations, "ROUND_SIZE_MAX", 8)
     monkeypatch.setattr(examinations, "_SETTLING_MAX", 0)
     world = World()
@@ -158,7 +160,7 @@ async def test_throttled_requests_are_reported_even_if_they_are_part_of_the_base
     assert [(problem.code, problem.service) for problem in world.kept()] == [("client-errors", "s0")]
 
 
-async def test_a_slow_drift_is_noticed() -> None:
+async def test_a_cached_problem_is_refreshed_when_its_error_rate_drifts_slowly() -> None:
     world = World()
     world.faults["s0"] = "refused"
     await world.report(6)

@@ -65,7 +65,7 @@ def test_a_delayed_duplicate_append_truncates_nothing_and_acks_only_its_entries(
     assert lone.node.counts["nothing_cut"] == 1
 
 
-def test_a_conflict_cuts_the_tail() -> None:
+def test_a_conflicting_append_truncates_the_followers_log_from_the_conflict() -> None:
     lone = LoneNode()
     lone.append(entries=run(2, 6))
     lone.append("C", term=2, after=(3, 1), entries=[entry(4, 2)])
@@ -96,7 +96,7 @@ def test_a_leader_that_contradicts_a_committed_entry_is_refused() -> None:
     assert lone.log()[-1] == (4, 1) and lone.node.counts["contradiction"] == 2
 
 
-def test_a_gap_is_answered_with_the_end_of_the_log() -> None:
+def test_an_append_beyond_the_log_end_is_rejected_with_the_followers_next_index() -> None:
     lone = LoneNode()
     lone.append(after=(9, 1), entries=run(10, 10), q=3)
     ((_, reply),) = lone.out()
@@ -113,7 +113,7 @@ def test_a_conflict_is_answered_with_the_first_index_of_its_term() -> None:
     assert (reply["reset"], reply["next_node_idx"]) == (True, 5)
 
 
-def test_an_append_below_the_compacted_log_is_acknowledged_as_far_as_it_goes() -> None:
+def test_an_append_of_already_compacted_entries_is_acknowledged_up_to_its_last_entry() -> None:
     lone = LoneNode()
     lone.append(entries=run(2, 8), commit=8)
     lone.node.tick()
@@ -162,7 +162,7 @@ def test_a_leader_counts_itself_towards_the_majority_only_after_fsync() -> None:
     assert lone.node.commit_index == 2
 
 
-def test_a_reply_of_another_term_counts_for_nothing() -> None:
+def test_an_append_reply_from_a_stale_term_does_not_advance_the_commit_index() -> None:
     lone = LoneNode()
     lone.become_leader()
     lone.sync()
@@ -171,7 +171,7 @@ def test_a_reply_of_another_term_counts_for_nothing() -> None:
     assert lone.node.commit_index == 1 and lone.node.counts["stale_reply"] == 1
 
 
-def test_a_reply_of_a_higher_term_deposes() -> None:
+def test_an_append_reply_with_a_higher_term_makes_the_leader_step_down() -> None:
     lone = LoneNode()
     lone.become_leader()
     lone.reply("B", 3, term=5)
@@ -252,7 +252,7 @@ def test_a_leader_without_replies_steps_down_within_an_election_timeout() -> Non
     assert not lone.node.is_leader
 
 
-def test_late_replies_do_not_keep_a_leader_in_office() -> None:
+def test_a_leader_steps_down_if_it_receives_only_replies_to_old_appends() -> None:
     """What counts is when the answered append was sent: a slow link may deliver echoes for long."""
     lone = LoneNode()
     lone.become_leader()

@@ -41,7 +41,7 @@ def test_a_timeout_asks_for_pre_votes_and_does_not_raise_the_term() -> None:
     assert lone.node.term == 0 and lone.node.role == "follower"
 
 
-def test_a_pre_vote_is_asked_again_after_a_while() -> None:
+def test_unanswered_pre_vote_requests_are_resent() -> None:
     lone = LoneNode()
     lone.node.election_deadline = 0.0
     lone.node.tick()
@@ -69,7 +69,7 @@ def test_an_election_follows_a_won_pre_vote_only() -> None:
     assert lone.node.role == "candidate" and lone.node.term == 1
 
 
-def test_a_pre_vote_reply_may_bring_a_higher_term() -> None:
+def test_a_node_adopts_a_higher_term_from_a_pre_vote_reply() -> None:
     lone = LoneNode()
     lone.node.election_deadline = 0.0
     lone.node.tick()
@@ -88,7 +88,9 @@ def test_a_pre_vote_reply_may_bring_a_higher_term() -> None:
         (asked(2, 4, 2), False),  # no newer term
     ],
 )
-def test_pre_votes_go_to_logs_at_least_as_good(fields: Message, granted: bool) -> None:
+def test_a_pre_vote_is_granted_only_if_the_candidates_log_is_up_to_date(
+    fields: Message, granted: bool
+) -> None:
     lone = LoneNode()
     lone.append(term=2, entries=[(b"\x00x", i, 2) for i in (2, 3, 4)])
     lone.sync()
@@ -150,7 +152,7 @@ def test_a_term_notice_makes_a_leader_step_down() -> None:
     assert not lone.node.is_leader and lone.node.term == 2
 
 
-def test_votes_count_once_and_voters_only() -> None:
+def test_duplicate_votes_and_votes_from_non_voters_are_not_counted() -> None:
     lone = LoneNode("ABCDE")
     lone.node.election_deadline = 0.0
     lone.node.tick()
@@ -199,7 +201,7 @@ def follower() -> LoneNode:
     return lone
 
 
-def test_a_leader_whose_connection_closes_is_not_waited_for() -> None:
+def test_a_follower_grants_and_requests_pre_votes_early_when_the_leader_disconnects() -> None:
     lone = follower()
     assert not pre_vote(lone, "B", **asked(2, 9, 9))  # loyal as yet
     lone.node.peer_down("C")
@@ -223,7 +225,7 @@ def test_election_deadlines_are_staggered_by_node_id_when_the_leader_disconnects
     assert 2 * lone.config.heartbeat_s < other.node.election_deadline - other.now < PATIENCE
 
 
-def test_a_leader_that_speaks_again_is_followed_as_before() -> None:
+def test_a_message_from_a_disconnected_leader_restores_the_normal_election_timeout() -> None:
     lone = follower()
     lone.node.peer_down("C")
     lone.node.peer_up("C")
@@ -240,7 +242,7 @@ def test_losing_another_follower_does_not_affect_the_election_timer() -> None:
     assert not pre_vote(lone, "B", **asked(2, 9, 9))
 
 
-def test_while_the_leader_is_gone_pre_votes_are_asked_again_soon() -> None:
+def test_pre_vote_requests_are_retried_quickly_after_the_leader_disconnects() -> None:
     """The first may have come before the other had noticed."""
     lone = follower()
     lone.node.peer_down("C")

@@ -52,7 +52,7 @@ def test_a_well_formed_message_passes(kind: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("kind", "field"), [(k, f) for k, shape in SHAPES.items() for f in shape])
 @pytest.mark.parametrize("value", [-1, 1.5, "1", b"1", NUMBER_MAX + 1, {}, [[1]], [None]])
-def test_a_field_of_a_wrong_shape_is_named(kind: str, field: str, value: object) -> None:
+def test_message_validation_names_a_field_with_an_invalid_value(kind: str, field: str, value: object) -> None:
     assert f"{kind}: invalid {field}: " in str(fault(good(kind, **{field: value})))
 
 
@@ -93,11 +93,11 @@ def test_a_malformed_message_is_rejected(message: object, reason: str) -> None:
         ([[b"\x00x", 2]], "invalid entries: list"),
     ],
 )
-def test_entries_must_follow_one_another(items: object, reason: str) -> None:
+def test_an_append_with_non_consecutive_entries_is_rejected(items: object, reason: str) -> None:
     assert reason in str(fault(good("append_entries", entries=items)))
 
 
-def test_entries_become_tuples() -> None:
+def test_message_validation_converts_log_entries_to_tuples() -> None:
     message = good("append_entries")
     assert fault(message) is None
     assert message["entries"] == [(entry_types.REGULAR + b"x", 2, 1)]

@@ -53,7 +53,7 @@ def test_negative_non_member_and_stale_replies_do_not_confirm_a_read() -> None:
     assert reads == []
 
 
-def test_reads_share_a_round_and_later_ones_take_the_next() -> None:
+def test_concurrent_reads_share_a_quorum_probe_and_later_reads_wait_for_the_next() -> None:
     lone, reads = leader(), list[int | None]()
     for _ in range(3):
         lone.node.read_index(reads.append)
@@ -92,7 +92,7 @@ def test_a_read_probe_is_resent_to_peers_that_have_not_replied() -> None:
     assert [peer for peer, _ in lone.out("read_probe")] == ["C", "D", "E"]
 
 
-def test_a_new_leader_does_not_know_the_commit_index_until_its_no_op_is_committed() -> None:
+def test_a_new_leader_defers_reads_until_its_no_op_entry_is_committed() -> None:
     lone, reads = LoneNode(), list[int | None]()
     lone.become_leader()
     lone.node.read_index(reads.append)
@@ -115,7 +115,7 @@ def test_losing_leadership_fails_the_reads_that_wait() -> None:
     assert reads == [None, None]
 
 
-def test_a_read_without_an_answer_is_given_up() -> None:
+def test_a_read_fails_after_a_timeout_if_no_quorum_confirms_it() -> None:
     lone, reads = leader(), list[int | None]()
     lone.node.read_index(reads.append)
     for _ in range(30):
@@ -139,7 +139,7 @@ def test_a_follower_requests_the_read_index_from_its_leader() -> None:
     assert reads == [7]
 
 
-def test_a_follower_gives_up_on_a_silent_leader() -> None:
+def test_a_follower_read_fails_after_a_timeout_if_the_leader_does_not_reply() -> None:
     lone, reads = LoneNode(), list[int | None]()
     lone.append("B", term=1)
     lone.node.read_index(reads.append)
@@ -148,7 +148,7 @@ def test_a_follower_gives_up_on_a_silent_leader() -> None:
     assert reads == [None]
 
 
-def test_without_a_leader_there_is_no_read() -> None:
+def test_a_read_fails_immediately_without_a_known_leader() -> None:
     lone, reads = LoneNode(), list[int | None]()
     lone.node.read_index(reads.append)
     assert reads == [None]
@@ -174,7 +174,7 @@ def test_a_probe_is_confirmed_for_the_current_term_only() -> None:
     assert [m["ok"] for _, m in lone.out()] == [False, True, False]
 
 
-def test_a_cluster_of_one_confirms_at_once() -> None:
+def test_a_single_node_cluster_confirms_a_read_immediately() -> None:
     lone, reads = LoneNode("A"), list[int | None]()
     lone.become_leader()
     lone.sync()

@@ -139,7 +139,7 @@ def test_a_lost_route_is_reported_instead_of_the_earlier_slowness_of_its_backend
     assert brief(site) == ["error no-route"]
 
 
-def test_the_first_redirects_of_a_quiet_gateway_are_compared_with_its_routed_calls() -> None:
+def test_new_redirects_at_a_low_traffic_gateway_are_diagnosed_against_its_routed_requests() -> None:
     networking = {"address": "10.1.0.1", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "web"}}}
     gateways = [dataplane(name) | {"networking": networking} for name in CALLERS]
     site = Site(1, *gateways, mesh_gateway("default", "web", [{"port": 80, "protocol": "HTTP"}]))
@@ -158,11 +158,11 @@ def test_a_slow_service_is_named_although_its_callers_report_no_latency() -> Non
     assert after_fault(site, fault) == [expected]
 
 
-def test_not_modified_is_a_success() -> None:
+def test_http_304_responses_are_not_reported_as_a_problem() -> None:
     assert after_fault(Site(1), always(responds(304))) == []
 
 
-def test_a_retry_that_fails_does_not_hide_the_first_fault() -> None:
+def test_each_instance_gets_its_own_diagnosis_when_retries_also_fail() -> None:
     calls = {"shop-1": NOT_CONNECTED._replace(is_retried=True), "shop-2": DOWN._replace(is_retried=True)}
     assert after_fault(Site(1), lambda caller, server: calls.get(server, responds(500))) == [
         "error application-errors shop-3",
@@ -194,7 +194,7 @@ def test_a_failing_instance_does_not_hide_a_slow_one() -> None:
     ]
 
 
-def test_a_version_that_has_never_worked_is_named() -> None:
+def test_errors_are_attributed_to_a_new_version_that_has_never_succeeded() -> None:
     site = Site(1)
     site.run(45, (USERS, only_at(responds(404), "shop-3")))
     (problem,) = site.problems()
@@ -209,7 +209,7 @@ def test_errors_are_not_attributed_to_one_version_if_the_others_receive_no_traff
     assert "only version" not in problem.detail
 
 
-def test_a_frozen_proxy_is_no_slow_application() -> None:
+def test_a_frozen_proxy_is_diagnosed_as_frozen_rather_than_as_a_slow_application() -> None:
     site = Site(1)
     site.run(60, (USERS, always(OK)))
     site.frozen.add("shop-2")
