@@ -138,7 +138,7 @@ def test_scenario(results: dict[Path, PathResult], path: Path, scenario: Scenari
 
 
 @pytest.mark.parametrize("needed", ["OPA", "Linux 6.15"])
-def test_no_scenario_is_left_out(needed: str) -> None:
+def test_missing_opa_or_kernel_support_is_reported_as_a_skip(needed: str) -> None:
     """Changes of a MeshOPA, and data that is sent to a dead peer are only tried where that is possible."""
     if not {"OPA": OPA, "Linux 6.15": can_cap_rto()}[needed]:
         pytest.skip(f"the scenarios that need {needed} are left out")

@@ -67,7 +67,7 @@ async def test_gunicorn_serves_concurrent_http2_callers_in_parallel_through_the_
     await call.until_logged(count=CALLERS, within_s=30)
 
 
-async def test_hypercorn_closes_no_connection_under_a_request(deployment: Deployment) -> None:
+async def test_envoy_closes_idle_upstream_connections_before_hypercorn_does(deployment: Deployment) -> None:
     """It closes an idle connection after a second, without GOAWAY."""
     call = Call(deployment, HYPERCORN)
     for _ in range(5):

@@ -197,7 +197,7 @@ async def test_messages_reach_a_consumer_group(kafka: Kafka) -> None:
     await kafka.until_consumed()
 
 
-async def test_producers_start_throughout_a_rolling_restart(kafka: Kafka) -> None:
+async def test_new_kafka_producers_do_not_fail_during_a_rolling_restart(kafka: Kafka) -> None:
     finished = asyncio.Event()
 
     async def keep_starting(library: str) -> None:

@@ -171,7 +171,7 @@ async def test_a_rolling_restart_moves_http_and_tcp_calls_to_the_running_instanc
             )
 
 
-async def test_a_client_goes_on_to_the_next_server_of_its_list(site: Site) -> None:
+async def test_psql_falls_back_to_its_next_host_if_the_first_refuses_the_connection(site: Site) -> None:
     first, second, _ = site.servers
     await second.shell(POSTGRESQL)
     hosts = f"host={first.address},{second.address} user=postgres"
@@ -230,7 +230,7 @@ async def test_a_connection_to_a_stopped_application_is_refused_despite_a_time_w
         await start_api(server)
 
 
-async def test_a_reload_that_binds_again_refuses_no_connection(site: Site) -> None:
+async def test_no_connection_is_refused_while_a_reloading_application_rebinds_its_port(site: Site) -> None:
     server = site.servers[0]
     peer = site.servers[1]
     peer.virtual_ips[TCP_PORT] = server.address
@@ -306,7 +306,7 @@ async def test_ssh_is_not_probed_because_firewalls_limit_its_connection_attempts
     assert not await is_refused(site.web, outsider.address, SSH_PORT)
 
 
-async def test_an_unprivileged_user_cannot_reach_the_reconciler(site: Site) -> None:
+async def test_an_unprivileged_user_cannot_write_to_the_firewall_reconciler_socket(site: Site) -> None:
     path = await site.web.shell(f"ls {socket_path().parent}/*.sock")
     assert (
         await site.web.shell(f"setpriv --reuid=4321 test -w {path} && echo open || echo closed") == "closed"

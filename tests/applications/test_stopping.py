@@ -20,7 +20,9 @@ pytestmark = [pytest.mark.long, pytest.mark.isolated(root=True, prepare=install)
 
 
 @pytest.mark.parametrize("has_cache", [False, True])
-async def test_envoy_exits_cleanly_with_an_open_request(harness: MeshHarness, has_cache: bool) -> None:
+async def test_stopping_envoy_with_an_open_request_exits_0_and_flushes_the_access_log(
+    harness: MeshHarness, has_cache: bool
+) -> None:
     await use_absent_resolver(harness.directory, harness.network)
     deployment = Deployment(harness, Path.TRANSPARENT, [NODE])
     deployment.follows_readme = True

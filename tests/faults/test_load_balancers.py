@@ -232,7 +232,7 @@ async def check_clients(operator: Operator, visitor: Visitor, watches: list[Proc
     ("program", "tls"),
     [("nginx", "none"), ("nginx", "ended"), ("haproxy", "none"), ("haproxy", "ended"), ("haproxy", "passed")],
 )
-async def test_clients_outlast_a_partition_and_a_failover(
+async def test_api_clients_behind_a_load_balancer_keep_working_through_a_partition_and_a_failover(
     harness: MeshHarness, program: str, tls: str
 ) -> None:
     cluster = await harness.cluster(size=3)

@@ -54,7 +54,9 @@ async def test_a_rolling_restart_moves_http_and_tcp_calls_to_the_running_instanc
     assert not traffic.failures(), traffic.summary()
 
 
-async def test_a_drain_outlasts_the_dataplane_and_fails_no_request(harness: MeshHarness) -> None:
+async def test_a_drained_instance_stays_drained_after_reregistration_and_no_request_fails(
+    harness: MeshHarness,
+) -> None:
     cluster, web, (first, second) = await start_mesh(harness, 2)
     traffic = await harness.traffic(web, "backend", first, second)
     assert '"idle": true' in await cluster.raftmesh("dp", "drain", first.name, "--reason=new disk", "-ojson")
@@ -77,7 +79,9 @@ async def test_a_drain_outlasts_the_dataplane_and_fails_no_request(harness: Mesh
     assert not traffic.failures(), traffic.summary()
 
 
-async def test_the_only_instance_serves_again_while_the_control_plane_is_away(harness: MeshHarness) -> None:
+async def test_a_restarted_sole_instance_gets_traffic_again_during_a_control_plane_outage(
+    harness: MeshHarness,
+) -> None:
     cluster, web, (backend,) = await start_mesh(harness, 1)
     traffic = await harness.traffic(web, "backend", backend)
     backend.stop_application()
@@ -88,7 +92,9 @@ async def test_the_only_instance_serves_again_while_the_control_plane_is_away(ha
     traffic.excused.append((0, time.monotonic()))
 
 
-async def test_a_restored_control_plane_learns_that_an_application_is_back(harness: MeshHarness) -> None:
+async def test_an_instance_that_was_unready_in_a_backup_is_online_and_serving_after_the_restore(
+    harness: MeshHarness,
+) -> None:
     cluster, web, (first, second) = await start_mesh(harness, 2)
     traffic = await harness.traffic(web, "backend", first, second)
     first.stop_application()
@@ -109,7 +115,9 @@ async def test_a_restored_control_plane_learns_that_an_application_is_back(harne
     assert not traffic.failures(), traffic.summary()
 
 
-async def test_another_zone_takes_over_and_its_callers_leave_unready_instances(harness: MeshHarness) -> None:
+async def test_traffic_fails_over_to_another_zone_and_avoids_unready_instances_without_errors(
+    harness: MeshHarness,
+) -> None:
     _, east, west = await harness.two_zones(skipCreatingInitialPolicies=[])
     local, _, *remote = await asyncio.gather(
         harness.proxy(east, "backend-1"),

@@ -79,7 +79,9 @@ async def assert_flows(stream: socket.socket) -> None:
 
 
 @pytest.mark.parametrize("route", ["direct", "egress"])
-async def test_bad_instances_and_ingresses_are_avoided_in_any_zone(harness: MeshHarness, route: str) -> None:
+async def test_traffic_avoids_failing_local_and_remote_instances_and_dead_zone_ingresses(
+    harness: MeshHarness, route: str
+) -> None:
     # Least request counts open streams, so these use a service whose shares are not checked. It gets ejections.
     ejected = (Case("http", "503", is_whole_zone=True), Placement.SPREAD)
     cases = [case for case in CASES if not case.is_whole_zone or case == ejected[0]]
@@ -120,7 +122,9 @@ async def test_bad_instances_and_ingresses_are_avoided_in_any_zone(harness: Mesh
 
 
 @pytest.mark.parametrize("route", ["direct", "egress"])
-async def test_calls_leave_a_bad_zone_and_return(harness: MeshHarness, route: str) -> None:
+async def test_traffic_shifts_away_from_a_failing_zone_and_returns_when_it_recovers(
+    harness: MeshHarness, route: str
+) -> None:
     async with TwoZones(harness, [case for case in CASES if case.is_whole_zone]) as zones:
         await zones.start(has_egress=route == "egress")
         at_home = [cell for cell in zones.cells if cell[1] is Placement.FAILOVER]
@@ -172,7 +176,9 @@ async def test_client_errors_and_a_zone_that_denies_callers_do_not_disrupt_cross
         assert harmed_percent(served) < 40
 
 
-async def test_spread_calls_survive_a_zone_that_loses_power(harness: MeshHarness) -> None:
+async def test_requests_balanced_across_zones_keep_succeeding_after_one_zone_loses_power(
+    harness: MeshHarness,
+) -> None:
     global_, east, west = await harness.two_zones(skipCreatingInitialPolicies=[])
     web, local, ingress, *remote = await asyncio.gather(
         harness.proxy(east, "web-1", calls=["backend"]),

@@ -241,7 +241,7 @@ async def test_a_user_sees_only_the_mesh_that_it_is_limited_to(
             assert "classified" not in await user.page.content()
 
 
-async def test_a_ca_rotation_is_started_paused_resumed_and_aborted(
+async def test_ui_can_start_pause_resume_and_abort_a_ca_rotation(
     make_api: ApiFactory, browser: Browser
 ) -> None:
     api = await make_api()

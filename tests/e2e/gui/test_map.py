@@ -129,7 +129,9 @@ async def test_five_hundred_services_are_collapsed_without_hiding_a_problem(brow
         await user.sees(user.map.locator(".callout"), "reviews-index")
 
 
-async def test_the_page_is_not_green_while_it_cannot_read_the_problems(browser: Browser) -> None:
+async def test_ui_shows_health_as_unknown_while_the_problems_endpoint_is_unreachable(
+    browser: Browser,
+) -> None:
     async with running_company(1, 5) as mesh, visit(browser, mesh.url) as user:
         await user.open()
         await user.sees(user.main, "No problems detected")

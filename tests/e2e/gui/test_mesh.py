@@ -174,7 +174,7 @@ async def test_ui_shows_callers_permissions_and_change_impact_in_a_healthy_mesh(
     await user.screenshot("editor")
 
 
-async def test_a_change_is_planned_applied_seen_in_the_past_and_rolled_back(
+async def test_ui_previews_applies_and_rolls_back_a_policy_change_and_shows_past_state(
     user: Visitor, shop: Shop
 ) -> None:
     page, editor = user.page, user.page.get_by_role("textbox", name="YAML")
@@ -284,7 +284,9 @@ async def test_ui_shows_envoy_admin_pages_and_plans_every_example_policy(user: V
         await user.sees("Plan", "created Mesh")
 
 
-async def test_denied_calls_and_clients_without_a_proxy_are_problems(user: Visitor, shop: Shop) -> None:
+async def test_ui_reports_denied_requests_and_clients_without_a_sidecar_as_problems(
+    user: Visitor, shop: Shop
+) -> None:
     inbound = (await shop.get("/meshes/default/dataplanes/web"))["networking"]["inbound"][0]
     async with Traffic(f"http://127.0.0.1:{inbound['port']}/", workers=1, pause_s=0.05):
         await user.open("call?from=edge&to=catalog")
@@ -298,7 +300,9 @@ async def test_denied_calls_and_clients_without_a_proxy_are_problems(user: Visit
         await user.sees_on_map("edge calls catalog", "errors", "error")
 
 
-async def test_live_requests_are_filtered_and_end_with_the_view(user: Visitor) -> None:
+async def test_ui_filters_tapped_requests_and_closes_the_tap_stream_when_the_user_leaves(
+    user: Visitor,
+) -> None:
     await user.open("call?from=web&to=backend")
     card = user.card("Live requests")
     await card.get_by_label("Status").fill("nonsense")
@@ -312,7 +316,9 @@ async def test_live_requests_are_filtered_and_end_with_the_view(user: Visitor) -
         await user.click("Services")
 
 
-async def test_a_guarded_change_is_shown_and_aborted(user: Visitor, shop: Shop) -> None:
+async def test_ui_shows_a_monitored_policy_rollout_and_aborting_it_reverts_the_change(
+    user: Visitor, shop: Shop
+) -> None:
     await shop.api.post(shop.url, "/guards?duration=10m", [yaml.safe_load(TIMEOUT.replace("9s", "8s"))])
     await user.open("timeline")
     await user.sees("Guarded changes", "guarded MeshTimeout backend-timeout.* of 10 min")

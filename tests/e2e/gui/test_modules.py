@@ -129,7 +129,9 @@ async def test_editor_maps_a_field_error_to_its_line(
         ("cre", []),
     ],
 )
-async def test_completion_follows_the_schema(evaluate: Evaluate, typed: str, labels: list[str]) -> None:
+async def test_yaml_editor_completion_offers_the_schema_entries_valid_at_the_cursor(
+    evaluate: Evaluate, typed: str, labels: list[str]
+) -> None:
     call = "m.completions(x[0], x[0].length, {services: ['web'], schemaOf: kind => x[1][kind]}).items"
     schemas = {"MeshTimeout": document_schema(KINDS["MeshTimeout"])}
     assert [
@@ -156,7 +158,7 @@ def overlap(a: dict[str, float], b: dict[str, float]) -> bool:
 
 @pytest.mark.parametrize("width", [360, 1100])
 @pytest.mark.parametrize(("services", "calls"), [(1, 1), (8, 10), (30, 0), (30, 80)])
-async def test_services_stay_in_their_zones_and_neither_overlap_nor_move_with_the_order_of_calls(
+async def test_service_map_layout_keeps_nodes_in_their_zones_without_overlap_in_any_input_order(
     evaluate: Evaluate, services: int, calls: int, width: int
 ) -> None:
     """The calls are random, so there are cycles, and services that call themselves."""

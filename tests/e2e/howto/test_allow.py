@@ -15,7 +15,7 @@ WEB = "localhost:10001"
 JOB = "localhost:10002"
 
 
-def test_callers_are_added_to_and_removed_from_suggested_permissions(tmp_path: Path) -> None:
+def test_mesh_allow_adds_and_removes_callers_and_warns_if_allow_all_still_admits_them(tmp_path: Path) -> None:
     with terminal(tmp_path) as shell:
         start_replica(shell)
         start_backend(shell)

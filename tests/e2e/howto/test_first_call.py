@@ -55,7 +55,7 @@ def apply(shell: Terminal, document: Json, options: str = "") -> str:
 
 @pytest.mark.process
 @pytest.mark.envoy
-def test_the_first_call_succeeds_only_with_mtls(shell: Terminal) -> None:
+def test_quickstart_steps_succeed_and_a_plaintext_request_to_the_sidecar_is_rejected(shell: Terminal) -> None:
     # The connection is accepted, and then closed or reset without a response.
     assert shell.run("curl -s http://127.0.0.1:28080").returncode in (52, 56)
     shell.follow(Step("raftmesh doctor call web backend --quiet && echo healthy", "…\nhealthy\n"))
@@ -63,7 +63,7 @@ def test_the_first_call_succeeds_only_with_mtls(shell: Terminal) -> None:
 
 @pytest.mark.process
 @pytest.mark.envoy
-def test_a_normal_start_logs_no_warning_and_a_second_one_names_the_port(shell: Terminal) -> None:
+def test_quickstart_logs_no_warning_and_a_duplicate_start_names_the_port_in_use(shell: Terminal) -> None:
     for name in ("backend.log", "web.log"):
         log = (shell.directory / name).read_text()
         assert "warning" not in log.lower()
@@ -74,7 +74,7 @@ def test_a_normal_start_logs_no_warning_and_a_second_one_names_the_port(shell: T
 
 @pytest.mark.process
 @pytest.mark.envoy
-def test_the_first_call_works_without_observe_and_guards_are_refused(tmp_path: Path) -> None:
+def test_quickstart_works_without_the_observe_package_and_commands_that_need_it_fail(tmp_path: Path) -> None:
     core = tmp_path / "core"
     core.mkdir()
     for package in ROOT.glob("*/__init__.py"):
@@ -161,15 +161,15 @@ def test_quickstart_has_at_most_six_simple_commands() -> None:
     assert not any(re.search(r"&&|& |[;|]|<<|\$\(", command) for command in commands)
 
 
-def test_the_site_has_the_same_steps() -> None:
+def test_docs_quickstart_has_the_same_steps_as_the_readme() -> None:
     assert list(steps((ROOT / "docs/start/first-call.md").read_text())) == STEPS
 
 
-def test_the_readme_is_short() -> None:
+def test_readme_has_at_most_120_lines() -> None:
     assert len(README.splitlines()) <= 120
 
 
-def test_the_readme_and_the_site_lead_with_the_same_uses() -> None:
+def test_readme_and_docs_front_page_open_with_the_same_use_cases() -> None:
     uses = README.split("\n## ")[1]
     front_page = (ROOT / "docs/README.md").read_text()
     assert front_page.split("\n## ")[1].startswith(uses.replace("](docs/", "]("))

@@ -97,7 +97,7 @@ def start_cluster_without_identity(shell: Terminal) -> None:
 @pytest.mark.process
 @pytest.mark.envoy
 @pytest.mark.long
-def test_a_plaintext_mesh_gets_mtls_as_the_page_says(tmp_path: Path) -> None:
+def test_documented_steps_enable_mtls_on_a_plaintext_mesh(tmp_path: Path) -> None:
     with terminal(tmp_path) as shell:
         start_cluster_without_identity(shell)
         for step in steps((PAGES / "add-a-service.md").read_text()):
@@ -150,7 +150,7 @@ def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cac
         shell.follow(both_respond)
 
 
-def test_every_job_is_listed_and_shows_a_result() -> None:
+def test_every_howto_page_is_linked_from_the_index_and_shows_command_output() -> None:
     index = (PAGES / "README.md").read_text()
     assert len(ORDER) == 17
     for page in ORDER[1:]:
@@ -158,7 +158,7 @@ def test_every_job_is_listed_and_shows_a_result() -> None:
         assert any(step.shown for step in steps((PAGES / page).read_text())), page
 
 
-def test_other_output_than_the_page_shows_is_noticed() -> None:
+def test_documented_output_matcher_accepts_ellipses_and_rejects_differing_output() -> None:
     assert matches("a   … c\n…\n", "a b c\nd\ne\n")
     for printed in ("200\n503\n", "000\n200\n", "", "2000\n"):
         assert not matches("200\n", printed)

@@ -377,7 +377,7 @@ def test_migration_loses_no_resource_or_request_and_rejects_unauthenticated_peer
 
 
 @pytest.mark.parametrize("line", [with_kuma("2"), with_kuma("3")])
-def test_without_the_migration_a_zone_without_proxies_keeps_its_meshes(
+def test_a_kuma_zone_without_proxies_keeps_its_resources_if_it_connects_before_migration(
     hosts: dict[str, Host], tmp_path: Path, line: str
 ) -> None:
     with machines(hosts, tmp_path, program(line)) as world:

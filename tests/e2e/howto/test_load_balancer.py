@@ -20,7 +20,7 @@ STATUSES = """for n in 1 2 3 4 5 6; do
 done | sort -u"""
 
 
-def test_the_guide_works_and_avoids_a_stale_replica(tmp_path: Path) -> None:
+def test_documented_load_balancer_setup_routes_around_a_stale_replica(tmp_path: Path) -> None:
     *guide, clean_up = steps((PAGES / "load-balancer.md").read_text())
     with terminal(tmp_path) as shell:
         for step in (*steps((PAGES / "README.md").read_text()), *guide):

@@ -197,7 +197,9 @@ async def compare(hosts: Hosts, commands: expected.Outputs, views: expected.Outp
         return found + await disagreements(views, read_view)
 
 
-async def test_all_outputs_agree_with_the_requests(machines_directory: Path) -> None:
+async def test_status_outputs_match_real_traffic_in_healthy_broken_and_canary_states(
+    machines_directory: Path,
+) -> None:
     async with terminals(machines_directory, HOSTS) as hosts:
         await federate(hosts)
         await together(

@@ -193,7 +193,7 @@ def test_revocations_end_everything_and_outlast_a_restore(hosts: Hosts) -> None:
     assert_ended(hosts, used)
 
 
-def test_a_removed_replica_cannot_repeat_its_join(hosts: Hosts) -> None:
+def test_a_removed_replica_cannot_rejoin_with_its_original_join_command(hosts: Hosts) -> None:
     east, member = hosts["east"], hosts["member"]
     join = f"{CP_RUN} --join {token_from(east, 'raftmesh cluster token --observer --uses 1')}"
     # With this file, a host repeats the same request, as after a lost response.
@@ -209,7 +209,7 @@ def test_a_removed_replica_cannot_repeat_its_join(hosts: Hosts) -> None:
     assert "second" not in run(east, "raftmesh cluster members")
 
 
-def test_a_restore_keeps_the_later_uses_of_join_tokens(hosts: Hosts) -> None:
+def test_a_join_token_used_up_after_a_backup_stays_used_up_after_the_restore(hosts: Hosts) -> None:
     east = hosts["east"]
     token = token_from(east, "raftmesh generate join-token --service worker --uses 1")
     run(east, "raftmesh backup -o before.backup")

@@ -106,7 +106,9 @@ async def session(tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
         yield session
 
 
-async def test_random_lists_mean_the_same_as_in_kuma(session: aiohttp.ClientSession) -> None:
+async def test_random_traffic_permissions_yield_the_same_rules_and_filters_as_in_kuma(
+    session: aiohttp.ClientSession,
+) -> None:
     async def get(path: str) -> Any:
         return await (
             await session.get(f"/meshes/default/dataplanes/web/{path}", raise_for_status=True)

@@ -61,7 +61,9 @@ async def test_zone_overview_endpoints_return_each_zone_with_its_insight(on_glob
     assert counts == {"online": 1, "total": 2}
 
 
-async def test_kumactl_shows_zones(on_global: Api, tmp_path: Path) -> None:
+async def test_kumactl_lists_zones_with_their_online_status_and_version(
+    on_global: Api, tmp_path: Path
+) -> None:
     if "KUMACTL" not in os.environ:
         pytest.skip("KUMACTL, the path of a real kumactl, is not set")
     kumactl = Real(os.environ["KUMACTL"], tmp_path)

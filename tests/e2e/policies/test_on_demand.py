@@ -81,7 +81,9 @@ async def test_concurrent_first_requests_follow_their_http_routes_and_keep_the_c
     assert await lazy.on_demand_requests() == asked
 
 
-async def test_the_first_call_needs_a_permission(lazy: Lazy) -> None:
+async def test_first_request_to_an_on_demand_destination_gets_403_without_a_traffic_permission(
+    lazy: Lazy,
+) -> None:
     (_, known), (_, new) = await lazy.service(), await lazy.service()
     deny = {"from": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default": {"action": "Deny"}}]}
 
@@ -99,7 +101,9 @@ async def test_a_server_first_protocol_works_with_a_destination_loaded_on_demand
         assert await reader.read() == b"welcome\n"
 
 
-async def test_a_first_connection_survives_new_virtual_ips_and_only_those_are_requested(lazy: Lazy) -> None:
+async def test_open_connections_survive_new_virtual_ips_and_only_virtual_ips_trigger_on_demand_xds(
+    lazy: Lazy,
+) -> None:
     async with lazy.connection((await lazy.service())[1], LINES) as (reader, writer):
         writer.write(b"one\n")
         assert await reader.readline() == b"lines: one\n"
@@ -138,7 +142,7 @@ async def test_a_first_connection_survives_new_virtual_ips_and_only_those_are_re
         assert await reader.readline() == b"lines: two\n"
 
 
-async def test_a_call_waits_for_a_service_that_comes_back(lazy: Lazy) -> None:
+async def test_a_connection_to_a_deleted_service_is_held_until_the_service_is_recreated(lazy: Lazy) -> None:
     name, address = await lazy.service()
     assert await lazy.fetch(address) == "backend"
     await lazy.call("DELETE", f"/meshes/{MESH}/meshservices/{name}")
@@ -167,7 +171,7 @@ async def test_a_call_waits_for_a_service_that_comes_back(lazy: Lazy) -> None:
     await eventually(is_served, "it is served")
 
 
-async def test_names_resolve_when_they_are_asked_for(lazy: Lazy) -> None:
+async def test_mesh_hostnames_missing_from_the_local_dns_table_are_resolved_on_demand(lazy: Lazy) -> None:
     name, address = await lazy.service()
     names = lazy.redirections["web"].names
     host = wire(f"{name}.svc.mesh.local")
@@ -188,7 +192,9 @@ async def test_names_resolve_when_they_are_asked_for(lazy: Lazy) -> None:
     assert not names.server.table.may_lack(wire("example.com"))
 
 
-async def test_meshpassthrough_neither_takes_nor_blocks_a_first_call(lazy: Lazy) -> None:
+async def test_first_request_to_an_on_demand_destination_succeeds_despite_a_meshpassthrough(
+    lazy: Lazy,
+) -> None:
     port = lazy.outside.port
     matches = [
         {"type": "CIDR", "value": "241.0.0.0/8", "protocol": "tcp"},
@@ -232,7 +238,7 @@ async def test_a_first_connection_outlasts_the_first_and_the_last_meshpassthroug
         await check_after_drain("outside")
 
 
-async def test_a_new_instance_starts_with_the_learned_destinations_of_its_workload(lazy: Lazy) -> None:
+async def test_a_new_proxy_preloads_only_the_destinations_that_its_workload_has_called(lazy: Lazy) -> None:
     (name, called), (_, other) = await lazy.service(), await lazy.service()
     assert await lazy.fetch(called) == "backend"
 

@@ -31,7 +31,9 @@ async def restore(lazy: Lazy, epoch: str, called: Called, *lost: Key) -> None:
     await eventually(lambda: len(lazy.worker.connections) == len(lazy.proxies))
 
 
-async def test_learned_destinations_need_no_confirmation_but_their_policies_do(directory: Path) -> None:
+async def test_after_a_restore_on_demand_destinations_load_but_policy_changes_await_confirmation(
+    directory: Path,
+) -> None:
     async with running(Lazy(directory)) as lazy:
         (report, _), (unused, _), (_, mail) = await asyncio.gather(*(lazy.service() for _ in range(3)))
         await eventually(lambda: called_by(lazy.worker.live.view, WEB).destinations)

@@ -24,7 +24,9 @@ class UnderKumaDp(Lazy):
 
 
 @pytest.mark.skipif("KUMA_DP" not in os.environ, reason="KUMA_DP is not set")
-async def test_the_first_call_loads_its_destination(directory: Path) -> None:
+async def test_first_request_through_kuma_dp_loads_only_its_own_destination_on_demand(
+    directory: Path,
+) -> None:
     async with running(UnderKumaDp(directory)) as lazy:
         (_, called), (_, other) = await lazy.service(), await lazy.service()
         asked = await lazy.on_demand_requests()

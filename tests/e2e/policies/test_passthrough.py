@@ -100,7 +100,7 @@ async def test_meshpassthrough_mode_none_blocks_all_external_traffic(outside: Ou
     await outside.settled()
 
 
-async def test_meshpassthrough_lets_out_to_an_address(outside: Outside) -> None:
+async def test_meshpassthrough_ip_match_allows_that_address_and_blocks_others(outside: Outside) -> None:
     match = {"type": "IP", "value": ALLOWED, "port": outside.port, "protocol": "tcp"}
     async with outside.policy("MeshPassthrough", matched(match)):
         await outside.reaches({ALLOWED: True, OTHER: False})
@@ -108,7 +108,7 @@ async def test_meshpassthrough_lets_out_to_an_address(outside: Outside) -> None:
     await outside.settled()
 
 
-async def test_meshpassthrough_lets_out_to_a_host_name(outside: Outside) -> None:
+async def test_meshpassthrough_domain_match_allows_external_requests_by_host_name(outside: Outside) -> None:
     match = {"type": "Domain", "value": "shop.example", "port": outside.port, "protocol": "http"}
     async with outside.policy("MeshPassthrough", matched(match)):
 

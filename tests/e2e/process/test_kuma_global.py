@@ -68,7 +68,9 @@ async def join(zone: str, central: str) -> None:
 
 
 @needs_kuma("2")
-async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
+async def test_a_zone_joins_a_kuma_global_and_keeps_policies_and_traffic_when_global_loses_its_store(
+    cluster: LocalMesh, api: Api, tmp_path: Path
+) -> None:
     """Global restarts with an empty store: Kuma's own zones delete everything then."""
     replica = cluster.replicas[0].api
     mesh = {name: value for name, value in MESH_DOCUMENT.items() if name != "routing"}
@@ -108,7 +110,9 @@ async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api:
 
 
 @needs_kuma("2")
-async def test_a_zone_leaves_and_joins_again(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
+async def test_a_zone_that_rejoins_a_kuma_global_receives_the_updates_and_deletions_it_missed(
+    cluster: LocalMesh, api: Api, tmp_path: Path
+) -> None:
     replica, path = cluster.replicas[0].api, "/meshes/default/meshtimeouts"
 
     async def has_copies(**wanted: str) -> bool:

@@ -89,7 +89,7 @@ async def _write(world: Linked) -> None:
         await zone.put(own)
 
 
-async def test_zones_move_over_and_back_and_nothing_in_them_changes(
+async def test_moving_zones_from_a_kuma_global_to_raftmesh_and_back_leaves_their_resources_unchanged(
     harness: MeshHarness, world: Linked
 ) -> None:
     new = await harness.cluster("new", 1, {"mode": "global", **WITH_DEFAULT_MESH})

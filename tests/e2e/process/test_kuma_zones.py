@@ -138,7 +138,9 @@ async def test_every_global_replica_forwards_envoy_stats_requests_to_the_zone_of
             assert f"zone {dataplane['labels']['kuma.io/zone']}: " in str(refusal.body)
 
 
-async def test_a_zone_that_lost_its_store_loses_nothing_on_global(world: Linked) -> None:
+async def test_global_keeps_the_resources_of_a_wiped_zone_until_their_deletion_is_confirmed(
+    world: Linked,
+) -> None:
     east = world.zones["east"]
     names = {f"dp-{number}" for number in range(4)}
     for name in names:
@@ -192,7 +194,9 @@ async def test_two_zones_of_one_name_do_not_delete_each_others_resources(
     await eventually(shows_why, "Global shows that it was refused")
 
 
-async def test_every_kind_arrives_or_is_reported(world: Linked) -> None:
+async def test_each_resource_kind_syncs_to_kuma_zones_without_a_nack_or_is_reported_as_unsupported(
+    world: Linked,
+) -> None:
     """No zone refuses anything: each gets what its version understands."""
     kinds = [kind for kind in WRITTEN if Kds.GLOBAL_TO_ZONES in kind.kds and kind.name != "GlobalSecret"]
     for kind in sorted(kinds, key=lambda each: each.name != "Mesh"):

@@ -204,7 +204,7 @@ async def test_a_migrated_external_service_keeps_its_host_names(site: Site) -> N
     await eventually(lambda: is_proxied(f"{OUTSIDE}:{PORT}", expected=False), "the name leads outside again")
 
 
-async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_application(site: Site) -> None:
+async def test_inbound_passthrough_blocks_undeclared_ports_under_strict_mtls(site: Site) -> None:
     """By the configuration that the real Envoy has, and an ordinary request for a port that is not declared."""
     server = site.server
     dump = await site.cluster.call("GET", f"/meshes/default/dataplanes/{server.name}/xds")
@@ -242,7 +242,7 @@ async def test_only_traffic_for_the_host_itself_is_redirected_to_its_inbounds(si
         assert len(dropping) == 2, "the two ports of Envoy"
 
 
-async def test_doctor_reports_a_name_server_that_the_rules_miss(site: Site) -> None:
+async def test_doctor_reports_a_name_server_that_dns_redirection_does_not_cover(site: Site) -> None:
     client = site.client
 
     async def reported() -> list[str]:
@@ -265,7 +265,7 @@ async def test_doctor_reports_a_name_server_that_the_rules_miss(site: Site) -> N
     client.private(RESOLV_CONF).write_text(f"nameserver {CLIENT_ADDRESS}\n")
 
 
-async def test_doctor_reports_a_name_of_the_mesh_that_keeps_failing(site: Site) -> None:
+async def test_doctor_reports_a_mesh_hostname_that_repeatedly_fails_to_resolve(site: Site) -> None:
     async def is_reported() -> bool:
         assert (await get(site.client, "http://bakend.svc.mesh.local"))[0] == 0
         items = (await site.cluster.call("GET", "/problems"))["items"]
@@ -275,7 +275,9 @@ async def test_doctor_reports_a_name_of_the_mesh_that_keeps_failing(site: Site) 
     await eventually(is_reported, "the name is reported")
 
 
-async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> None:
+async def test_dns_and_requests_keep_working_while_the_sidecar_agent_and_control_plane_are_down(
+    site: Site,
+) -> None:
     """Each request looks the name up, and opens a connection."""
     # A query from the port of an earlier one that was not redirected follows that one's conntrack entry, for 30 s.
     await site.client.run("sh", "-c", "echo 20000 30000 > /proc/sys/net/ipv4/ip_local_port_range")

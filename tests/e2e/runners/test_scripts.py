@@ -34,7 +34,7 @@ def rule(pattern: str, mark: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     "variable", ["raftmesh", pytest.param("KUMA_DP", marks=needs_kuma("2", name="KUMA_DP"))]
 )
-async def test_bound_outbounds_serve_the_valid_rules_of_a_route(
+async def test_an_invalid_route_regex_does_not_break_valid_rules_on_outbounds_bound_to_virtual_ips(
     variable: str, tmp_path: Path, harness: MeshHarness
 ) -> None:
     harness.environ = {"KUMA_IPAM_MESH_SERVICE_CIDR": "127.78.0.0/16"}

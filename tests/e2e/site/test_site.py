@@ -68,7 +68,7 @@ async def test_a_search_finds_the_guide_first(page: Page, query: str, guide: str
     assert {path for path in results if path.startswith("/adr/")} <= {"/adr/index.html"}
 
 
-async def test_the_logo_is_that_of_the_web_ui(page: Page) -> None:
+async def test_docs_site_serves_the_same_logo_as_the_web_ui(page: Page) -> None:
     logo = await page.locator("header .md-logo img").evaluate("image => image.src")
     icon = await page.locator("link[rel=icon]").evaluate("link => link.href")
     for url in (logo, icon):

@@ -117,12 +117,12 @@ async def start_services(east: KumaZone, app: App) -> Ports:
     return ports
 
 
-async def test_services_of_raftmesh_call_those_of_kuma(mixed: Mixed) -> None:
+async def test_requests_from_a_raftmesh_zone_reach_services_in_a_kuma_zone(mixed: Mixed) -> None:
     await answers(mixed.west, mixed.west.ports.elsewhere, {"east"})
     await answers(mixed.west, mixed.west.ports.by_tags, {"east", "west"})
 
 
-async def test_services_of_kuma_call_those_of_raftmesh(mixed: Mixed) -> None:
+async def test_requests_from_a_kuma_zone_reach_services_in_a_raftmesh_zone(mixed: Mixed) -> None:
     await answers(mixed.west, mixed.ports.elsewhere, {"west"})
     await answers(mixed.west, mixed.ports.by_tags, {"east", "west"})
     await answers(mixed.west, mixed.ports.everywhere, {"east"})

@@ -24,7 +24,7 @@ def test_report_prints_each_measurement_on_one_line_with_its_ratio_to_the_baseli
     ]
 
 
-def test_all_figures_are_saved(tmp_path: Path) -> None:
+def test_saved_report_contains_measurements_notes_and_machine_details(tmp_path: Path) -> None:
     report = Report("x", results=tmp_path)
     report.figure("writes", 10.0, "1/s", 4.0, "theirs")
     report.note("the machine was busy")

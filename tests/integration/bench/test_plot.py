@@ -16,7 +16,7 @@ def heights(path: Path) -> list[set[str]]:
     ]
 
 
-def test_a_flat_series_is_flat_and_a_growing_one_is_not(tmp_path: Path) -> None:
+def test_plot_draws_a_constant_series_at_one_height_and_a_growing_one_at_several(tmp_path: Path) -> None:
     path = tmp_path / "chart.svg"
     flat, grows = [(100.0, 5.0), (1000.0, 5.0)], [(100.0, 5.0), (1000.0, 50.0)]
     chart(path, "a < b", "proxies", "", {"flat": flat, "grows": grows})

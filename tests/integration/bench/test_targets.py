@@ -13,7 +13,7 @@ def all_rows(value: float) -> Medians:
     return {(target.row, target.unit): value for target in TARGETS} | {("memory without proxies", "MB"): 50}
 
 
-def test_a_ratio_above_its_target_is_missed() -> None:
+def test_a_benchmark_ratio_above_its_limit_is_reported_as_a_missed_target() -> None:
     report = Report("peers")
     ours = all_rows(30) | {(f"{CONNECTING}, CPU", "ms"): 51, ("memory", "MB"): 80}
     assert judge(report, 1000, MeshVariant.PLAIN, ours=ours, former=all_rows(100)) == {CONNECTING}
@@ -28,7 +28,7 @@ def test_a_heterogeneous_mesh_misses_only_the_targets_that_regress_from_the_form
     assert judge(Report("peers"), 1000, MeshVariant.UNEQUAL, ours=ours, former=all_rows(100)) == {IDLE}
 
 
-def test_costs_are_compared_with_those_of_the_smallest_mesh() -> None:
+def test_scaling_ratios_use_the_smallest_mesh_as_their_baseline() -> None:
     report = Report("peers")
     report_growth(report, {1000: all_rows(200), 500: all_rows(100)})
     ratios = {figure.name: figure.ratio for figure in report.figures}

@@ -61,7 +61,7 @@ async def test_proxy_forwards_all_bytes_in_order_and_the_eof() -> None:
         assert proxy.carried == 2 * len(sent)
 
 
-async def test_delay_holds_for_each_direction_and_changes_at_once() -> None:
+async def test_a_new_delay_applies_to_both_directions_of_an_open_connection() -> None:
     async with connected(Misbehaviour(delay_s=2 * DEADLINE_S)) as (proxy, reader, writer):
         while not proxy.connections:
             await asyncio.sleep(0.01)
@@ -105,7 +105,7 @@ async def test_silent_mode_drops_data_and_keeps_the_connection_open() -> None:
         assert await reader.readexactly(5) == b"heard"
 
 
-async def test_a_target_that_is_away_ends_the_connection() -> None:
+async def test_client_connection_is_closed_if_the_upstream_is_unreachable() -> None:
     async with echo() as target:
         address = target
     proxy = FaultProxy(address)

@@ -58,7 +58,9 @@ async def test_completion_fetches_resource_and_mesh_names_from_the_control_plane
     assert await completions(cli, f"get --cp-address {api.base} mesh/shop mesh/f") == "mesh/fish"
 
 
-async def test_only_plain_names_of_the_chosen_mesh_reach_the_shell(cli: Cli, host: Host) -> None:
+async def test_completion_queries_the_selected_mesh_and_drops_names_unsafe_for_the_shell(
+    cli: Cli, host: Host
+) -> None:
     async def handle(request: web.Request) -> web.Response:
         assert request.path == "/meshes/shop/dataplanes"
         return web.json_response({"items": [{"name": name} for name in ("web-1", "a b", "*", "a\nb")]})
@@ -72,7 +74,7 @@ async def test_completion_offers_context_names_from_the_config_file(cli: Cli, tm
     assert await completions(cli, f"get {file} --context ") == "prod"
 
 
-async def test_the_script_works_in_bash(cli: Cli) -> None:
+async def test_bash_completion_script_completes_a_command_name(cli: Cli) -> None:
     script = (await cli("completion", "bash")).out
     script += (
         'COMP_WORDS=(raftmesh roll); COMP_CWORD=1; _raftmesh_completion raftmesh; echo "${COMPREPLY[*]}"'
@@ -83,5 +85,5 @@ async def test_the_script_works_in_bash(cli: Cli) -> None:
 
 
 @pytest.mark.parametrize("shell", ["zsh", "fish"])
-async def test_other_shells_get_a_script_of_their_own(cli: Cli, shell: str) -> None:
+async def test_completion_prints_a_shell_specific_script_for_zsh_and_fish(cli: Cli, shell: str) -> None:
     assert f"{COMPLETION_VARIABLE}={shell}_complete" in (await cli("completion", shell)).out

@@ -18,7 +18,7 @@ raftmesh.cli.run_program()
 """
 
 
-def test_an_early_sigterm_is_not_lost() -> None:
+def test_sigterm_during_startup_as_pid_1_exits_with_status_143() -> None:
     if subprocess.run(["env", *unshared(["true"], *AS_PID_1)], check=False, capture_output=True).returncode:
         pytest.skip("this user cannot create a PID namespace")
     command = unshared([sys.executable, "-c", PROGRAM], *AS_PID_1)

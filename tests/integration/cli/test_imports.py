@@ -37,12 +37,12 @@ async def test_a_command_with_one_request_imports_no_server_and_no_event_loop(
 
 
 @pytest.mark.slow
-def test_supervisor_and_store_import_nothing_of_a_worker() -> None:
+def test_supervisor_and_store_processes_import_no_http_grpc_or_xds_modules() -> None:
     modules = imported_by("import sys, raftmesh.cli.processes.run, cp.process.child, cp.process.store")
     assert modules & {"aiohttp", "grpc", "google.protobuf", "xds", "kds", "cp.api"} == set()
 
 
-def test_the_client_is_imported_when_it_is_used() -> None:
+def test_importing_raftmesh_loads_client_and_cli_dependencies_lazily() -> None:
     assert imported_by("import sys, raftmesh") & {"raftmesh.client", "msgspec", "ssl"} == set()
     assert "urllib3" not in imported_by(RUN, "explain", "meshtimeout")
     assert "click" not in imported_by("import sys; from raftmesh import *")

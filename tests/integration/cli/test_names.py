@@ -66,7 +66,7 @@ async def test_in_its_zone_a_pod_is_found_with_and_without_its_namespace(
     assert "use NAME.NAMESPACE" in (await cli("get", "dataplane", "db-0", api=zone)).err
 
 
-async def test_commands_take_the_name_of_a_pod(api: Api, cli: Cli) -> None:
+async def test_commands_resolve_a_pod_name_to_its_hashed_dataplane_name(api: Api, cli: Cli) -> None:
     assert stored("web-1", "shop") in (await cli("get", "dataplane", "web-1", api=api)).out
     for command in (
         "get dataplane {} -o yaml",
@@ -80,7 +80,9 @@ async def test_commands_take_the_name_of_a_pod(api: Api, cli: Cli) -> None:
     assert (await cli("get", "dataplane", "web-1.bank", api=api)).status == 1
 
 
-async def test_a_policy_is_deleted_only_with_its_namespace(api: Api, cli: Cli) -> None:
+async def test_deleting_a_kubernetes_policy_by_display_name_requires_its_namespace(
+    api: Api, cli: Cli
+) -> None:
     assert (await cli("delete", "meshtimeout", "slow.bank", api=api)).status == 0
     assert stored("slow", "bank") not in (await cli("get", "meshtimeouts", api=api)).out
     assert "idleTimeout" in (await cli("diff", "meshtimeout", "slow.bank", "--from", "0", api=api)).out
@@ -95,13 +97,17 @@ async def test_an_ambiguous_name_lists_the_candidates(api: Api, cli: Cli) -> Non
         assert f"* {stored('slow', 'bank')}, namespace bank, zone east" in ran.err
 
 
-async def test_a_stored_name_takes_precedence(api: Api, cli: Cli) -> None:
+async def test_an_exact_resource_name_takes_precedence_over_matching_display_names(
+    api: Api, cli: Cli
+) -> None:
     document = {"type": "MeshTimeout", "mesh": "default", "name": "slow", "spec": TIMEOUT}
     await api.put("/meshes/default/meshtimeouts/slow", document)
     assert (await cli("get", "meshtimeout", "slow", api=api)).out.split()[4] == "slow"
 
 
-async def test_only_a_wide_list_has_more_columns_than_kumactl(api: Api, cli: Cli) -> None:
+async def test_get_shows_display_name_namespace_and_zone_columns_only_in_wide_output(
+    api: Api, cli: Cli
+) -> None:
     assert (await cli("get", "meshtimeouts", api=api)).out.splitlines()[0].split() == ["MESH", "NAME", "AGE"]
     rows = (await cli("get", "meshtimeouts", "-o", "wide", api=api)).out.splitlines()[1:]
     assert sorted(row.split()[2:5] for row in rows) == [["slow", "bank", "east"], ["slow", "shop", "east"]]

@@ -21,7 +21,9 @@ def test_every_command_of_kumactl_is_there() -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_every_command_tells_how_it_is_used(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_command_prints_its_usage_with_the_help_flag(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main([command, "--help"]) == 0
     assert capsys.readouterr().out.startswith(f"Usage: raftmesh {command}")
 
@@ -124,7 +126,7 @@ async def test_an_unreachable_control_plane_is_reported_with_the_os_error(
         ("confirm", "confirmed", []),
     ],
 )
-async def test_json_is_all_that_standard_output_gets(
+async def test_json_output_mode_prints_only_valid_json_to_stdout(
     api: Api, cli: Cli, command: str, key: str, value: object
 ) -> None:
     await api.mesh()

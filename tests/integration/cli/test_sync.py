@@ -99,7 +99,7 @@ async def test_existing_resources_are_taken_over_only_with_adopt(api: Api, sync:
     assert ((await sync("--adopt")).status, (await stored(api))["one"]) == (0, "7s")
 
 
-async def test_folders_that_are_called_the_same_leave_each_other_alone(
+async def test_two_folders_with_the_same_basename_do_not_prune_or_overwrite_each_others_resources(
     api: Api, sync: Sync, tmp_path: Path
 ) -> None:
     (other := tmp_path / "b/mesh").mkdir(parents=True)
@@ -180,7 +180,7 @@ async def test_a_concurrent_write_is_not_overwritten(
     assert await stored(api) == {"one": "7s", "three": "7s", "two": "1s"}
 
 
-async def test_secrets_are_synced_without_their_data_or_a_digest_of_it(
+async def test_sync_updates_secrets_without_printing_their_data_or_storing_a_digest_label(
     api: Api, sync: Sync, folder: Path
 ) -> None:
     write(folder / "secret.yaml", SECRET.format("'{{ key }}'"))
@@ -219,7 +219,7 @@ async def test_copies_from_other_clusters_are_not_pruned(api: Api, sync: Sync) -
     assert "copy-4x7w" in await stored(api)
 
 
-async def test_a_resource_that_was_copied_with_its_labels_belongs_to_no_folder(
+async def test_sync_does_not_own_or_prune_a_manual_copy_that_carries_its_owner_label(
     api: Api, sync: Sync, folder: Path
 ) -> None:
     await sync()
@@ -245,19 +245,21 @@ async def test_a_kind_that_the_control_plane_does_not_know_is_skipped(
     assert (await sync()).status == 0
 
 
-async def test_a_variable_without_a_value_is_not_written(sync: Sync, folder: Path) -> None:
+async def test_sync_rejects_a_template_variable_without_a_value(sync: Sync, folder: Path) -> None:
     write(folder / "secret.yaml", SECRET.format("'{{ key }}'"))
     for flags in ((), ("-v", "key=")):
         assert "no value for {{ key }}; set -v key=VALUE" in (await sync(*flags)).err
 
 
-async def test_a_subfolder_is_not_synced_in_place_of_the_whole(api: Api, sync: Sync, folder: Path) -> None:
+async def test_syncing_a_subfolder_of_a_synced_folder_is_rejected(api: Api, sync: Sync, folder: Path) -> None:
     name = orjson.loads((await sync("-o", "json")).out)["name"]
     ran = await sync("--name", name, of=folder / "sub")
     assert (f"sync {folder} instead" in ran.err, len(await stored(api))) == (True, 3)
 
 
-async def test_apply_warns_that_it_drops_the_owner(api: Api, cli: Cli, sync: Sync, tmp_path: Path) -> None:
+async def test_apply_warns_when_it_removes_the_sync_owner_label_from_a_resource(
+    api: Api, cli: Cli, sync: Sync, tmp_path: Path
+) -> None:
     await sync("--name", "shop")
     ran = await cli("apply", "-f", write(tmp_path / "one.yaml", timeout("one", 1)), api=api)
     assert '"one" in mesh "default" belongs to the folder shop, and loses that label' in ran.err
@@ -265,7 +267,7 @@ async def test_apply_warns_that_it_drops_the_owner(api: Api, cli: Cli, sync: Syn
 
 
 @pytest.mark.parametrize("has_labels", [True, False])
-async def test_an_undone_deletion_keeps_the_ownership(
+async def test_a_resource_restored_by_undo_is_still_managed_by_its_folder(
     api: Api, cli: Cli, sync: Sync, has_labels: bool
 ) -> None:
     await sync()
@@ -276,20 +278,24 @@ async def test_an_undone_deletion_keeps_the_ownership(
     assert ((await sync()).status, (await stored(api))["one"]) == (0, "7s")
 
 
-async def test_an_undone_creation_is_drift(api: Api, cli: Cli, sync: Sync) -> None:
+async def test_sync_check_reports_resources_deleted_by_undo_as_drift(api: Api, cli: Cli, sync: Sync) -> None:
     await sync()
     await cli("undo", "--yes", api=api)
     assert (await sync("--check")).out.count(" was deleted by ") == 3
 
 
-async def test_an_undone_adoption_ends_the_ownership(api: Api, cli: Cli, sync: Sync) -> None:
+async def test_after_undoing_an_adoption_sync_requires_the_adopt_flag_again(
+    api: Api, cli: Cli, sync: Sync
+) -> None:
     await put(api, timeout("one", 1))
     await sync("--adopt")
     assert (await cli("undo", "--yes", api=api)).status == 0
     assert ("use --adopt" in (await sync()).err, await stored(api)) == (True, {"one": "1s"})
 
 
-async def test_an_invalid_secret_is_no_drift_of_other_resources(sync: Sync, folder: Path) -> None:
+async def test_an_invalid_secret_fails_sync_without_reporting_drift_of_other_resources(
+    sync: Sync, folder: Path
+) -> None:
     write(folder / "secret.yaml", SECRET.format("eA=="))
     await sync()
     write(folder / "secret.yaml", SECRET.format("eA==") + "labels: {kuma.io/mesh: other}\n")
@@ -298,7 +304,7 @@ async def test_an_invalid_secret_is_no_drift_of_other_resources(sync: Sync, fold
 
 
 @pytest.mark.slow
-async def test_a_folder_may_be_larger_than_a_transaction_but_its_changes_may_not(
+async def test_sync_requires_batches_only_if_the_changes_exceed_one_transaction(
     api: Api, sync: Sync, folder: Path
 ) -> None:
     many = [SECRET.format("eA==").replace("key", f"s{n}") for n in range(TRANSACTION_DOCUMENTS_MAX)]

@@ -34,7 +34,7 @@ async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
 
 
 @pytest.mark.parametrize("get", [as_command, as_runner])
-async def test_the_next_address_is_tried_and_the_name_is_still_verified(
+async def test_client_tries_the_next_resolved_ip_and_still_verifies_the_tls_hostname(
     get: Callable[[str, int, ssl.SSLContext], int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     look_up = socket.getaddrinfo

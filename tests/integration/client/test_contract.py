@@ -16,7 +16,7 @@ from tests.support.cp.api.inspection.explain import CLUSTER, with_web
 from tests.support.cp.worker import Api
 
 
-async def test_transactions_history_and_explanations_have_only_declared_members(api: Api) -> None:
+async def test_api_responses_contain_only_fields_declared_in_the_client_types(api: Api) -> None:
     await with_web(api)
     spec = {"rules": [{"default": {"connectionTimeout": "7s"}}]}
     documents = [{"type": "MeshTimeout", "mesh": "default", "name": "a", "spec": spec}]
@@ -43,7 +43,9 @@ async def test_the_client_lists_problems(open_api: Api) -> None:
     assert ("traffic-denied", "shop") in [(problem.code, problem.name) for problem in diagnosis.items]
 
 
-async def test_an_endpoint_that_the_server_lacks_is_reported_with_the_remedy(open_api: Api) -> None:
+async def test_an_unknown_endpoint_error_says_that_the_server_may_be_older_than_the_client(
+    open_api: Api,
+) -> None:
     client = raftmesh.connect(open_api.base)
 
     def error_of(route: str) -> str:

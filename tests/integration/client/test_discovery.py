@@ -66,7 +66,9 @@ async def start(
     return Replica(api, headers["Authorization"].removeprefix("Bearer "), listing)
 
 
-async def test_a_later_process_knows_the_replicas(make_api: ApiFactory, tmp_path: Path) -> None:
+async def test_discovered_replica_addresses_are_cached_on_disk_per_token(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
     replica = await start(make_api, tmp_path)
     await replica.grow()
     control_plane = ControlPlane(addresses=(replica.api.base,), token=replica.token)
@@ -91,7 +93,7 @@ async def test_only_a_replica_of_the_same_cluster_gets_the_token(
     assert [client.last_url] == ours.listing.api
 
 
-async def test_two_clusters_that_grew_from_one_replica_are_told_apart(
+async def test_failover_skips_a_replica_with_the_same_cluster_id_but_another_cluster_ca(
     make_api: ApiFactory, tmp_path: Path
 ) -> None:
     async def grown(tls_dir: Path) -> Replica:
@@ -112,7 +114,7 @@ async def test_two_clusters_that_grew_from_one_replica_are_told_apart(
     assert [client.last_url] == ours.listing.api
 
 
-async def test_unreachable_replicas_do_not_matter_behind_a_load_balancer(
+async def test_unreachable_discovered_replicas_are_not_tried_while_the_load_balancer_works(
     make_api: ApiFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     replica = await start(make_api, tmp_path)
@@ -135,7 +137,7 @@ async def test_a_watch_learns_of_replicas_that_join_later(
     assert list(client.known_addresses[1:]) == replica.listing.api
 
 
-async def test_reads_and_watches_leave_a_replica_without_a_quorum(
+async def test_reads_and_watches_fail_over_from_a_replica_without_a_quorum(
     make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch, "REFRESH_S", 0)
@@ -177,7 +179,7 @@ def test_replica_discovery_is_disabled_for_connection_settings_that_do_not_suppo
     assert discovery_for(control_plane) is None
 
 
-async def test_a_client_leaves_the_dns_name_once_it_knows_a_replica(
+async def test_client_prefers_a_discovered_replica_address_to_the_configured_dns_name(
     make_api: ApiFactory, tmp_path: Path
 ) -> None:
     replica = await start(make_api, tmp_path, RAFTMESH_CLUSTER_DNS_NAME="localhost")

@@ -38,7 +38,7 @@ async def losing_responses(api: Api, start: bytes = b"") -> AsyncIterator[str]:
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
 
-async def test_a_transaction_is_sent_again_with_a_warning_and_applied_once(
+async def test_a_transaction_whose_response_is_lost_is_retried_with_a_warning_and_applied_once(
     open_api: Api, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with losing_responses(open_api) as lossy:
@@ -50,7 +50,9 @@ async def test_a_transaction_is_sent_again_with_a_warning_and_applied_once(
     assert "with the same request id" in caplog.text
 
 
-async def test_a_deletion_that_was_applied_is_not_reported_as_not_found(open_api: Api, cli: Cli) -> None:
+async def test_a_deletion_whose_response_is_lost_reports_an_unknown_outcome_instead_of_not_found(
+    open_api: Api, cli: Cli
+) -> None:
     await open_api.mesh("m")
     async with losing_responses(open_api, b"DELETE ") as lossy:
         ran = await cli("delete", "mesh", "m", "--cp-address", lossy, api=open_api)
@@ -59,7 +61,7 @@ async def test_a_deletion_that_was_applied_is_not_reported_as_not_found(open_api
     assert ran.err.startswith(f"Warning: {lossy}: ")
 
 
-async def test_a_write_that_is_not_recognised_by_its_id_is_not_repeated(
+async def test_a_non_idempotent_write_whose_response_is_lost_raises_unknown_outcome_without_retry(
     open_api: Api, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with losing_responses(open_api) as lossy:
@@ -83,7 +85,7 @@ async def test_dry_runs_and_refused_connections_fail_over_without_a_warning(
     ] == []
 
 
-async def test_each_request_requires_the_highest_index_that_was_seen(host: Host) -> None:
+async def test_client_sends_the_highest_log_index_it_has_seen_for_monotonic_reads(host: Host) -> None:
     required, indexes = [], ["7", "5", "9"]
 
     async def respond(request: web.Request) -> web.Response:

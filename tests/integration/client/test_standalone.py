@@ -26,7 +26,9 @@ print(type(next(client.watch("mt", mesh="shop"))).__name__)
 """
 
 
-async def test_an_application_may_have_modules_named_mesh_and_cp(open_api: Api, tmp_path: Path) -> None:
+async def test_client_works_in_an_application_with_its_own_modules_named_mesh_and_cp(
+    open_api: Api, tmp_path: Path
+) -> None:
     for name in ("mesh", "cp", "dp", "xds", "kds", "kube", "observe", "raftstore"):
         (tmp_path / f"{name}.py").touch()
     (tmp_path / "application.py").write_text(APPLICATION)

@@ -44,13 +44,13 @@ async def answering(response: bytes) -> AsyncIterator[str]:
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
 
-async def test_path_and_parameters_arrive_as_given(host: Host) -> None:
+async def test_special_characters_in_path_and_query_reach_the_server_intact(host: Host) -> None:
     answer = await get(ControlPlane(addresses=(await host(echo),)), "/a b/ü", at="1+1 &=%41")
     assert (answer.body["path"], answer.body["query"]) == ("/a b/ü", {"at": "1+1 &=%41"})
     assert answer.headers["content-type"].startswith("application/json")
 
 
-async def test_a_token_replaces_a_configured_header_and_credentials_of_the_address_are_sent(
+async def test_a_token_overrides_the_authorization_header_and_url_credentials_become_basic_auth(
     host: Host,
 ) -> None:
     address = await host(echo)
@@ -67,7 +67,7 @@ async def test_a_redirect_is_followed_and_another_server_gets_no_token(host: Hos
     assert (there["path"], there["credentials"]) == ("/away", [])
 
 
-async def test_a_write_is_not_turned_into_a_read_by_a_redirect() -> None:
+async def test_a_302_response_to_a_write_raises_instead_of_being_followed() -> None:
     async with answering(b"HTTP/1.1 302 Found\r\nLocation: /login\r\n\r\n") as address:
         with pytest.raises(Error, match="status 302"):
             await asyncio.to_thread(Client(ControlPlane(addresses=(address,))).call, "DELETE", "/meshes/m")
@@ -101,7 +101,7 @@ def test_a_silent_server_times_out() -> None:
         send(Request("GET", f"http://127.0.0.1:{silent.getsockname()[1]}/", {}), None, Timeout(0.05))
 
 
-def test_an_invalid_header_is_not_printed() -> None:
+def test_a_header_with_a_line_break_is_rejected_without_revealing_its_value() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(RequestFailed) as failed:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}/"
         send(Request("GET", url, {"Authorization": "Bearer secret\n"}), None, Timeout(60))

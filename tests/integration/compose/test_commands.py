@@ -28,7 +28,9 @@ async def test_command_result_reports_success_exit_status_or_timeout(shell: Shel
         await shell.run(Command(["echo a | cat"], 60, ""))
 
 
-async def test_a_verification_reads_only_what_was_acknowledged_in_its_scenario(shell: Shell) -> None:
+async def test_verify_command_receives_only_the_writes_acknowledged_in_the_current_scenario(
+    shell: Shell,
+) -> None:
     await shell.run(script("echo earlier"), is_recorded=True)
     shell.begin_scenario()
     for check in ("printf one", "echo refused; false", "echo two; echo noise >&2"):

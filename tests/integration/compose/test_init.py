@@ -14,7 +14,7 @@ def init_error(programs: Path, *flags: str, **environment: str) -> str:
     return done.stderr
 
 
-def test_a_user_of_compose_1_learns_what_to_install(tmp_path: Path) -> None:
+def test_init_with_only_docker_compose_v1_says_to_install_the_compose_plugin(tmp_path: Path) -> None:
     (tmp_path / "docker-compose").touch(0o755)
     assert "docker-compose is not enough, so install Docker with its Compose plugin" in init_error(tmp_path)
 

@@ -66,7 +66,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         ),
     },
     "GlobalSecret": {
-        "tests/integration/cp/auth/test_token_life.py::test_keys_are_rotated_without_an_outage": "data"
+        "tests/integration/cp/auth/test_token_life.py::test_tokens_stay_valid_until_their_key_is_deleted": "data"
     },
     "Mesh": {
         f"{_ON_DEMAND}test_disabling_on_demand_loading_removes_its_filter_chains_after_a_delay": (
@@ -140,7 +140,7 @@ _SHOWN: dict[str, dict[str, str]] = {
     },
     "MeshZoneAddress": {f"{_ZONES}test_a_service_of_another_zone_is_at_its_zone_address": "address port"},
     "Secret": {
-        "tests/integration/cp/auth/test_token_life.py::test_keys_are_rotated_without_an_outage": "data"
+        "tests/integration/cp/auth/test_token_life.py::test_tokens_stay_valid_until_their_key_is_deleted": "data"
     },
     "Zone": {f"{_ZONES}test_a_disabled_zone_gets_nothing": "enabled"},
     "ZoneIngress": {

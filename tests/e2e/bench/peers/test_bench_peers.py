@@ -72,7 +72,7 @@ def test_only_a_missed_target_gets_a_profile(tmp_path: Path, monkeypatch: pytest
     assert "route changed" not in profile
 
 
-def test_sizes_are_multiples_of_the_instances_of_a_service() -> None:
+def test_benchmark_size_parser_accepts_only_multiples_of_the_instances_per_service() -> None:
     assert bench_peers.sizes("300,1000") == [300, 1000]
     for wrong in ("0", "15", "many", "300,"):
         with pytest.raises(ValueError, match="RAFTMESH_BENCH_PROXIES"):

@@ -18,7 +18,7 @@ def test_stall_gauge_keeps_the_maximum_and_resets_when_read(tmp_path: Path) -> N
     assert reader.take() == Gap(0.0, 0.0, 0.0)
 
 
-def test_waiting_for_a_processor_only_grows_while_threads_stay() -> None:
+def test_cpu_run_queue_wait_time_does_not_decrease_between_readings() -> None:
     before = waited_s()
     assert 0.0 <= before <= waited_s() or before == 0.0
 

@@ -166,5 +166,5 @@ async def test_etcd_client_receives_watch_events(etcd: tuple[FakeEtcd, clients.A
     watcher.close()
 
 
-def test_numbers_returns_only_top_level_varint_fields() -> None:
+def test_protobuf_number_decoder_returns_only_top_level_varint_fields() -> None:
     assert numbers(field(1, b"\x08\x07") + b"\x20\xac\x02" + field(3, b"ab")) == {4: 300}

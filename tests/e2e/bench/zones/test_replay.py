@@ -11,7 +11,7 @@ from mesh.resource import Resource
 from tests.support.kds.recordings import story
 
 
-def test_first_requests_have_the_recorded_size() -> None:
+def test_replayed_initial_kds_requests_match_the_recording_in_count_and_size() -> None:
     """The recording has a short configuration of the zone in place of the original."""
     recorded = [
         line.size
@@ -28,7 +28,7 @@ def test_first_requests_have_the_recorded_size() -> None:
     assert {request.type_url for request in asked} >= EXPECTED
 
 
-def test_resources_have_the_names_that_a_zone_would_give_them() -> None:
+def test_replayed_resources_are_renamed_and_relabelled_for_the_simulated_zone() -> None:
     for response in Zone("zone-7", 1).resources.values():
         for entry in response.resources:
             resource = decode(response.type_url, entry)

@@ -67,7 +67,9 @@ def test_probes_reach_the_application_from_a_dedicated_loopback_source_address(s
                 assert next_client(application) == f"{prefix}6"
 
 
-def test_envoy_may_use_the_address_and_even_the_port_of_the_client(server: Machine) -> None:
+def test_envoy_can_connect_to_the_application_from_the_original_client_address_and_port(
+    server: Machine,
+) -> None:
     install(PRESERVING, ROOT, [])
     for address in (server.address, server.address_v6):
         with listen(address, PORT) as application, listen(address, 15006):
@@ -82,7 +84,7 @@ def test_envoy_may_use_the_address_and_even_the_port_of_the_client(server: Machi
                 assert next_client(application) == downstream.getsockname()[0]
 
 
-def test_virtual_ips_need_no_default_route(server: Machine) -> None:
+def test_connections_to_virtual_ips_reach_envoy_on_a_host_without_a_default_route(server: Machine) -> None:
     install(DEFAULTS, PROXY_UID, [])
     assert "dev eth0" in run_blocking("ip", "route", "get", "241.0.0.1")
     run_blocking("ip", "route", "delete", "default")
@@ -90,7 +92,7 @@ def test_virtual_ips_need_no_default_route(server: Machine) -> None:
         assert next_client(envoy)
 
 
-def test_a_virtual_ip_that_envoy_passes_through_does_not_lead_to_this_host(server: Machine) -> None:
+def test_envoy_passthrough_to_a_virtual_ip_does_not_reach_a_local_listener(server: Machine) -> None:
     run_blocking("ip", "route", "delete", "default")
     install(DEFAULTS, ROOT, [])
     with listen("0.0.0.0", PORT), listen("0.0.0.0", 15006), pytest.raises(TimeoutError):
@@ -109,7 +111,7 @@ def test_uninstall_removes_the_routes(server: Machine) -> None:
     assert routing() == before
 
 
-def test_a_proxy_without_the_capability_is_told_which_it_needs() -> None:
+def test_missing_cap_net_raw_is_named_in_the_error() -> None:
     script = "from dp.redirection import _check_capability; _check_capability()"
     command = [*as_user(PROXY_UID), sys.executable, "-c", script]
     result = subprocess.run(command, capture_output=True, text=True, check=False)

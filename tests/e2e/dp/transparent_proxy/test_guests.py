@@ -224,7 +224,9 @@ async def redirect(site: Site, address: str, **more: Any) -> Settings:
     return settings
 
 
-async def test_containers_keep_their_traffic_and_dns(site: Site, docker: str) -> None:
+async def test_container_traffic_dns_and_published_ports_bypass_the_host_proxy(
+    site: Site, docker: str
+) -> None:
     settings = await redirect(site, "[::1]", inbound={"protectPorts": [OF_SERVICE]})
     for family in FAMILIES:
         assert reached(site.container, family.switch, 80) == "other machine"
@@ -278,7 +280,9 @@ def test_open_connections_that_bypass_the_proxy_are_blocked(site: Site, docker: 
         assert [accepted.getsockname()[1] for accepted in readable] == [undeclared] * 2
 
 
-def test_the_proxy_reaches_a_protected_port(site: Site, docker: str) -> None:
+def test_the_proxy_user_can_connect_to_a_port_that_is_firewalled_against_direct_access(
+    site: Site, docker: str
+) -> None:
     install(merge_settings([{"redirect": {"inbound": {"protectPorts": [OF_SERVICE]}}}]), PROXY_UID, [])
     for family, source in zip(FAMILIES, ("127.0.0.6", "::6"), strict=True):
         if ":" in source:
@@ -326,7 +330,7 @@ def connect_as_proxy(address: tuple[str, int]) -> socket.socket:
 
 
 @pytest.mark.long
-def test_a_call_from_a_former_port_of_the_proxy_is_redirected(site: Site, docker: str) -> None:
+def test_a_connection_reusing_a_source_port_of_the_proxy_is_still_redirected(site: Site, docker: str) -> None:
     install(merge_settings([]), PROXY_UID, [])
     for family in FAMILIES:
         with made_in(site.switch, family.switch) as server:
@@ -346,7 +350,9 @@ def test_a_call_from_a_former_port_of_the_proxy_is_redirected(site: Site, docker
 
 
 @pytest.mark.long
-def test_a_call_from_the_port_of_an_unanswered_attempt_does_not_hang(site: Site, docker: str) -> None:
+def test_a_connection_reusing_the_source_port_of_an_unanswered_syn_reaches_the_proxy(
+    site: Site, docker: str
+) -> None:
     install(merge_settings([]), PROXY_UID, [])
     address = (CLIENT_ADDRESS, 81)
     with entered(site.switch):
@@ -370,7 +376,9 @@ def test_a_call_from_the_port_of_an_unanswered_attempt_does_not_hang(site: Site,
     "outbound", [{"excludePorts": [81]}, {"includePorts": [80]}, {"excludePortsForUIDs": ["tcp:81:0"]}]
 )
 @pytest.mark.long
-def test_an_excluded_call_can_repeat_its_syn(site: Site, docker: str, outbound: dict[str, Any]) -> None:
+def test_a_retransmitted_syn_to_an_excluded_port_still_bypasses_the_proxy(
+    site: Site, docker: str, outbound: dict[str, Any]
+) -> None:
     install(merge_settings([{"redirect": {"outbound": outbound}}]), PROXY_UID, [])
     address = (CLIENT_ADDRESS, 81)
     with entered(site.switch):
@@ -396,7 +404,9 @@ def test_data_of_a_closed_proxy_socket_is_delivered(site: Site, docker: str) -> 
             assert len(stream.read()) == sent
 
 
-async def test_containers_of_a_virtual_network_are_in_the_mesh(site: Site, docker: str) -> None:
+async def test_traffic_and_dns_of_containers_on_a_configured_virtual_network_are_redirected(
+    site: Site, docker: str
+) -> None:
     await redirect(site, "[::]", vnet={"networks": [f"docker0:{each.network}" for each in FAMILIES]})
     for family in FAMILIES:
         assert reached(site.container, family.switch, 80) == "outbound"
@@ -413,7 +423,9 @@ async def test_containers_of_a_virtual_network_are_in_the_mesh(site: Site, docke
                 stranger.recv(512)
 
 
-def test_a_resolver_of_this_host_reaches_the_next_server(site: Site, docker: str, tmp_path: Path) -> None:
+def test_upstream_queries_of_a_local_dns_resolver_are_not_redirected(
+    site: Site, docker: str, tmp_path: Path
+) -> None:
     """Its queries would otherwise come back to it through the runner."""
     (tmp_path / "resolv.conf").write_text(f"nameserver 127.0.0.1\nnameserver {CLIENT_ADDRESS}\n")
     dns = {"enabled": True, "port": 17053, "resolvConfigPath": str(tmp_path / "resolv.conf")}

@@ -176,7 +176,7 @@ def test_established_connections_survive_the_installation_of_redirection_rules(
         assert session.recv(7) == b"command"
 
 
-def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
+def test_install_verification_fails_if_the_proxy_is_absent_or_runs_under_the_wrong_uid(host: None) -> None:
     settings = merge_settings([])
     with pytest.raises(CannotInstall, match="port 15001: nothing is listening"):
         proxy_listens(settings, PROXY_UID)
@@ -193,7 +193,7 @@ def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
 
 
 @pytest.mark.skipif(not os.environ.get("KUMACTL"), reason="KUMACTL is not set")
-def test_kumactl_and_we_remove_each_others_rules(host: None, tmp_path: Path) -> None:
+def test_kumactl_and_raftmesh_uninstall_each_others_iptables_rules(host: None, tmp_path: Path) -> None:
     kumactl, before = os.environ["KUMACTL"], rules()
     options = ["--kuma-dp-user", "nobody", "--redirect-all-dns-traffic", "--drop-invalid-packets"]
     run_blocking(kumactl, "install", "transparent-proxy", *options)

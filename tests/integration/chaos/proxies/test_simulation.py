@@ -48,7 +48,7 @@ def test_stored_simulation_cases_match_the_computed_covering_array() -> None:
 
 
 @pytest.mark.slow
-def test_each_row_of_the_features_changes_the_configuration_of_a_proxy() -> None:
+def test_every_simulated_policy_and_resource_kind_changes_some_proxy_configuration() -> None:
     case = plain()._replace(workload=Workload.REDIRECTED)
 
     async def rows_without_effect() -> list[str]:
@@ -81,7 +81,7 @@ def test_the_trace_of_a_seed_repeats() -> None:
     assert first == second
 
 
-def test_the_extension_reads_the_clock_of_the_current_simulation() -> None:
+def test_traffic_statistics_use_the_virtual_clock_of_the_current_simulation() -> None:
     async def error_of_clock_s(later_s: float) -> float:
         await asyncio.sleep(later_s)
         world = World(plain(), Random(0), 1, 1, Counter(), [])

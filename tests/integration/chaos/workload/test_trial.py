@@ -102,7 +102,7 @@ async def test_a_replica_serving_without_a_quorum_violates_fencing() -> None:
     assert report.history.cut_off[0].replica in str(report.violations[0])
 
 
-async def test_a_view_that_lacks_an_event_is_a_violation() -> None:
+async def test_a_replica_cache_that_differs_from_its_store_is_reported_as_a_violation() -> None:
     report = await tried(Fault("lost-event", "", an_event_is_lost, goes_on=False))
     found = [each for each in report.violations if isinstance(each, Convergent)]
     assert [str(each) for each in found] == ["the view of r2 differed from its store in 1 resources"]

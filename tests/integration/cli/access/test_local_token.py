@@ -146,7 +146,9 @@ async def test_doctor_warns_of_localhost_is_admin(make_api: ApiFactory, cli: Cli
 
 
 @in_module
-async def test_commands_find_the_token(replica: Replica, cli: Cli, tmp_path: Path) -> None:
+async def test_cli_authenticates_automatically_with_the_owner_only_local_admin_token_file(
+    replica: Replica, cli: Cli, tmp_path: Path
+) -> None:
     assert stat.S_IMODE((replica.data / "admin.token").stat().st_mode) == 0o600
     secure = ("--cp-address", f"https://localhost:{replica.https}", "--ca-cert-file", replica.ca)
     for connection in (("--cp-address", f"http://localhost:{replica.http}"), secure):
@@ -156,7 +158,7 @@ async def test_commands_find_the_token(replica: Replica, cli: Cli, tmp_path: Pat
 
 
 @pytest.mark.slow
-async def test_a_replica_without_a_quorum_can_be_administered(cli: Cli, tmp_path: Path) -> None:
+async def test_local_admin_token_works_on_a_replica_without_a_quorum(cli: Cli, tmp_path: Path) -> None:
     lonely = Cluster(tmp_path, ["a", "b", "c"], iter(free_ports(15))).replicas[0]
 
     async def shows_members() -> bool:
@@ -172,7 +174,7 @@ async def test_a_replica_without_a_quorum_can_be_administered(cli: Cli, tmp_path
 
 
 @in_module
-async def test_other_clients_are_told_where_the_token_is(replica: Replica) -> None:
+async def test_a_401_names_the_admin_token_file_whose_token_grants_admin_access(replica: Replica) -> None:
     status, body = await ask(f"{replica.url}/meshes")
     assert status == 401 and str(replica.data / "admin.token") in body["detail"]
     assert (await ask(f"{replica.url}/who-am-i", replica.token))[1]["name"] == "mesh-system:admin"
@@ -197,7 +199,9 @@ async def test_a_second_process_on_a_locked_data_directory_does_not_overwrite_th
 
 
 @in_module
-async def test_the_token_is_not_sent_through_a_relay(replica: Replica, cli: Cli, tmp_path: Path) -> None:
+async def test_cli_does_not_send_the_local_admin_token_through_a_tcp_relay(
+    replica: Replica, cli: Cli, tmp_path: Path
+) -> None:
     """The relay gets a true path and a true proof from the replica, but for another connection."""
     async with relay(replica.http) as (relayed, seen):
         for command in ("get meshes", f"backup -o {tmp_path}/backup", "watch meshes --count 1", "gui"):
@@ -251,7 +255,7 @@ async def test_an_unreadable_token_file_error_suggests_sudo(replica: Replica) ->
 
 
 @in_module
-async def test_gui_opens_a_link_that_works_once(
+async def test_gui_command_opens_a_single_use_login_link_that_hides_the_admin_token(
     replica: Replica,
     cli: Cli,
     tmp_path: Path,
@@ -329,7 +333,7 @@ async def test_certificate_errors_name_the_remedy(
 
 
 @in_module
-async def test_a_token_in_plain_text_causes_a_warning(
+async def test_cli_warns_when_it_sends_a_token_over_plain_http_to_a_non_local_address(
     replica: Replica,
     cli: Cli,
     monkeypatch: pytest.MonkeyPatch,
@@ -346,7 +350,7 @@ def test_a_token_in_the_environment_replaces_the_local_one(monkeypatch: pytest.M
     assert parse_flags(Connection, "get", "meshes", "--no-config").control_plane().token == "of a reader"
 
 
-async def test_a_context_does_not_ignore_a_token_in_the_environment(
+async def test_cli_reports_that_an_environment_token_does_not_apply_to_the_selected_context(
     cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "config"
@@ -360,7 +364,7 @@ async def test_a_context_does_not_ignore_a_token_in_the_environment(
 
 
 @pytest.mark.slow
-async def test_a_context_finds_its_ca_from_any_directory(
+async def test_adding_a_context_stores_its_ca_file_as_an_absolute_path(
     cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -37,7 +37,7 @@ async def test_tokens_can_be_revoked_by_file_and_by_name(
     assert (await api.call("POST", "/logout", headers=jane)).status == 400
 
 
-async def test_concurrent_revocations_at_two_replicas_all_count(make_api: ApiFactory) -> None:
+async def test_concurrent_revocations_at_two_replicas_are_all_stored(make_api: ApiFactory) -> None:
     first = await make_api()
     apis = (first, await make_api(first.store))
     answers = await asyncio.gather(
@@ -47,7 +47,9 @@ async def test_concurrent_revocations_at_two_replicas_all_count(make_api: ApiFac
     assert read_revocations(first.worker.live.view, USER).ids == set("01234567")
 
 
-async def test_a_federated_zone_revokes_only_tokens_of_its_users(cli: Cli, make_api: ApiFactory) -> None:
+async def test_a_federated_zone_revokes_user_tokens_but_refers_dataplane_tokens_to_global(
+    cli: Cli, make_api: ApiFactory
+) -> None:
     api = await make_api(RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpc://127.0.0.1:1")
     assert "revoke it there" in (await cli("revoke", "dataplane-token", "--id", "a", api=api)).err
     for each in "ab":
@@ -55,7 +57,9 @@ async def test_a_federated_zone_revokes_only_tokens_of_its_users(cli: Cli, make_
     assert read_revocations(api.worker.live.view, USER).ids == {"a", "b"}
 
 
-async def test_a_revoked_instance_is_refused_with_any_token(cli: Cli, make_api: ApiFactory) -> None:
+async def test_a_revoked_dataplane_is_rejected_even_with_a_new_token_until_it_is_readmitted(
+    cli: Cli, make_api: ApiFactory
+) -> None:
     api = await make_api(**ISSUER)
     await api.mesh()
     assert "has no Dataplane" in (await cli("revoke", "dataplane", "dp-1", api=api)).err

@@ -148,7 +148,7 @@ async def test_no_secret_of_any_kind_is_in_a_bundle(world: World, cli: Cli, tmp_
     assert {"doctor.json", "problems.json", "topology.json", "traffic.json"} <= files.keys()
 
 
-async def test_replicas_that_are_away_or_hang_are_listed_and_the_rest_is_written(
+async def test_bundle_lists_unreachable_or_hung_replicas_as_missing_and_includes_the_rest(
     api: Api, cli: Cli, host: Host, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     released = asyncio.Event()

@@ -63,7 +63,9 @@ async def test_a_replica_that_does_not_answer_is_an_error(api: Api, cli: Cli) ->
 
 
 @pytest.mark.parametrize("command", ["doctor", "get meshes"])
-async def test_a_replica_that_times_out_is_not_taken_for_a_stopped_one(cli: Cli, command: str) -> None:
+async def test_a_timeout_error_suggests_overload_rather_than_starting_the_replica(
+    cli: Cli, command: str
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         address = f"http://127.0.0.1:{frozen.getsockname()[1]}"
         ran = await cli(*command.split(), "--cp-address", address, "--api-timeout", "100ms")
@@ -75,13 +77,17 @@ async def test_a_replica_that_times_out_is_not_taken_for_a_stopped_one(cli: Cli,
     ("scheme", "setting"),
     [("http", "dpServer.port"), ("https", "apiServer.http.port"), ("http", "diagnostics.serverPort")],
 )
-async def test_a_wrong_port_or_scheme_is_named(api: Api, cli: Cli, scheme: str, setting: str) -> None:
+async def test_doctor_suggests_checking_the_api_address_for_a_wrong_port_or_scheme(
+    api: Api, cli: Cli, scheme: str, setting: str
+) -> None:
     ran = await cli("doctor", "--cp-address", f"{scheme}://127.0.0.1:{api.worker.ports[setting]}")
     assert "check that this is the address of the API" in ran.out
     assert "start the replica" not in ran.out
 
 
-async def test_a_settings_file_is_checked_before_the_first_start(cli: Cli, tmp_path: Path) -> None:
+async def test_doctor_validates_a_config_file_without_creating_the_data_directory(
+    cli: Cli, tmp_path: Path
+) -> None:
     file = tmp_path / "config.yaml"
     file.write_text(f"raft: {{dataDir: {tmp_path}/data}}\napiServer: {{http: {{port: 9}}}}\n")
     ran = await cli("doctor", "--config", str(file))

@@ -47,7 +47,7 @@ async def test_explain_lists_the_sources_of_an_envoy_resource_and_of_a_whole_pro
     assert "MeshTimeout slow   8080" in ran.out
 
 
-async def test_json_is_the_answer_of_the_api(api: Api, cli: Cli) -> None:
+async def test_explain_prints_the_explained_value_as_json(api: Api, cli: Cli) -> None:
     await with_web(api)
     ran = await cli("explain", "dataplane", "web", CLUSTER, "connectTimeout", "-o", "json", api=api)
     assert orjson.loads(ran.out)["value"] == "5s"

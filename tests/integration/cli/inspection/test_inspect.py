@@ -39,7 +39,7 @@ def test_invalid_inspect_arguments_fail_with_a_message(
     assert message in capsys.readouterr().err
 
 
-async def test_a_list_is_whole_however_many_pages_it_has(api: Api, cli: Cli) -> None:
+async def test_inspect_fetches_all_pages_of_a_paginated_list(api: Api, cli: Cli) -> None:
     """kumactl shows the first hundred and says nothing of the others."""
     await api.mesh()
     dataplane = {
@@ -72,7 +72,7 @@ async def test_inspect_with_the_at_flag_shows_the_state_at_a_past_log_index(
     assert (envoy.status, "--at" in envoy.err) == (1, True)
 
 
-async def test_an_egress_is_asked_for_its_configuration(api: Api, cli: Cli) -> None:
+async def test_inspect_of_a_missing_zone_egress_fails_with_not_found(api: Api, cli: Cli) -> None:
     """It has no policies of its own, so that is what inspecting it means, as in kumactl."""
     for name in ("zoneegress", "zone-egress"):
         ran = await cli("inspect", name, "e", api=api)

@@ -40,7 +40,9 @@ async def test_doctor_recommends_on_demand_loading_for_a_large_mesh_until_a_mode
     assert await advice() == []
 
 
-async def test_inspect_says_what_a_proxy_loads_and_why(make_api: ApiFactory, cli: Cli) -> None:
+async def test_inspect_shows_the_outbound_loading_mode_its_source_and_the_loaded_destinations(
+    make_api: ApiFactory, cli: Cli
+) -> None:
     web = Caller("default", "service", "web")
     memory = CALLED.resource(
         Called(web, {"MeshService/s1": 1_800_000_000, "MeshService/gone": 1}), web.suffix

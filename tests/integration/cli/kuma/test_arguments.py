@@ -18,7 +18,7 @@ from raftmesh.cli.processes.dp_variables import with_variables
 from tests.support.cli.arguments import parse_flags
 
 
-def test_the_file_of_contexts_may_be_named_anywhere(
+def test_config_file_flag_is_accepted_at_any_position_on_the_command_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     flag = ["--config-file", str(tmp_path / "config")]
@@ -51,7 +51,9 @@ def options(*flags: str) -> Options:
     return with_variables(options_from(parse_flags(RunFlags, "dp", "run", "--name", "web", *flags)))
 
 
-def test_variables_reach_the_control_plane(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kuma_dp_environment_variables_are_validated_and_sent_in_the_bootstrap_request(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     variables = {
         "RUNTIME_STRICT_INBOUND_PORTS_ENABLED": "false",
         "RUNTIME_UNIFIED_RESOURCE_NAMING_ENABLED": "1",
@@ -73,7 +75,7 @@ def test_variables_reach_the_control_plane(monkeypatch: pytest.MonkeyPatch) -> N
         options()
 
 
-def test_a_flag_turns_off_what_a_variable_turned_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_false_flag_overrides_a_true_environment_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KUMA_CONTROL_PLANE_TLS_SKIP_VERIFY", "T")
     monkeypatch.setenv("KUMA_DNS_ENABLED", "False")
     assert (options().skip_verify, options().dns_port) == (True, 0)
@@ -83,7 +85,9 @@ def test_a_flag_turns_off_what_a_variable_turned_on(monkeypatch: pytest.MonkeyPa
 @pytest.mark.slow
 @pytest.mark.process
 @pytest.mark.parametrize(("level", "is_logged"), [("info", True), ("off", False)])
-def test_the_runner_logs_to_a_file(tmp_path: Path, level: str, is_logged: bool) -> None:
+def test_dp_run_writes_warnings_to_the_log_file_unless_the_log_level_is_off(
+    tmp_path: Path, level: str, is_logged: bool
+) -> None:
     log = tmp_path / "logs" / "dp.log"
     command = [
         sys.executable,

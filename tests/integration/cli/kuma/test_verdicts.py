@@ -73,7 +73,7 @@ def warnings_of(arguments: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("program", [KUMACTL, KUMA_DP])
-def test_each_flag_is_accepted_in_each_form_and_place(program: str) -> None:
+def test_each_kuma_flag_is_accepted_warned_about_or_rejected_as_declared_in_any_syntax(program: str) -> None:
     seen = set()
     for command in (name for name in LEAVES if name.startswith(f"{program} ")):
         words, required = words_of(command), REQUIRED.get(command, "").split()
@@ -100,7 +100,7 @@ def test_each_flag_is_accepted_in_each_form_and_place(program: str) -> None:
                         )
 
 
-def test_each_kind_is_known_or_has_a_replacement() -> None:
+def test_each_kumactl_resource_type_is_supported_or_has_a_named_replacement() -> None:
     for command in LEAVES:
         parent, _, word = command.rpartition(" ")
         if parent == "kumactl get":
@@ -141,7 +141,7 @@ def test_each_compatibility_verdict_refers_to_a_recorded_kuma_command_or_flag() 
 
 @pytest.mark.slow
 @pytest.mark.process
-def test_the_recording_is_that_of_the_real_binaries() -> None:
+def test_recorded_flag_list_matches_the_real_kuma_binaries() -> None:
     if missing := [name for name in record_kuma_flags.BINARIES.values() if not os.environ.get(name)]:
         pytest.skip(f"needs the real programs: set {', '.join(missing)}")
     assert record_kuma_flags.recorded_text(os.environ) == Path(PATH).read_text()

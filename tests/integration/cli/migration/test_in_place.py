@@ -42,7 +42,7 @@ async def raftmesh(serve: Serve, more: dict[str, Any] | None = None, **lists: An
     return await serve({"raftmesh": {}}, more=empty | {"/config": own} | (more or {}), **(ALL | lists))
 
 
-async def test_the_values_have_kumas_zone_certificate_and_settings(
+async def test_generated_helm_values_carry_over_the_kuma_zone_name_certificate_and_settings(
     cli: Cli, serve: Serve, tmp_path: Path
 ) -> None:
     file = tmp_path / "values.yaml"
@@ -91,7 +91,9 @@ async def test_cutover_command_is_withheld_if_kuma_and_raftmesh_resources_differ
     assert done.status == 3 and says in done.out and "kubectl" not in done.out
 
 
-async def test_the_cni_plugin_is_a_breaking_change(cli: Cli, serve: Serve) -> None:
+async def test_migrate_reports_the_kuma_cni_plugin_as_breaking_and_withholds_the_cutover_command(
+    cli: Cli, serve: Serve
+) -> None:
     addresses = (
         "--address",
         await kuma(serve, injector={"cniEnabled": True}),

@@ -97,7 +97,9 @@ async def test_default_policies_deleted_in_the_source_are_not_created_in_the_tar
     assert (await target.get("/meshes/default/meshtimeouts/t1")).status == 200
 
 
-async def test_the_default_mesh_takes_the_mode_of_the_source(source: Api, target: Api, cli: Cli) -> None:
+async def test_migrated_default_mesh_takes_the_mesh_services_mode_of_the_source(
+    source: Api, target: Api, cli: Cli
+) -> None:
     await target.put(
         "/meshes/default", {"type": "Mesh", "name": "default", "meshServices": {"mode": "Exclusive"}}
     )
@@ -118,7 +120,7 @@ async def test_a_zone_cannot_be_migrated_into_a_global_control_plane(
 MESH = {"type": "Mesh", "name": "m"}
 
 
-async def test_legacy_kinds_and_faults_are_named_and_the_rest_is_copied(
+async def test_legacy_or_invalid_resources_block_migration_until_breaking_changes_are_allowed(
     target: Api, serve: Serve, cli: Cli
 ) -> None:
     bad = {"type": "MeshTimeout", "mesh": "m", "name": "bad", "spec": {"targetRef": {"kind": "Nothing"}}}
@@ -244,7 +246,7 @@ async def test_self_registered_dataplanes_are_copied_as_placeholders(
 
 
 @pytest.mark.parametrize("line", ["2.14", "3.0"])
-async def test_a_mesh_keeps_its_policies_where_the_target_has_newer_defaults(
+async def test_migration_does_not_add_the_newer_default_policies_of_the_target_to_a_mesh(
     make_api: ApiFactory, target: Api, cli: Cli, line: str
 ) -> None:
     source = await make_api()
@@ -257,7 +259,7 @@ async def test_a_mesh_keeps_its_policies_where_the_target_has_newer_defaults(
     assert await everything(target) == await everything(source)
 
 
-async def test_the_plan_for_scripts_lists_the_default_policies_that_are_deleted(
+async def test_json_migration_plan_lists_the_default_policies_to_be_deleted(
     make_api: ApiFactory, target: Api, cli: Cli
 ) -> None:
     source = await make_api()

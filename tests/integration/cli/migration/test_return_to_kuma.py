@@ -14,7 +14,9 @@ from tests.support.cp.api.resources.dry_run import timeout
 from tests.support.cp.worker import Api, ApiFactory
 
 
-async def test_changes_since_the_takeover_reach_the_source(make_api: ApiFactory, cli: Cli) -> None:
+async def test_migrate_back_writes_changes_made_since_the_migration_to_the_source(
+    make_api: ApiFactory, cli: Cli
+) -> None:
     source, target = [await make_api(KUMA_MODE="global") for _ in range(2)]
     await source.mesh()
     for name in ("kept", "changed", "deleted"):
@@ -41,7 +43,9 @@ async def _timeouts(api: Api) -> dict[str, str]:
     return {item["name"]: item["spec"] for item in items}
 
 
-async def test_only_a_takeover_can_be_followed_or_reversed(make_api: ApiFactory, cli: Cli) -> None:
+async def test_following_or_reversing_a_migration_requires_the_global_flag(
+    make_api: ApiFactory, cli: Cli
+) -> None:
     ran = await cli("migrate", "kuma", "--address", "http://127.0.0.1:1", "--back", api=await make_api())
     assert (ran.status, "--global" in ran.err) == (1, True)
 
@@ -51,7 +55,7 @@ def _on_kubernetes(name: str, seconds: int) -> dict[str, Any]:
     return timeout(seconds) | {"mesh": "default", "name": f"{name}.kuma-system", "labels": labels}
 
 
-async def test_a_source_on_kubernetes_gets_manifests(
+async def test_migrate_back_to_a_kubernetes_source_writes_manifests_to_the_output_directory(
     make_api: ApiFactory, serve: Serve, cli: Cli, tmp_path: Path
 ) -> None:
     target, out = await make_api(KUMA_MODE="global"), tmp_path / "out"
@@ -99,7 +103,7 @@ async def test_a_source_on_kubernetes_gets_manifests(
     assert (ran.status, "every zone can return" in ran.out) == (0, True), ran.out
 
 
-async def test_a_manifest_does_not_overwrite_the_policy_of_another_mesh(
+async def test_migrate_back_fails_if_policies_of_two_meshes_map_to_the_same_manifest_name(
     make_api: ApiFactory, serve: Serve, cli: Cli
 ) -> None:
     target = await make_api(KUMA_MODE="global")

@@ -76,7 +76,7 @@ async def test_takeover_plans_first_writes_with_yes_and_is_idempotent(
     assert "report: 0 written" in again.out and "zones: 0 resources copied" in again.out
 
 
-async def test_copies_in_the_zones_keep_the_names_that_a_global_on_kubernetes_gave_them(
+async def test_takeover_of_a_kubernetes_global_preserves_the_hashed_names_synced_to_zones(
     target: Api, serve: Serve, cli: Cli
 ) -> None:
     labels = {
@@ -98,7 +98,7 @@ async def test_copies_in_the_zones_keep_the_names_that_a_global_on_kubernetes_ga
     assert (await target.get(f"/meshes/default/meshservices/{SERVICE['name']}")).status == 200
 
 
-async def test_a_zone_that_has_moved_is_the_only_source_of_its_resources(
+async def test_a_repeated_takeover_does_not_import_resources_of_an_already_connected_zone(
     target: Api, serve: Serve, cli: Cli
 ) -> None:
     await target.mesh()
@@ -127,7 +127,7 @@ async def test_default_policies_deleted_in_the_source_are_deleted_in_the_target(
     assert "meshServices" not in (await target.get("/meshes/default")).json
 
 
-async def test_the_default_mesh_gives_way_if_the_source_has_none(
+async def test_takeover_deletes_the_default_mesh_of_the_target_if_the_source_has_none(
     make_api: ApiFactory, serve: Serve, cli: Cli
 ) -> None:
     target = await make_api(KUMA_MODE="global", **NEW_INSTALLATION)
@@ -156,7 +156,9 @@ async def test_the_target_cannot_be_its_own_source(target: Api, cli: Cli) -> Non
     assert (ran.status, "the target itself" in ran.err) == (1, True)
 
 
-async def test_the_plan_names_what_the_zones_would_get_or_lose(target: Api, serve: Serve, cli: Cli) -> None:
+async def test_takeover_plan_lists_resources_that_zones_would_gain_or_delete(
+    target: Api, serve: Serve, cli: Cli
+) -> None:
     await target.mesh("other")
     address = await kuma(serve, MeshTimeout=[timeout(4) | {"mesh": "default", "spec": {"to": 1}}])
     ran = await cli("migrate", "kuma", "--global", "--address", address, api=target)
@@ -164,14 +166,16 @@ async def test_the_plan_names_what_the_zones_would_get_or_lose(target: Api, serv
     assert "zones will delete 1 resource when they move" in ran.out
 
 
-async def test_a_zone_that_has_a_global_is_not_taken_over(target: Api, serve: Serve, cli: Cli) -> None:
+async def test_takeover_of_a_federated_zone_fails_and_asks_for_the_address_of_its_global(
+    target: Api, serve: Serve, cli: Cli
+) -> None:
     config = {"mode": "zone", "multizone": {"zone": {"name": "east", "globalAddress": "grpcs://kuma:5685"}}}
     source = await serve(more={"/config": config}, Mesh=[MESH | {"labels": {"kuma.io/origin": "global"}}])
     ran = await cli("migrate", "kuma", "--global", "--address", source, api=target)
     assert (ran.status, "give the address of that Global" in ran.err) == (1, True)
 
 
-async def test_an_invalid_copy_is_refused_and_the_others_are_stored(target: Api) -> None:
+async def test_zone_resource_import_rejects_an_invalid_resource_and_stores_the_others(target: Api) -> None:
     await target.mesh()
     invalid = SERVICE | {"name": "b", "spec": {"ports": [{"port": "x"}]}}
     answer = await target.put(
@@ -180,9 +184,7 @@ async def test_an_invalid_copy_is_refused_and_the_others_are_stored(target: Api)
     assert (answer.json["changed"], answer.json["refused"][0]["name"]) == (1, "b"), answer.text
 
 
-async def test_labels_that_the_source_did_not_add_are_not_added_here(
-    target: Api, serve: Serve, cli: Cli
-) -> None:
+async def test_takeover_adds_no_labels_to_copied_resources(target: Api, serve: Serve, cli: Cli) -> None:
     """Kuma writes some resources without `kuma.io/mesh`; with another label, each zone would rewrite its copy."""
     secret = {"type": "Secret", "mesh": "default", "name": "default.ca-builtin-cert-ca-1", "data": "YQ=="}
     ran = await cli(
@@ -194,7 +196,7 @@ async def test_labels_that_the_source_did_not_add_are_not_added_here(
     }
 
 
-async def test_legacy_policies_stay_in_the_zones_and_are_replaced_on_request(
+async def test_takeover_leaves_legacy_policies_in_the_zones_and_translates_them_only_on_request(
     target: Api, serve: Serve, cli: Cli
 ) -> None:
     older = {"type": "TrafficPermission", "mesh": "default", "name": "p"}

@@ -46,7 +46,7 @@ def expectation(
 
 
 @pytest.mark.skipif(not shutil.which("promtool"), reason="apt-get install prometheus")
-def test_panels_show_the_known_rates(tmp_path: Path) -> None:
+def test_dashboard_queries_return_the_expected_values_for_synthetic_metrics(tmp_path: Path) -> None:
     series = [
         {
             "series": f'mesh_traffic_{counter}_total{{job="raftmesh", mesh="default", {labels}}}',

@@ -106,7 +106,7 @@ async def test_each_fault_fires_its_alert_and_no_other(cli: Cli, tmp_path: Path)
         assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
-async def test_edited_files_are_not_lost(cli: Cli, tmp_path: Path) -> None:
+async def test_install_replaces_edited_files_only_with_the_overwrite_flag(cli: Cli, tmp_path: Path) -> None:
     command, alerts = (
         ("install", "observability", "--dir", str(tmp_path)),
         tmp_path / "prometheus" / "alerts.yaml",

@@ -50,7 +50,7 @@ async def test_generate_fetches_dataplane_zone_and_user_tokens_with_the_requeste
 
 
 @pytest.mark.parametrize("is_terminal", [True, False])
-async def test_a_token_ends_its_line_only_on_a_terminal(
+async def test_a_generated_token_has_a_trailing_newline_only_on_a_terminal(
     make_api: ApiFactory, cli: Cli, monkeypatch: pytest.MonkeyPatch, is_terminal: bool
 ) -> None:
     monkeypatch.setattr("raftmesh.cli.operations.generate.is_terminal", lambda stream: is_terminal)
@@ -123,7 +123,7 @@ networking:
 """
 
 
-async def test_a_token_is_bound_to_a_file_also_offline(
+async def test_token_claims_are_derived_from_a_dataplane_file_both_online_and_offline(
     make_api: ApiFactory, cli: Cli, tmp_path: Path
 ) -> None:
     api = await make_api(**ISSUERS)

@@ -44,7 +44,7 @@ def test_systemd_accepts_all_units(tmp_path: Path) -> None:
         assert fault(f"raftmesh{arguments}") == ""
 
 
-def test_a_replica_can_start_before_the_proxy_of_a_host_with_chrony(tmp_path: Path) -> None:
+def test_systemd_units_have_no_ordering_cycle_between_replica_proxy_and_chrony(tmp_path: Path) -> None:
     assert install(tmp_path) == 0
     folder = tmp_path / "systemd/system"
     chrony_order = "Wants=time-sync.target\nBefore=time-sync.target\nAfter=network.target"
@@ -56,7 +56,9 @@ def test_a_replica_can_start_before_the_proxy_of_a_host_with_chrony(tmp_path: Pa
     output_of("systemd-analyze", "verify", "--man=no", proxy)
 
 
-def test_an_edited_unit_is_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_install_replaces_an_edited_systemd_unit_only_with_the_overwrite_flag(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert install(tmp_path) == install(tmp_path) == 0
     unit = tmp_path / "systemd/system/raftmesh-cp.service"
     unit.write_text("mine")
@@ -73,7 +75,7 @@ def test_install_rejects_an_executable_in_a_home_directory(
 
 
 @pytest.mark.slow
-def test_man_pages_have_every_flag_and_no_fault(tmp_path: Path) -> None:
+def test_man_pages_cover_every_command_and_flag_and_render_without_errors(tmp_path: Path) -> None:
     def page(name: str) -> str:
         return output_of(
             "groff", "-man", "-ww", "-Tutf8", "-P-cbou", "-rLL=200n", tmp_path / f"man1/{name}.1"

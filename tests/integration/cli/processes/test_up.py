@@ -20,7 +20,7 @@ from raftmesh.demo.processes import Process
 from raftmesh.demo.zones import LocalZones
 
 
-def test_each_user_has_a_directory_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_demo_directory_differs_per_user(monkeypatch: pytest.MonkeyPatch) -> None:
     mine = default_directory("fixed")
     monkeypatch.setattr(os, "getuid", lambda: 12345)
     assert default_directory("fixed") != mine
@@ -40,7 +40,7 @@ def test_a_directory_with_other_files_is_not_deleted(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.process
-async def test_a_killed_replica_is_restarted_as_the_hint_says(tmp_path: Path) -> None:
+async def test_a_demo_replica_killed_with_the_printed_command_is_restarted(tmp_path: Path) -> None:
     log = tmp_path / "up.log"
     command = [sys.executable, "-m", "raftmesh.cli", "up", "--ports=auto", "--dir", str(tmp_path / "mesh")]
     demo = Process("up", command, log)
@@ -53,14 +53,14 @@ async def test_a_killed_replica_is_restarted_as_the_hint_says(tmp_path: Path) ->
         await demo.stop()
 
 
-def test_the_keys_of_its_authority_are_private(tmp_path: Path) -> None:
+def test_demo_directory_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     LocalMesh(tmp_path / "mesh", ports=range(1, LocalMesh.PORTS + 1))
     assert (tmp_path / "mesh").stat().st_mode & 0o777 == 0o700
 
 
 @pytest.mark.slow
 @pytest.mark.process
-def test_a_reader_that_closes_the_output_leaves_no_process_behind(tmp_path: Path) -> None:
+def test_closing_the_output_pipe_of_the_demo_stops_all_its_processes(tmp_path: Path) -> None:
     """`make demo | head`."""
     command = [sys.executable, "-m", "raftmesh.cli", "up", "--script", "--dir", str(tmp_path / "mesh")]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as running:
@@ -87,7 +87,7 @@ def test_the_demo_leaves_the_data_directory_of_the_user_alone(
     assert not (tmp_path / "own").exists()
 
 
-def test_replicas_of_all_zones_have_known_ports(tmp_path: Path) -> None:
+def test_multizone_demo_gives_replicas_the_default_ports_and_ingresses_high_ports(tmp_path: Path) -> None:
     """The replicas take the first ports, in the order of `known_ports`; the rest is for proxies and services."""
     known = [port for each in LocalZones.known_ports(2) for port in each]
     ports = [*known, *range(10_000, 10_000 + LocalZones.ports_count(2) - len(known))]

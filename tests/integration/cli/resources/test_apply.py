@@ -52,7 +52,9 @@ async def test_apply_reads_resources_from_standard_input(api: Api) -> None:
     assert out.decode() == 'resource type="Mesh" mesh="" name="piped" Created\n'
 
 
-async def test_an_empty_directory_is_named(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_apply_reports_a_directory_without_yaml_or_json_files(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     ran = await cli("apply", "-f", str(tmp_path), api=api)
     assert "no *.yaml, *.yml or *.json file in this directory" in ran.err
 
@@ -60,7 +62,7 @@ async def test_an_empty_directory_is_named(api: Api, cli: Cli, tmp_path: Path) -
 # --- several addresses --------------------------------------------------------------------
 
 
-async def test_a_dead_address_is_passed_over(api: Api, cli: Cli) -> None:
+async def test_cli_skips_an_unreachable_address_and_fails_if_there_is_no_other(api: Api, cli: Cli) -> None:
     with socket.socket() as taken:  # bound, but nobody listens
         taken.bind(("127.0.0.1", 0))
         dead = f"http://127.0.0.1:{taken.getsockname()[1]}"
@@ -98,7 +100,9 @@ async def test_without_a_control_plane_a_dry_run_still_shows_the_documents(cli: 
     assert ran.err.startswith("Warning: cannot show what would change")
 
 
-async def test_plan_tells_scripts_by_its_exit_status(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_plan_with_exit_code_flag_exits_nonzero_only_if_there_are_changes(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     file = write(tmp_path / "a.yaml", timeout("a"))
     assert (await cli("plan", "-f", file, "--exit-code", api=api)).status == CHANGES
@@ -175,7 +179,7 @@ async def test_prune_deletes_a_mesh_after_its_resources(api: Api, cli: Cli, tmp_
         (["-l", "team=x"], "-l: requires --prune"),
     ],
 )
-async def test_pruning_without_a_set_is_refused(
+async def test_prune_without_a_label_equality_selector_is_rejected(
     api: Api, cli: Cli, tmp_path: Path, flags: list[str], said: str
 ) -> None:
     await api.mesh()
@@ -202,7 +206,9 @@ async def test_insights_are_skipped_with_a_warning(api: Api, cli: Cli, tmp_path:
     assert ran.err == "Warning: MeshInsight has no effect: the control plane computes it itself\n"
 
 
-async def test_a_misspelled_field_is_reported(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_plan_and_apply_warn_of_an_unknown_field_but_accept_the_resource(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     document = yaml.safe_load(timeout("t"))
     document["spec"]["to"][0]["default"] = {"idleTimeout": "1m", "conectionTimeout": "7s"}

@@ -78,7 +78,7 @@ async def test_get_accepts_kind_categories_short_names_and_label_selectors(
 
 
 @pytest.mark.parametrize(("what", "output"), [("meshtimeouts", "yaml"), ("all", "json")])
-async def test_a_list_can_be_applied_again_and_is_unchanged(
+async def test_applying_the_output_of_get_leaves_all_resources_unchanged(
     api: Api, cli: Cli, file: str, what: str, output: str
 ) -> None:
     Path(file).write_text((await cli("get", what, "-o", output, api=api)).out)
@@ -89,7 +89,9 @@ async def test_a_list_can_be_applied_again_and_is_unchanged(
 
 
 @pytest.mark.parametrize("selector", ["team=web", "team,team!=shop"])
-async def test_watch_prints_what_enters_and_leaves_the_selection(api: Api, file: str, selector: str) -> None:
+async def test_get_watch_prints_added_modified_and_deleted_events_for_a_label_selector(
+    api: Api, file: str, selector: str
+) -> None:
     command = [
         sys.executable,
         "-m",
@@ -150,7 +152,9 @@ async def test_get_and_describe_take_several_names(api: Api, cli: Cli, file: str
         assert (ran.out, said in ran.err) == ("", True), ran.err
 
 
-async def test_several_names_are_read_in_the_past(api: Api, cli: Cli, file: str) -> None:
+async def test_get_accepts_several_names_together_with_a_past_log_index(
+    api: Api, cli: Cli, file: str
+) -> None:
     before = str(api.worker.live.index)
     await cli("delete", "mt/slow", api=api)
     assert len(await names(cli, api, "mt", "slow", "other", "--at", before)) == 2
@@ -257,7 +261,9 @@ async def test_errors_and_warnings_name_the_line_and_a_correction(
         assert f"  at {path}:{note}" in ran.out + ran.err
 
 
-async def test_errors_count_documents_and_not_operations(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_an_apply_error_cites_the_position_of_the_document_in_the_input(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     write(tmp_path / "1.yaml", "type: MeshInsight\nname: default\n", timeout("a", team="x"))
     write(tmp_path / "2.yaml", timeout("Bad_"))
@@ -322,7 +328,9 @@ async def test_mesh_qualified_names_from_get_can_be_passed_to_delete(
     assert (await cli("delete", "mt", "other", "slow", api=api)).out.count("deleted ") == 2
 
 
-async def test_empty_shell_variables_are_noticed(api: Api, cli: Cli, file: str, tmp_path: Path) -> None:
+async def test_empty_arguments_and_unset_template_variables_are_rejected(
+    api: Api, cli: Cli, file: str, tmp_path: Path
+) -> None:
     command: tuple[str, ...]
     for command in (("delete", "mt/slow"), ("apply", "-f", write(tmp_path / "one.yaml", timeout("slow", 1)))):
         assert "--if-match '': must be a version" in (await cli(*command, "--if-match", "", api=api)).err
@@ -354,7 +362,9 @@ async def test_a_dry_run_deletes_nothing(api: Api, cli: Cli, file: str) -> None:
     assert await names(cli, api, "all") == before
 
 
-async def test_the_later_of_two_documents_takes_effect(api: Api, cli: Cli, file: str, tmp_path: Path) -> None:
+async def test_apply_warns_of_a_resource_declared_twice_and_uses_the_later_document(
+    api: Api, cli: Cli, file: str, tmp_path: Path
+) -> None:
     for first, second in ((1, 1), (1, 2), (3, 2)):
         path = write(tmp_path / "twice.yaml", timeout("slow", first), timeout("slow", second))
         ran = await cli("apply", "-f", path, api=api)
@@ -425,7 +435,7 @@ async def test_edit_saves_the_text_if_the_editor_fails_after_an_error(
     assert "connectionTimeout: -8s" in Path(ran.err.split()[-1]).read_text()
 
 
-async def test_edit_keeps_a_concurrent_change_and_saves_the_text(
+async def test_edit_does_not_overwrite_a_concurrent_change_and_saves_the_draft_to_a_file(
     api: Api, cli: Cli, file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     theirs = write(tmp_path / "theirs.yaml", timeout("slow", 1))

@@ -49,7 +49,7 @@ async def test_export_round_trips_through_an_empty_cluster(
     assert len([each for each in there if each[1] == "default"]) > 6  # the default policies, too
 
 
-async def test_a_federation_export_is_taken_by_a_global(
+async def test_a_federation_profile_export_can_be_applied_to_a_global_control_plane(
     source: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path
 ) -> None:
     exported = await cli("export", "--profile", "federation-with-policies", api=source)

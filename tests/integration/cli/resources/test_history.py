@@ -96,7 +96,9 @@ async def test_watch_prints_events_since_the_given_index(api: Api, cli: Cli) -> 
 # --- the audit log ------------------------------------------------------------------------
 
 
-async def test_the_audit_log_is_exported_and_followed(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_history_export_and_follow_print_the_same_events_without_secret_data(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.mesh()
     file = write(tmp_path / "t.yaml", a=1)
     await cli("apply", "-f", file, "--reason", "first", api=api)

@@ -12,7 +12,9 @@ from tests.support.cli.resources.apply import write
 from tests.support.cli.running import Cli
 
 
-async def test_exit_status_tells_whether_all_is_valid(cli: Cli, tmp_path: Path) -> None:
+async def test_lint_exits_0_for_valid_1_for_invalid_and_2_for_unreadable_input(
+    cli: Cli, tmp_path: Path
+) -> None:
     file = tmp_path / "m.yaml"
     file.write_text("type: Mesh\nname: default\n")
     ran = await cli("lint", "-f", str(file))
@@ -47,7 +49,9 @@ async def test_validation_depends_on_the_control_plane_mode(cli: Cli, tmp_path: 
     assert "cannot be written: DataplaneInsight" in ran.err
 
 
-async def test_a_mesh_may_follow_its_resources_and_duplicates_get_a_warning(cli: Cli, tmp_path: Path) -> None:
+async def test_lint_accepts_a_mesh_declared_after_its_resources_and_warns_of_duplicates(
+    cli: Cli, tmp_path: Path
+) -> None:
     file = tmp_path / "p.yaml"
     policy = POLICY.format(mesh="m", origin="zone")
     file.write_text("---\n".join([policy, "type: Mesh\nname: m\n", policy]))

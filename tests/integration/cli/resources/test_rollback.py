@@ -81,7 +81,7 @@ async def test_rollback_reverts_only_the_selected_resources(
     assert (await changed.get("/history?size=1")).json["items"][0]["reason"] == f"rollback to {NOON_TEXT}"
 
 
-async def test_a_negative_selector_alone_is_refused(changed: Api, cli: Cli) -> None:
+async def test_rollback_with_only_a_negative_label_selector_requires_a_kind(changed: Api, cli: Cli) -> None:
     ran = await cli("rollback", "-l", "!team", "--to", NOON_TEXT, "--yes", api=changed)
     assert "KIND: required" in ran.err
 
@@ -105,7 +105,9 @@ def resources(listed: Answer) -> list[object]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("selection", [["--mesh", "shop"], ["mesh", "shop"], ["--all"]])
-async def test_a_deleted_mesh_comes_back_whole(make_api: ApiFactory, cli: Cli, selection: list[str]) -> None:
+async def test_rollback_restores_a_deleted_mesh_including_its_secrets_however_it_is_selected(
+    make_api: ApiFactory, cli: Cli, selection: list[str]
+) -> None:
     api = await make_api(
         RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER="true", RAFTMESH_STORE_UNSAFE_DELETE="true"
     )
@@ -127,7 +129,9 @@ async def test_a_deleted_mesh_comes_back_whole(make_api: ApiFactory, cli: Cli, s
     assert [resources(await api.get(path)) for path in paths] == before
 
 
-async def test_a_proxy_registers_itself_again_in_a_restored_mesh(make_api: ApiFactory, cli: Cli) -> None:
+async def test_rollback_of_a_mesh_deletion_does_not_restore_self_registered_dataplanes(
+    make_api: ApiFactory, cli: Cli
+) -> None:
     """A Dataplane that its proxy registered would stay for ever if that proxy has gone."""
     api = await make_api(RAFTMESH_STORE_UNSAFE_DELETE="true")
     await api.mesh("shop")
@@ -144,7 +148,7 @@ async def test_a_proxy_registers_itself_again_in_a_restored_mesh(make_api: ApiFa
     assert [item["name"] for item in found] == ["written"]
 
 
-async def test_nothing_is_rolled_back_to_before_the_cluster(changed: Api, cli: Cli) -> None:
+async def test_rollback_to_a_time_before_the_cluster_existed_is_rejected(changed: Api, cli: Cli) -> None:
     for when in ("0", "2020-01-01T00:00:00Z"):
         ran = await cli("rollback", "--all", "--to", when, "--yes", api=changed)
         assert (ran.status, "did not exist yet" in ran.err) == (1, True), ran.out + ran.err
@@ -165,7 +169,9 @@ async def test_rollback_keeps_automatically_created_default_resources(make_api: 
     assert [item["name"] for item in (await api.get("/meshes")).json["items"]] == ["default"]
 
 
-async def test_history_is_never_rewritten(changed: Api, cli: Cli) -> None:
+async def test_rollback_appends_to_the_history_and_leaves_earlier_events_unchanged(
+    changed: Api, cli: Cli
+) -> None:
     told = (await changed.get("/history?type=MeshTimeout")).json["items"]
     await cli("rollback", "meshtimeouts", "--to", NOON_TEXT, "--yes", api=changed)
     assert (await changed.get("/history?type=MeshTimeout")).json["items"][2:] == told

@@ -34,7 +34,7 @@ async def test_updating_default_policies_clears_doctor_warnings_and_can_be_undon
     assert await problem_codes(api) == {"repeats-requests", "cuts-streams"}
 
 
-async def test_a_mesh_of_kuma_3_0_gets_policies_without_a_warning(api: Api, cli: Cli) -> None:
+async def test_update_creates_default_policies_in_a_kuma_3_mesh_without_warnings(api: Api, cli: Cli) -> None:
     await api.put("/meshes/default", MIGRATED | {"compatibility": "3.0"})
     ran = await cli(*UPDATE, "--yes", "-o", "json", api=api)
     results = json.loads(ran.out)["results"]
@@ -42,7 +42,9 @@ async def test_a_mesh_of_kuma_3_0_gets_policies_without_a_warning(api: Api, cli:
     assert not any(result.get("warnings") for result in results)
 
 
-async def test_policies_of_a_synced_folder_are_only_shown(api: Api, cli: Cli, tmp_path: Path) -> None:
+async def test_update_prints_but_does_not_write_changes_to_policies_managed_by_folder_sync(
+    api: Api, cli: Cli, tmp_path: Path
+) -> None:
     await api.put("/meshes/default", MIGRATED)
     folder = tmp_path / "policies"
     folder.mkdir()
@@ -55,7 +57,9 @@ async def test_policies_of_a_synced_folder_are_only_shown(api: Api, cli: Cli, tm
     assert (await api.get("/meshes/default/meshtimeouts")).json["total"] == 0
 
 
-async def test_a_federated_zone_refers_to_global(make_api: ApiFactory, cli: Cli) -> None:
+async def test_update_on_a_federated_zone_tells_the_user_to_run_it_on_global(
+    make_api: ApiFactory, cli: Cli
+) -> None:
     zone = await make_api(
         KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpcs://127.0.0.1:1", KUMA_MULTIZONE_ZONE_NAME="east"
     )

@@ -18,7 +18,9 @@ class BreaksOff(MemoryStore):
         raise Unavailable("the store process ended")
 
 
-async def test_an_answer_that_fails_halfway_is_cut_off(make_api: ApiFactory) -> None:
+async def test_a_handler_error_mid_response_closes_the_connection_without_a_second_response(
+    make_api: ApiFactory,
+) -> None:
     """Not followed by a second one, that of the failure, as if it were a part of it."""
     api = await make_api(BreaksOff())
     reader, writer = await asyncio.open_connection("127.0.0.1", api.worker.ports["apiServer.http.port"])

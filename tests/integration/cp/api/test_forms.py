@@ -28,7 +28,7 @@ async def written(api: Api, kind: Kind) -> dict[str, Any]:
 
 
 @BY_NAME
-async def test_a_manifest_that_is_read_can_be_written(api: Api, kind: Kind) -> None:
+async def test_every_kind_round_trips_through_its_kubernetes_manifest_format(api: Api, kind: Kind) -> None:
     before = await written(api, kind)
     manifest = (await api.get(path_of(kind) + "?format=kubernetes")).json
     assert manifest["metadata"]["name"] == "sample" and "kind" in manifest
@@ -57,7 +57,7 @@ async def test_path_aliases_serve_the_same_resource(api: Api) -> None:
             assert (await api.get(path_of(kind))).json == (await api.get(path_of(kind, alias))).json
 
 
-async def test_every_kind_is_listed_everywhere(api: Api) -> None:
+async def test_every_kind_has_a_list_endpoint_and_appears_in_resource_discovery(api: Api) -> None:
     await api.mesh()
     for kind in WRITTEN:
         assert (await api.put(path_of(kind), sample(kind))).status in (200, 201), kind.name

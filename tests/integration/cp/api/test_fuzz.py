@@ -280,7 +280,7 @@ def test_no_response_to_an_anonymous_client_contains_a_secret(
         ),
     )
 )
-def test_no_token_is_guessed(served: Served, header: str) -> None:
+def test_random_bearer_tokens_always_return_401(served: Served, header: str) -> None:
     status, text = served.call("GET", "/who-am-i", headers=REMOTE | {"Authorization": header})
     check((status, text))
     assert status == 401 and "mesh-system:admin" not in text

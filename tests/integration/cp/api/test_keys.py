@@ -58,7 +58,9 @@ async def test_referencing_a_secret_requires_permission_to_read_it(open_api: Api
 
 
 @pytest.mark.parametrize("name", [SIGNING_KEY, "default.ca-builtin-key-ca-1"])
-async def test_a_signing_key_cannot_be_referred_to_by_anybody(open_api: Api, name: str) -> None:
+async def test_a_resource_referencing_a_signing_key_or_ca_key_secret_is_rejected_even_for_admins(
+    open_api: Api, name: str
+) -> None:
     api = open_api
     await api.mesh()
     assert (await api.put(f"/meshes/default/secrets/{name}", secret(name))).status == 201
@@ -128,7 +130,7 @@ async def test_writing_back_a_redacted_key_is_rejected(open_api: Api) -> None:
     assert MARK in (await api.get("/meshes/default")).text
 
 
-async def test_a_conflict_and_a_dry_run_show_no_key(make_api: ApiFactory) -> None:
+async def test_conflict_and_dry_run_responses_redact_inline_private_keys(make_api: ApiFactory) -> None:
     api = await make_api()
     await api.mesh()
     assert (await api.put("/meshes/default", with_inline_key())).status == 200

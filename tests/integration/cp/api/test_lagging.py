@@ -61,7 +61,9 @@ async def test_a_lagging_replica_accepts_writes_to_a_new_mesh(replicas: tuple[Ap
     assert (await other.put("/meshes/new/meshtimeouts/t1", TIMEOUT | {"mesh": "new"})).status == 201
 
 
-async def test_a_user_who_was_revoked_elsewhere_gets_no_token(make_api: ApiFactory) -> None:
+async def test_a_lagging_replica_issues_no_token_to_a_user_revoked_on_another_replica(
+    make_api: ApiFactory,
+) -> None:
     settings = SETTINGS | {"KUMA_ACCESS_TYPE": "static"}
     first = await make_api(**settings)
     eve = await user(first, "eve", "mesh-system:admin")
@@ -141,7 +143,9 @@ async def test_a_412_for_a_write_with_a_request_id_has_the_current_etag(
     assert (refused.status, refused.headers["ETag"]) == (412, new)
 
 
-async def test_no_write_is_rejected_from_an_unconfirmed_view(replicas: tuple[Api, Api, Behind]) -> None:
+async def test_a_possibly_stale_replica_returns_503_instead_of_rejecting_writes_from_its_cache(
+    replicas: tuple[Api, Api, Behind],
+) -> None:
     first, other, store = replicas
     store.refuse = Unavailable("no quorum")
     etag = (await first.put(T1, TIMEOUT)).headers["ETag"]
@@ -163,7 +167,7 @@ async def test_no_write_is_rejected_from_an_unconfirmed_view(replicas: tuple[Api
     assert (await other.delete(T1)).status == 200
 
 
-async def test_every_other_writing_route_needs_a_confirmed_view(api: Api) -> None:
+async def test_only_allowlisted_write_routes_respond_without_a_quorum(api: Api) -> None:
     api.store.refuse = Unavailable("no quorum")
     answered = set()
     for route in served_routes(api.worker.context):
@@ -178,7 +182,9 @@ async def test_every_other_writing_route_needs_a_confirmed_view(api: Api) -> Non
 
 
 @pytest.mark.slow
-async def test_credentials_are_not_rejected_from_an_unconfirmed_view(make_api: ApiFactory) -> None:
+async def test_a_possibly_stale_replica_returns_503_instead_of_401_for_an_unknown_signing_key(
+    make_api: ApiFactory,
+) -> None:
     first = await make_api(**SETTINGS)
     await first.mesh()
     await user(first, "ann")

@@ -46,7 +46,7 @@ async def test_every_route_is_documented(api: Api) -> None:
         assert paths or route.method == "HEAD", f"{route.method} {route.resource.canonical} is not described"
 
 
-async def test_each_kind_has_its_operations(api: Api) -> None:
+async def test_openapi_documents_reads_for_every_kind_and_writes_only_for_writable_kinds(api: Api) -> None:
     described = operations((await api.get("/openapi.json")).json)
     for kind in KINDS.values():
         if not kind.path:

@@ -123,7 +123,7 @@ PATHS: list[tuple[str, set[str]]] = [
 ]
 
 
-async def test_every_path_is_served_with_its_body(api: Api) -> None:
+async def test_every_read_endpoint_returns_200_with_the_expected_json_fields(api: Api) -> None:
     assert (await api.call("POST", "/transactions", WORLD)).status == 200
     for path, members in PATHS:
         answer = await api.get(path)

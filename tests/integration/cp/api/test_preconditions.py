@@ -13,7 +13,7 @@ from tests.support.cp.api.resources.crud import T1, TIMEOUT, dataplane
 from tests.support.cp.worker import Api
 
 
-async def test_etag_is_the_version(api: Api) -> None:
+async def test_etag_is_the_commit_index_and_a_matching_conditional_get_returns_304(api: Api) -> None:
     await api.mesh()
     created = await api.put(T1, TIMEOUT)
     read = await api.get(T1)
@@ -49,7 +49,9 @@ async def test_invalid_precondition_headers_return_400(api: Api, headers: dict[s
     assert (await api.put(T1, TIMEOUT, headers=headers)).status == 400
 
 
-async def test_a_retry_applies_once_and_gets_the_first_answer(api: Api) -> None:
+async def test_a_write_retried_with_the_same_request_id_is_applied_once_with_the_same_response(
+    api: Api,
+) -> None:
     await api.mesh()
     headers = {"X-Raftmesh-Request-Id": "r-1", "If-None-Match": "*", "X-Raftmesh-Reason": "because"}
     first = await api.put(T1, TIMEOUT, headers=headers)
@@ -62,7 +64,7 @@ async def test_a_retry_applies_once_and_gets_the_first_answer(api: Api) -> None:
     assert [(e["op"], e["requestId"], e["reason"]) for e in history] == [("put", "r-1", "because")]
 
 
-async def test_a_write_whose_fate_is_unknown_can_be_repeated_once(api: Api) -> None:
+async def test_retries_after_a_504_unknown_outcome_apply_the_write_only_once(api: Api) -> None:
     await api.mesh()
     api.store.refuse = UnknownOutcome("the leader did not respond in time")
     unknown = await api.put(T1, TIMEOUT, headers={"If-None-Match": "*"})
@@ -86,7 +88,7 @@ async def test_an_overloaded_store_rejects_a_write_with_retry_after(api: Api) ->
     assert (await api.put(T1, TIMEOUT, headers={"If-None-Match": "*"} | request_id)).status == 201
 
 
-async def test_writers_at_the_same_time_all_succeed_one_after_the_other(api: Api) -> None:
+async def test_concurrent_puts_of_one_resource_all_succeed_at_distinct_log_indexes(api: Api) -> None:
     await api.mesh()
     answers = await asyncio.gather(*(api.put(T1, timeout(f"{n}s")) for n in range(1, 7)))
     assert sorted(answer.status for answer in answers) == [200, 200, 200, 200, 200, 201]
@@ -105,7 +107,7 @@ async def test_only_one_of_a_concurrent_mesh_deletion_and_dataplane_creation_suc
             assert (await api.delete("/meshes/default")).status == 200
 
 
-async def test_a_transaction_is_one_event(api: Api) -> None:
+async def test_all_resources_of_a_transaction_get_the_same_version(api: Api) -> None:
     mesh = {"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"]}
     operations = [
         {"op": "put", "resource": mesh},
@@ -133,7 +135,7 @@ async def test_a_transaction_is_all_or_nothing(api: Api) -> None:
     assert (await api.get(T1)).status == 404
 
 
-async def test_documents_of_a_file_are_a_transaction(api: Api) -> None:
+async def test_transactions_endpoint_accepts_a_multi_document_yaml_body(api: Api) -> None:
     text = "type: Mesh\nname: a\n---\ntype: Mesh\nname: b\n"
     answer = await api.call("POST", "/transactions", text, headers={"Content-Type": "application/yaml"})
     assert [result["name"] for result in answer.json["results"]] == ["a", "b"]

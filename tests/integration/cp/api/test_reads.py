@@ -19,7 +19,7 @@ async def meshes(api: Api, *names: str) -> None:
         await api.mesh(name)
 
 
-async def test_lists_across_meshes_in_order(api: Api) -> None:
+async def test_a_cross_mesh_list_is_sorted_by_mesh_and_name(api: Api) -> None:
     await meshes(api, "m2", "m1")
     for mesh, name in (("m2", "a"), ("m1", "b"), ("m1", "a")):
         body = TIMEOUT | {"mesh": mesh, "name": name}
@@ -30,7 +30,7 @@ async def test_lists_across_meshes_in_order(api: Api) -> None:
     assert (await api.get("/meshes/m1/meshtimeouts")).json["total"] == 2
 
 
-async def test_pages_name_the_next_one(api: Api) -> None:
+async def test_each_list_page_except_the_last_links_to_the_next_page(api: Api) -> None:
     await meshes(api, "m1", "m2", "m3")
     first = (await api.get("/meshes?size=2")).json
     assert [item["name"] for item in first["items"]] == ["m1", "m2"]
@@ -74,14 +74,16 @@ async def test_writes_between_pages_skip_and_repeat_nothing(api: Api, path: str,
         ({"X-Forwarded-Proto": "ftp", "X-Forwarded-Host": "a/b", "X-Forwarded-Port": "x"}, "http://inner"),
     ],
 )
-async def test_links_have_the_forwarded_origin(open_api: Api, headers: dict[str, str], origin: str) -> None:
+async def test_pagination_links_use_the_scheme_and_host_from_x_forwarded_headers(
+    open_api: Api, headers: dict[str, str], origin: str
+) -> None:
     await meshes(open_api, "m1", "m2")
     page = await open_api.get("/meshes?size=1", headers=headers | {"Host": "inner"})
     assert page.json["next"].startswith(f"{origin}/meshes?")
     assert page.headers["Cache-Control"] == "no-store"
 
 
-async def test_a_replica_that_is_cut_off_ends_watches_and_says_so(
+async def test_a_partitioned_replica_closes_watches_and_marks_reads_as_stale(
     make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cp.runtime.view.catch_up.QUORUM_CHECK_S", 0.05)
@@ -169,7 +171,7 @@ async def test_reads_in_an_unknown_mesh_return_404(api: Api) -> None:
     assert (await api.get("/meshes/not-a-mesh/meshtimeouts/t")).json["title"] == "Failed to retrieve Mesh"
 
 
-async def test_a_read_waits_for_the_index_it_must_see(api: Api) -> None:
+async def test_a_read_with_a_minimum_index_blocks_until_that_index_is_applied(api: Api) -> None:
     created = await api.mesh()
     reading = asyncio.create_task(
         api.get("/meshes", headers={"X-Raftmesh-Min-Index": str(created.index + 1)})
@@ -188,7 +190,9 @@ async def test_an_invalid_index_parameter_returns_400(api: Api, index: str) -> N
     assert (answer.status, answer.json["invalid_parameters"][0]["field"]) == (400, "index")
 
 
-async def test_a_linearizable_read_asks_the_leader(api: Api) -> None:
+async def test_a_linearizable_read_returns_503_without_a_leader_while_a_default_read_succeeds(
+    api: Api,
+) -> None:
     await api.mesh()
     assert (await api.get("/meshes?consistency=linearizable")).status == 200
     assert (await api.get("/meshes?consistency=strong")).status == 400

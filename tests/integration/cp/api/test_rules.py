@@ -69,7 +69,9 @@ async def test_head_is_get_without_a_body(api: Api, path: str) -> None:
     ("method", "path", "status"),
     [("GET", "/meshes", 200), ("GET", "/nothing", 404), ("PUT", T1, 400), ("POST", "/tokens/user", 400)],
 )
-async def test_answers_are_json(api: Api, method: str, path: str, status: int) -> None:
+async def test_success_and_error_responses_have_the_json_content_type(
+    api: Api, method: str, path: str, status: int
+) -> None:
     answer = await api.call(method, path)
     assert answer.status == status
     assert answer.headers["Content-Type"] == "application/json"
@@ -86,7 +88,7 @@ async def test_errors_have_both_current_and_legacy_fields(api: Api) -> None:
 
 
 @pytest.mark.parametrize("query", ["size=", "offset=", "name=", "size=1000", "gateway=", "offset=0&size=100"])
-async def test_empty_parameters_are_absent(api: Api, query: str) -> None:
+async def test_empty_query_parameters_are_treated_as_unset(api: Api, query: str) -> None:
     await api.mesh()
     await api.put("/meshes/default/dataplanes/dp-1", dataplane())
     assert (await api.get(f"/meshes/default/dataplanes?{query}")).json["total"] == 1
@@ -165,7 +167,7 @@ ANONYMOUS = {"X-Forwarded-For": "1.2.3.4"}
         ("/zoneegressinsights/x", {}, 405),
     ],
 )
-async def test_request_checks_take_precedence_over_body_parsing(
+async def test_unknown_mesh_and_authorization_errors_take_precedence_over_a_malformed_body(
     open_api: Api, path: str, headers: dict[str, str], status: int
 ) -> None:
     await open_api.mesh()

@@ -10,7 +10,9 @@ from cp.runtime.reconciliation.controller import Context, Controller
 from tests.support.cp.worker import Api
 
 
-async def test_a_controller_that_cannot_start_is_listed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_controller_that_fails_to_start_is_reported_as_a_stalled_controller_problem(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def fail(context: Context) -> None:
         raise RuntimeError
 

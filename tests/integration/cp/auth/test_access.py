@@ -76,7 +76,9 @@ async def test_role_and_binding_changes_take_effect_immediately(api: Api) -> Non
     assert (await api.get(f"{TIMEOUTS}/u", headers=jane)).status == 200  # reading is for everybody
 
 
-async def test_a_role_holds_on_each_replica(make_api: ApiFactory, api: Api) -> None:
+async def test_granting_or_removing_a_role_takes_effect_on_other_replicas(
+    make_api: ApiFactory, api: Api
+) -> None:
     """Given through one, it holds on the other from the index that wrote it; and so it is taken away."""
     other = await make_api(api.store, **SETTINGS)
     jane = await user(api, "jane")
@@ -116,7 +118,7 @@ async def test_reading_secrets_requires_write_permission(api: Api) -> None:
     assert (await api.get(f"{path}/s", headers=jane)).status == 200
 
 
-async def test_tokens_need_a_role(api: Api) -> None:
+async def test_issuing_dataplane_and_zone_tokens_requires_a_role_that_grants_it(api: Api) -> None:
     await until_there(api, "Secret", "dataplane-token-signing-key-default-1", "default")
     jane = await user(api, "jane")
     who = "jane/mesh-system:authenticated"
@@ -202,7 +204,9 @@ async def test_a_deleted_default_role_binding_is_not_recreated_on_restart(
 ANONYMOUS = "mesh-system:anonymous/mesh-system:unauthenticated"
 
 
-async def test_static_access_says_that_roles_have_no_effect(make_api: ApiFactory) -> None:
+async def test_writing_an_access_role_in_static_access_mode_warns_that_it_has_no_effect(
+    make_api: ApiFactory,
+) -> None:
     static = await make_api(**OPEN)
     answer = await static.put("/access-roles/r", role("r", {"access": ["CREATE"]}))
     (warning,) = answer.json["warnings"]
@@ -258,7 +262,7 @@ TRIED: list[tuple[dict[str, Any], tuple[str, str], set[tuple[str, str, str]]]] =
 
 
 @pytest.mark.slow
-async def test_rules_by_kind_name_mesh_and_access_for_users_and_groups(api: Api) -> None:
+async def test_role_rules_restrict_writes_by_kind_name_mesh_and_action_for_users_and_groups(api: Api) -> None:
     jane = await user(api, "jane", "ops")
     await api.mesh("other")
     await apply(api, ONLY_ADMINS)
@@ -280,7 +284,7 @@ async def test_rules_by_kind_name_mesh_and_access_for_users_and_groups(api: Api)
 
 
 @pytest.mark.parametrize(("listed", "status"), [([], 403), (["bank"], 200)])
-async def test_a_role_for_one_service_makes_no_token_of_another_workload(
+async def test_a_service_scoped_role_cannot_issue_a_dataplane_token_for_another_workload(
     api: Api, listed: list[str], status: int
 ) -> None:
     await until_there(api, "Secret", "dataplane-token-signing-key-default-1", "default")
@@ -310,7 +314,9 @@ async def test_a_role_for_one_service_makes_no_token_of_another_workload(
         assert (await api.call("POST", "/tokens/dataplane", body, headers=jane)).status == expected, fields
 
 
-async def test_the_owner_of_one_mesh_cannot_sign_with_the_keys_of_the_replicas(api: Api) -> None:
+async def test_a_mesh_owner_cannot_load_a_meshidentity_ca_from_control_plane_files_or_env_vars(
+    api: Api,
+) -> None:
     jane, rule = await user(api, "jane"), {"mesh": "default", "access": ["CREATE", "UPDATE"]}
     await apply(api, role("r", rule), binding("b", "jane", "r"))
     assert (await apply(api, identity(), headers=jane)).status == 200

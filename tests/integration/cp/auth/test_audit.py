@@ -8,7 +8,7 @@ from tests.support.cp.auth.access import SETTINGS, audited, user
 from tests.support.cp.worker import ApiFactory
 
 
-async def test_reads_sign_ins_and_refusals_are_logged(
+async def test_audit_log_records_secret_reads_sign_ins_and_denied_requests_without_tokens(
     make_api: ApiFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
     api = await make_api(**SETTINGS | {"KUMA_ACCESS_TYPE": "static"})

@@ -109,7 +109,9 @@ async def test_a_malformed_token_returns_401_even_from_localhost(api: Api, heade
         ("/healthy", 200),
     ],
 )
-async def test_a_bad_token_opens_nothing(api: Api, path: str, status: int) -> None:
+async def test_an_invalid_token_returns_401_even_on_routes_that_allow_anonymous_reads(
+    api: Api, path: str, status: int
+) -> None:
     """Also not what is open to everybody, but for what says what this is."""
     await api.mesh()
     answer = await api.get(path, headers={"Authorization": "Bearer a.b.c"})

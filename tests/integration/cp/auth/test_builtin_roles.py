@@ -179,7 +179,9 @@ async def test_writing_deleting_or_restoring_a_meshproxypatch_requires_secret_ac
     assert (await api.call("POST", "/transactions", {"operations": undo.json["operations"]})).status == 200
 
 
-async def test_an_owner_neither_takes_over_nor_deletes_the_policy_of_another(make_api: ApiFactory) -> None:
+async def test_a_service_owner_cannot_overwrite_or_delete_a_policy_that_targets_other_services(
+    make_api: ApiFactory,
+) -> None:
     api = await started(make_api)
     owner, path = await user(api, "jane", OF_BACKEND), "/meshes/default/meshtimeouts/p"
     assert (await api.put(path, WRITES["every inbound"][0])).status == 201

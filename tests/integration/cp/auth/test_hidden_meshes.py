@@ -86,7 +86,7 @@ def paths_of(route: Route, guard: dict[str, Any]) -> Iterator[str]:
 
 
 @pytest.mark.slow
-async def test_no_route_shows_a_hidden_mesh(shared: Api) -> None:
+async def test_no_api_route_leaks_a_mesh_that_the_user_may_not_read(shared: Api) -> None:
     # Even a role that allows everything is limited.
     await apply(shared, binding("ann", "ann", "admin"), role(MARKER))
     headers = await user(shared, "ann", ONLY_MESH + "default")
@@ -104,7 +104,7 @@ async def test_no_route_shows_a_hidden_mesh(shared: Api) -> None:
     assert (await shared.get(f"/meshes/{OTHER}/dataplanes/web")).status == 200
 
 
-async def test_an_owner_works_in_its_own_mesh_only(shared: Api) -> None:
+async def test_a_mesh_owner_can_read_and_write_only_its_own_mesh(shared: Api) -> None:
     headers = await user(shared, "ann", *OWNER)
     for path in (
         "/dataplanes",
@@ -128,7 +128,7 @@ async def test_an_owner_works_in_its_own_mesh_only(shared: Api) -> None:
         assert (await shared.call("POST", path, body, headers=headers)).status == 403, path
 
 
-async def test_a_watch_skips_hidden_meshes(shared: Api) -> None:
+async def test_watch_omits_events_of_meshes_that_the_user_may_not_read(shared: Api) -> None:
     async with aiohttp.ClientSession(headers=await user(shared, "ann", *OWNER)) as session:
         for number, path in enumerate(("/meshtimeouts?watch=true", "/history?watch=true&since=1")):
             async with session.get(shared.base + path) as stream:

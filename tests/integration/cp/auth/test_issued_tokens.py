@@ -87,7 +87,9 @@ async def test_revoking_a_user_transitively_revokes_all_tokens_that_the_user_iss
     assert (await as_proxy(api, "renewal", honest)).status == 200
 
 
-async def test_issued_tokens_can_be_kept_and_revoked_later(api: Api, cli: Cli) -> None:
+async def test_revoking_a_user_can_leave_the_tokens_it_issued_valid_until_a_later_revocation(
+    api: Api, cli: Cli
+) -> None:
     token = await issue(api, await user(api, "ann", OWNER), "dataplane", **WEB)
     for arguments in (["ann", "--keep-issued"], [ADMIN]):
         assert "are not revoked" in (await cli("revoke", "user-token", "--name", *arguments, api=api)).err
@@ -96,7 +98,7 @@ async def test_issued_tokens_can_be_kept_and_revoked_later(api: Api, cli: Cli) -
     assert (await as_proxy(api, "renewal", token)).status == 401
 
 
-async def test_undo_skips_the_record_of_a_token(api: Api, cli: Cli) -> None:
+async def test_undo_skips_a_token_issuance_and_reverts_the_preceding_change(api: Api, cli: Cli) -> None:
     await api.mesh("mistake")
     await issue(api, {}, "dataplane", **WEB)
     assert "mistake" in (await cli("undo", "--yes", api=api)).out
@@ -123,7 +125,9 @@ async def test_only_administrators_choose_lifetimes_and_names_freely(api: Api) -
     assert (await api.call("POST", "/tokens/revocations", {"issuedBy": "bob"}, headers=ann)).status == 403
 
 
-async def test_renewal_needs_no_record_and_no_quorum_and_a_copy_is_reported(api: Api, cli: Cli) -> None:
+async def test_token_renewal_works_without_a_quorum_and_renewal_by_two_clients_is_flagged(
+    api: Api, cli: Cli
+) -> None:
     claims = tokens.dataplane_claims("web-1", "default", {}, "")
     token = tokens.issue(
         api.worker.live.view, tokens.of_dataplanes("default"), claims, int(time.time()) - 600, 1000
@@ -142,7 +146,7 @@ async def test_renewal_needs_no_record_and_no_quorum_and_a_copy_is_reported(api:
     assert "renewed twice" not in (await api.get("/cluster/checks")).text
 
 
-async def test_revoking_an_issuer_ends_the_tokens_whose_records_were_lost(
+async def test_revoking_an_issuer_also_revokes_its_tokens_that_are_missing_from_the_inventory(
     api: Api, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     live = api.worker.live
@@ -166,14 +170,14 @@ async def test_revoking_an_issuer_ends_the_tokens_whose_records_were_lost(
         assert (await as_proxy(api, "renewal", token)).status == 200
 
 
-async def test_a_token_is_not_active_after_its_key_was_replaced(api: Api, cli: Cli) -> None:
+async def test_get_tokens_shows_key_removed_after_the_signing_key_is_replaced(api: Api, cli: Cli) -> None:
     await issue(api, {}, "dataplane", name="web-1", **WEB)
     assert "active" in (await cli("get", "tokens", "web-1", api=api)).out
     await apply(api, tokens.key_document(tokens.of_dataplanes("default"), tokens.new_key()))
     assert "key-removed" in (await cli("get", "tokens", "web-1", api=api)).out
 
 
-async def test_revoking_an_instance_warns_of_its_join_token(api: Api, cli: Cli) -> None:
+async def test_revoking_a_dataplane_warns_if_its_join_token_is_still_valid(api: Api, cli: Cli) -> None:
     async def warnings(name: str) -> str:
         return (await cli("revoke", "dataplane", name, "--zone=default", api=api)).err
 
@@ -184,7 +188,9 @@ async def test_revoking_an_instance_warns_of_its_join_token(api: Api, cli: Cli) 
     assert join_id not in await warnings("web-1")
 
 
-async def test_global_revokes_an_issuer_in_the_lists_that_zones_receive(make_api: ApiFactory) -> None:
+async def test_revoking_an_issuer_on_global_does_not_cover_a_zone_user_of_the_same_name(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(**SETTINGS | {"KUMA_ACCESS_TYPE": "static", "KUMA_MODE": "global"})
     await api.mesh()
     assert (await api.call("POST", "/tokens/revocations", {"issuedBy": "eve"})).status == 200

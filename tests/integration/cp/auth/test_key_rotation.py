@@ -18,7 +18,9 @@ PATH = "/cluster/key-rotation"
 
 
 @pytest.mark.slow
-async def test_old_tokens_and_sessions_end_and_renewed_tokens_stay(make_api: ApiFactory) -> None:
+async def test_signing_key_rotation_invalidates_old_tokens_and_sessions_but_not_renewed_tokens(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(**ISSUER)
     await until_there(api, "GlobalSecret", "zone-token-signing-key-1")
     await until_there(api, "GlobalSecret", "user-token-signing-key-1")

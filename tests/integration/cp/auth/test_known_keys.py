@@ -196,7 +196,7 @@ async def written(api: Api, who: dict[str, str], document: dict[str, Any]) -> It
 
 
 @pytest.mark.slow
-async def test_no_key_is_shown_anywhere(
+async def test_no_api_response_leaks_private_key_material(
     make_api: ApiFactory, caplog: pytest.LogCaptureFixture, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     certificate = make_certificate(tmp_path_factory.mktemp("pair"))

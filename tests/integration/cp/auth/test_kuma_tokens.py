@@ -111,7 +111,9 @@ async def test_tokens_are_interchangeable_with_those_of_kuma(
 
 
 @pytest.mark.parametrize("line", [with_kuma("2"), with_kuma("3")])
-async def test_a_zone_of_kuma_obeys_a_revocation_on_global(harness: MeshHarness, line: str) -> None:
+async def test_a_kuma_zone_rejects_a_dataplane_token_revoked_on_a_raftmesh_global(
+    harness: MeshHarness, line: str
+) -> None:
     async with linked(harness, "raftmesh", east=line) as world:
         top, east = world.top, world.zones["east"]
         await east.until_has("Secret", f"{MESH.prefix}-1")

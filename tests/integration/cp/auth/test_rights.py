@@ -49,7 +49,7 @@ async def status(api: Api, method: str, path: str, headers: dict[str, str]) -> i
         return response.status
 
 
-def test_only_these_routes_need_no_user() -> None:
+def test_unauthenticated_routes_match_an_explicit_allowlist() -> None:
     """A route that is declared as open by mistake would pass the test below."""
     assert {f"{method} {path}" for method, path, right in ROWS if right in OPEN} == {
         *(f"GET {path}" for path in ("/", "/healthy", "/ready", "/login/local")),
@@ -115,7 +115,7 @@ PAGES = [
 
 
 @pytest.mark.parametrize(("headers", "reason"), PAGES)
-async def test_pages_of_other_sites_write_nothing(
+async def test_cross_site_browser_writes_return_403_even_on_an_open_api(
     make_api: ApiFactory, headers: dict[str, str], reason: str
 ) -> None:
     """Also where everybody may write: a browser is on the network, its page need not be."""

@@ -47,7 +47,9 @@ async def test_a_user_without_a_role_writes_only_in_an_upgraded_cluster(api: Api
     assert ("defaults.securityProfile" in (await api.get("/cluster/checks")).text) != is_new
 
 
-async def test_the_first_token_of_a_new_cluster_lasts_a_day(api: Api, is_new: bool) -> None:
+async def test_bootstrap_admin_token_lasts_a_day_in_a_new_cluster_and_ten_years_in_an_upgraded_one(
+    api: Api, is_new: bool
+) -> None:
     await until_there(api, "GlobalSecret", "admin-user-token")
     secret = api.worker.live.view.get("GlobalSecret", "", "admin-user-token")
     assert secret is not None
@@ -57,7 +59,7 @@ async def test_the_first_token_of_a_new_cluster_lasts_a_day(api: Api, is_new: bo
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-async def test_a_restore_by_root_belongs_to_the_owner_of_the_directory(
+async def test_files_restored_by_root_are_owned_by_the_owner_of_the_data_directory(
     api: Api, cli: Cli, tmp_path: Path
 ) -> None:
     state = api.store.state
@@ -73,7 +75,7 @@ async def test_a_restore_by_root_belongs_to_the_owner_of_the_directory(
 
 
 @pytest.mark.parametrize("is_overridden", [False, True])
-async def test_restoring_a_new_cluster_ends_its_user_tokens(
+async def test_restore_invalidates_user_tokens_by_default_only_under_the_strict_profile(
     api: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path, is_new: bool, is_overridden: bool
 ) -> None:
     eve = await user(api, "eve", "mesh-system:admin")

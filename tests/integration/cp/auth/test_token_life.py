@@ -79,7 +79,7 @@ async def test_a_token_is_good_until_it_is_revoked(api: Api, kind: str) -> None:
     assert await admits(api, kind, token) == ""
 
 
-async def test_a_watch_ends_with_the_token_that_opened_it(api: Api) -> None:
+async def test_a_watch_is_closed_when_its_token_is_revoked(api: Api) -> None:
     token = await issued(api, "user")
     headers = {"Authorization": f"Bearer {token}"}
     async with api.session.get(f"{api.base}/history?watch=true", headers=headers) as response:
@@ -94,7 +94,7 @@ async def test_a_watch_ends_with_the_token_that_opened_it(api: Api) -> None:
 
 
 @pytest.mark.parametrize("kind", ASKED)
-async def test_keys_are_rotated_without_an_outage(api: Api, kind: str) -> None:
+async def test_tokens_stay_valid_until_their_key_is_deleted(api: Api, kind: str) -> None:
     """Add the next key; what the old one signed stays good; then remove it."""
     keys, _ = ASKED[kind]
     old = await issued(api, kind)
@@ -107,7 +107,7 @@ async def test_keys_are_rotated_without_an_outage(api: Api, kind: str) -> None:
     assert await admits(api, kind, new) == ""
 
 
-async def test_the_key_that_was_removed_does_not_come_back(api: Api) -> None:
+async def test_a_deleted_signing_key_is_not_recreated(api: Api) -> None:
     await put(api, USER, f"{USER.prefix}-2", new_key())
     path, _ = secret(USER, f"{USER.prefix}-1", b"")
     await api.delete(path)

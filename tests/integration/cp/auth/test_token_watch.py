@@ -62,7 +62,7 @@ async def test_a_revocation_ends_open_streams(
 
 
 @pytest.mark.parametrize("client", ["sidecar", "ingress", "zone"])
-async def test_streams_of_proxies_and_zones_outlive_their_token_until_it_is_revoked(
+async def test_open_xds_and_kds_streams_survive_token_expiry_but_close_on_revocation(
     make_api: ApiFactory, tmp_path: Path, client: str, admitted: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(health, "HEALTH_ADMISSION_S", 0.01)

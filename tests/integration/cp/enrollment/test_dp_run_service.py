@@ -69,7 +69,7 @@ async def bootstrap(service: str | None, arguments: list[str]) -> Options:
     return options
 
 
-async def test_the_api_issues_another_token_only_if_the_kept_one_does_not_fit(api: Api) -> None:
+async def test_dp_run_reuses_its_saved_token_unless_it_no_longer_matches_the_proxy(api: Api) -> None:
     port = free_port()
     first = await start(port=port)
     assert (await start(port=port)).token == first.token
@@ -81,7 +81,9 @@ async def test_the_api_issues_another_token_only_if_the_kept_one_does_not_fit(ap
     assert (await start("--label", "app=web", port=port)).token != labelled.token
 
 
-async def test_a_restart_needs_no_join_token_and_a_second_instance_does(api: Api) -> None:
+async def test_a_restart_reuses_the_saved_token_but_a_second_proxy_exceeds_a_single_use_join_token(
+    api: Api,
+) -> None:
     text = (await join_token(api)).text()
     first = await start("--join-token", text)
     assert (await start("--join-token", text)).token == (await start()).token == first.token
@@ -102,7 +104,7 @@ async def test_a_proxy_keeps_its_name_and_token_on_a_renamed_host(
     assert (again.name, again.token, again.work_dir) == (first.name, first.token, first.work_dir)
 
 
-async def test_a_proxy_does_not_take_the_name_of_another_on_its_host(api: Api) -> None:
+async def test_proxies_on_the_same_host_get_distinct_names(api: Api) -> None:
     names = set()
     for service, port in (("web-admin", "8080"), ("web", "8081"), ("web", "8080")):
         arguments = ["dp", "run", service, "--port", port, "--listen-port", str(free_port())]
@@ -134,7 +136,9 @@ async def test_each_start_warns_of_a_label_that_the_token_lacks(
     assert "label app=web:" not in caplog.text
 
 
-async def test_the_mesh_is_that_of_the_join_token_also_after_a_restart(api: Api, tmp_path: Path) -> None:
+async def test_dp_run_takes_its_mesh_from_the_join_token_and_remembers_it_across_restarts(
+    api: Api, tmp_path: Path
+) -> None:
     await api.mesh("other")
     path = tmp_path / "web.join"
     path.write_text((await join_token(api, mesh="other", uses=2)).text())
@@ -146,7 +150,7 @@ async def test_the_mesh_is_that_of_the_join_token_also_after_a_restart(api: Api,
     assert (await start("--mesh", "default")).mesh == "default"
 
 
-async def test_the_addresses_of_a_newer_join_token_are_kept(api: Api) -> None:
+async def test_control_plane_addresses_from_a_newer_join_token_persist_across_restarts(api: Api) -> None:
     port = free_port()
     first = await start("--join-token", (await join_token(api)).text(), port=port)
     moved = (first.cp_addresses[0].replace("127.0.0.1", "localhost"),)
@@ -174,14 +178,16 @@ async def test_a_failed_start_reports_its_cause_without_consuming_the_join_token
     await start("--join-token", token.text())
 
 
-async def test_without_an_api_the_join_token_is_suggested(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_dp_run_suggests_a_join_token_if_no_local_control_plane_is_reachable(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with reserved_port() as closed, pytest.raises(NoControlPlane, match=r"cp run.*--join-token"):
         monkeypatch.setenv("RAFTMESH_CP_ADDRESS", f"http://127.0.0.1:{closed}")
         await start("--bootstrap-timeout", "1ms")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a socket to another user")
-async def test_the_port_of_another_user_is_not_taken_for_the_api(
+async def test_dp_run_rejects_a_local_api_port_owned_by_another_os_user(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -198,7 +204,9 @@ async def test_listing_control_plane_replicas_requires_a_valid_proxy_token(api: 
     assert await ReplicaPoller(replace(options, token="invalid")).poll() is None
 
 
-async def test_an_installation_needs_only_the_join_token(api: Api, tmp_path: Path) -> None:
+async def test_dp_install_gets_a_dataplane_token_and_replica_discovery_from_a_join_token_alone(
+    api: Api, tmp_path: Path
+) -> None:
     text = (await join_token(api)).text()
     arguments = f"dp install web --port 8080 --name web-1 --address 10.0.0.8 --join-token {text}"
     installation = replace(
@@ -209,7 +217,7 @@ async def test_an_installation_needs_only_the_join_token(api: Api, tmp_path: Pat
     assert installation.discovers_replicas
 
 
-async def test_an_ingress_needs_no_file(api: Api) -> None:
+async def test_dp_run_builds_a_zone_ingress_and_gets_its_token_from_flags_alone(api: Api) -> None:
     ingress = await start_ingress("--advertise", "east.example.com:443")
     assert unverified_claims(ingress.token)["Scope"] == ["ingress"]
     assert ingress.resource is not None and ingress.resource["networking"]["advertisedPort"] == 443
@@ -229,7 +237,7 @@ async def test_the_join_token_of_an_ingress_admits_one_ingress(api: Api) -> None
         await start_ingress("--join-token", text, "--name", "second")
 
 
-async def test_a_join_token_verifies_an_operators_certificate_without_its_root(
+async def test_a_join_token_pins_a_custom_server_certificate_without_needing_its_root_ca(
     make_api: ApiFactory, tmp_path: Path
 ) -> None:
     chain = tmp_path / "chain.pem"

@@ -85,7 +85,9 @@ async def plane(make_api: ApiFactory, tmp_path: Path) -> Plane:
     return Plane(api, tmp_path)
 
 
-async def test_a_machine_gets_a_token_for_its_own_dataplane_and_nothing_else(plane: Plane) -> None:
+async def test_enrollment_issues_a_renewable_token_valid_only_for_the_enrolled_dataplane(
+    plane: Plane,
+) -> None:
     join = await plane.join_token(uses=2, tokenValidFor="100s")
     status, token = await plane.enroll(join, dataplane("web-1"))
     assert (status, await plane.bootstrap(token, dataplane("web-1"))) == (200, 200)
@@ -103,12 +105,12 @@ async def test_a_machine_gets_a_token_for_its_own_dataplane_and_nothing_else(pla
         check_names(unverified_claims(join), "default", "web-2")
 
 
-async def test_a_proxy_with_a_user_token_is_not_told_to_get_a_zone_token(plane: Plane) -> None:
+async def test_renewing_a_user_token_returns_401_saying_that_proxies_cannot_use_it(plane: Plane) -> None:
     token = jwt.encode({"Name": "alice", "Groups": ["team"]}, "k" * 32)
     assert await plane.post("/tokens/renewal", token) == (401, "this is a user token, which no proxy can use")
 
 
-async def test_the_token_of_a_service_admits_its_pure_client_and_no_other(plane: Plane) -> None:
+async def test_a_join_token_admits_an_outbound_only_dataplane_only_for_its_own_service(plane: Plane) -> None:
     def client(workload: str) -> dict[str, Any]:
         return dataplane("web-1", labels={"kuma.io/workload": workload}, networking={"address": "10.0.0.8"})
 
@@ -175,7 +177,7 @@ async def test_only_one_new_host_can_reuse_the_name_of_a_deregistered_proxy(
     assert "another host has joined" in (await plane.enroll(join, dataplane("web-a"), "c"))[1]
 
 
-async def test_workers_that_race_exceed_no_count_and_give_no_name_twice(
+async def test_concurrent_enrollments_respect_the_use_limit_and_never_share_a_name(
     plane: Plane, make_api: ApiFactory
 ) -> None:
     joins = [await plane.join_token(uses=3) for _ in range(3)]
@@ -201,7 +203,9 @@ async def test_workers_that_race_exceed_no_count_and_give_no_name_twice(
     assert sorted(status for status, _ in await asyncio.gather(*many)) == [200] * 2 + [409] * 7
 
 
-async def test_revocations(plane: Plane) -> None:
+async def test_revoking_a_proxy_token_blocks_that_proxy_and_a_join_token_only_new_enrollments(
+    plane: Plane,
+) -> None:
     join = await plane.join_token(uses=9)
     tokens = [(await plane.enroll(join, dataplane(f"web-{n}"), str(n)))[1] for n in range(2)]
     again = (await plane.enroll(join, dataplane("web-0"), "0"))[1]
@@ -213,7 +217,9 @@ async def test_revocations(plane: Plane) -> None:
     assert await plane.bootstrap(tokens[1], dataplane("web-1")) == 200
 
 
-async def test_a_runner_that_lost_the_response_and_restarted_takes_no_second_use(plane: Plane) -> None:
+async def test_enrollment_retried_after_a_lost_response_and_restart_consumes_only_one_token_use(
+    plane: Plane,
+) -> None:
     path, submit = plane.directory / "join.token", plane.api.store.submit
     path.write_text(await plane.join_token())
     options = Options(
@@ -244,7 +250,7 @@ async def test_a_runner_that_lost_the_response_and_restarted_takes_no_second_use
         await start()
 
 
-async def test_a_machine_whose_token_has_expired_uses_its_join_token_again(plane: Plane) -> None:
+async def test_a_host_with_an_expired_dataplane_token_reenrolls_with_its_join_token(plane: Plane) -> None:
     path = plane.directory / "join.token"
     path.write_text(await plane.join_token())
     options = Options(
@@ -273,7 +279,7 @@ async def test_dp_install_can_be_repeated_and_keeps_the_renewed_token(plane: Pla
     assert await asyncio.to_thread(token_to_install, wanted, str(path)) == renewed
 
 
-async def test_records_are_deleted_after_their_join_token(
+async def test_enrollment_records_are_pruned_after_their_join_token_expires(
     plane: Plane, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, valid_for in (("web-1", "1m"), ("web-2", "2h")):
@@ -303,7 +309,9 @@ async def test_records_are_deleted_after_their_join_token(
         {"dataplane": None, "mesh": "default"},
     ],
 )
-async def test_a_wrong_request_names_its_field(plane: Plane, wrong: dict[str, Any]) -> None:
+async def test_an_invalid_join_token_request_returns_400_with_the_field(
+    plane: Plane, wrong: dict[str, Any]
+) -> None:
     answer = await plane.api.call("POST", "/tokens/join", {"dataplane": dataplane("web-0")} | wrong)
     assert answer.status == 400 and f'"{next(iter(wrong))}"' in answer.text, answer.text
 
@@ -346,7 +354,9 @@ async def problems(plane: Plane, code: str, count: int) -> list[dict[str, Any]]:
     return matches
 
 
-async def test_an_expired_token_is_a_problem_and_is_readmitted_unless_revoked(plane: Plane, cli: Cli) -> None:
+async def test_an_expired_dataplane_token_is_reported_and_can_be_readmitted_unless_revoked(
+    plane: Plane, cli: Cli
+) -> None:
     join = await plane.join_token(uses=3)
     tokens = {}
     for name in ("web-1", "web-2", "web-3"):
@@ -387,7 +397,7 @@ async def test_rejections_are_recorded_only_for_authentic_tokens_and_attributed_
     assert len(REFUSAL.all(plane.api.worker.live.view)) == 1
 
 
-async def test_a_join_token_in_use_is_announced_before_its_time_or_its_uses_end(plane: Plane) -> None:
+async def test_a_join_token_in_use_raises_a_warning_when_near_its_expiry_or_use_limit(plane: Plane) -> None:
     old = aged(plane, await plane.join_token(uses=100), 86_400)
     await plane.enroll(old, dataplane("web-1"))
     assert "expires in" in (await problems(plane, "join-token-ending", 1))[0]["message"]

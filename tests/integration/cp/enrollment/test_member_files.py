@@ -42,7 +42,9 @@ def member(tmp_path: Path) -> Config:
     return settings(tmp_path)
 
 
-def test_the_first_member_keeps_its_log_and_the_trust_of_its_clients(member: Config) -> None:
+def test_a_single_replica_that_becomes_a_cluster_member_keeps_its_cluster_id_and_tls_root(
+    member: Config,
+) -> None:
     self_signed = x509.load_pem_x509_certificate(self_signed_files(member)[0].read_bytes())
     assert is_issued_by(served(member), self_signed)
     assert set(host_names(served(member))) > set(host_names(self_signed))
@@ -59,7 +61,9 @@ def test_a_certificate_is_renewed_when_it_is_due_or_expired(
     assert (served(member) != before) == is_renewed
 
 
-def test_a_certificate_follows_the_advertised_address(member: Config, tmp_path: Path) -> None:
+def test_replica_certificate_is_reissued_when_the_advertised_address_changes(
+    member: Config, tmp_path: Path
+) -> None:
     moved = settings(tmp_path, RAFTMESH_RAFT_ADVERTISE="[2001:db8::7]:5683")
     renew_certificate(moved, datetime.datetime.now(datetime.UTC))
     assert own_url(moved, "proxies") == "https://[2001:db8::7]:5678"
@@ -71,7 +75,7 @@ def test_a_member_without_its_log_does_not_start(member: Config, tmp_path: Path)
         _prepare_member(member, "", partial(load, None, {}), is_rebuilt=False)
 
 
-def test_a_corrected_address_outlasts_a_restart(member: Config, tmp_path: Path) -> None:
+def test_a_changed_raft_advertise_address_persists_across_restarts(member: Config, tmp_path: Path) -> None:
     environ = {"RAFTMESH_RAFT_DATA_DIR": str(tmp_path), "RAFTMESH_RAFT_ADVERTISE": "10.0.0.1:5683"}
     reload = partial(load, None, environ)
     _prepare_member(reload().config, "", reload, is_rebuilt=True)
@@ -79,7 +83,7 @@ def test_a_corrected_address_outlasts_a_restart(member: Config, tmp_path: Path) 
 
 
 @pytest.mark.parametrize("is_new", [False, True])
-def test_a_member_explains_why_it_ignores_a_new_token(
+def test_an_already_joined_replica_logs_that_it_ignores_a_new_join_token(
     member: Config, caplog: pytest.LogCaptureFixture, is_new: bool
 ) -> None:
     grant = ReplicaGrant(cluster_id(Path(member.raft.tls_dir, "ca.pem")), uses=1, is_voter=True)
@@ -89,12 +93,14 @@ def test_a_member_explains_why_it_ignores_a_new_token(
     assert ("has already joined as cp-1" in caplog.text) == is_new
 
 
-def test_a_data_directory_that_cannot_be_created_has_a_remedy() -> None:
+def test_an_uncreatable_data_directory_error_names_the_setting_to_change() -> None:
     with pytest.raises(Unusable, match="set RAFTMESH_RAFT_DATA_DIR"):
         server_files(settings(Path("/proc/raftmesh")))
 
 
-def test_a_single_replica_gets_a_name_and_keeps_the_trust_of_its_clients(tmp_path: Path) -> None:
+def test_adding_a_dns_name_to_a_single_replica_keeps_its_certificate_trusted_by_clients(
+    tmp_path: Path,
+) -> None:
     unnamed = settings(tmp_path)
     certify_single_replica(unnamed)
     trusted = served(unnamed)

@@ -46,7 +46,7 @@ async def url() -> AsyncIterator[str]:
         yield str(server.make_url("/")).rstrip("/")
 
 
-async def test_an_answer_has_status_body_and_index(url: str) -> None:
+async def test_client_sends_body_query_and_headers_and_returns_status_body_and_log_index(url: str) -> None:
     async with ApiClient(token="t", headers={"X-Of-All": "1"}) as api:
         answer = await api.ask("PUT", url + "/echo", body={"b": 1}, params={"p": "2"}, headers={"X-One": "3"})
         assert (answer.status, answer.index) == (200, 42)
@@ -57,20 +57,24 @@ async def test_an_answer_has_status_body_and_index(url: str) -> None:
         assert (other.status, other.body, other.index) == (404, "a.b.c", 0)
 
 
-async def test_an_answer_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_oversized_response_raises_response_too_large(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(responses, "RESPONSE_BYTES_MAX", 4)
     async with ApiClient() as api:
         with pytest.raises(ResponseTooLarge, match="4 bytes"):
             await api.ask("GET", url + "/text")
 
 
-async def test_events_are_complete_or_left_out(url: str) -> None:
+async def test_event_stream_yields_complete_events_and_drops_a_truncated_one(url: str) -> None:
     async with ApiClient() as api, api.open("GET", url + "/stream") as response:
         found = [event async for event in events(response)]
     assert found == [Event("commit", 7, '{"a": "ü"}'), Event("bookmark", 9, "{}")]
 
 
-async def test_an_event_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_oversized_server_sent_event_raises_a_payload_error(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(responses, "EVENT_BYTES_MAX", 8)
     async with ApiClient() as api, api.open("GET", url + "/stream") as response:
         with pytest.raises(aiohttp.ClientPayloadError, match="8 bytes"):
@@ -78,7 +82,7 @@ async def test_an_event_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -
                 pass
 
 
-async def test_a_failure_is_named_as_the_system_names_it() -> None:
+async def test_connection_failures_are_described_as_connection_refused_or_timed_out() -> None:
     async with ApiClient() as api:
         with pytest.raises(api_client.FAILURES) as refused:
             await api.ask("GET", "http://127.0.0.1:1/")

@@ -38,14 +38,14 @@ async def url() -> AsyncIterator[str]:
         yield f"http://127.0.0.1:{server.port}"
 
 
-async def test_a_body_is_read_up_to_the_limit_and_no_further(url: str) -> None:
+async def test_fetch_accepts_a_body_at_the_size_limit_and_rejects_a_larger_one(url: str) -> None:
     async with open_session(timeout_s=60) as session:
         assert await fetch(session, f"{url}/full", bytes_max=LIMIT) == (200, b" " * LIMIT)
         with pytest.raises(FetchError, match=f"exceeds {LIMIT} bytes"):
             await fetch(session, f"{url}/endless", bytes_max=LIMIT)
 
 
-async def test_nothing_is_followed_or_decompressed(url: str) -> None:
+async def test_fetch_neither_follows_redirects_nor_decompresses_responses(url: str) -> None:
     async with open_session(timeout_s=60) as session:
         assert await fetch_json(session, f"{url}/redirect", dict, bytes_max=LIMIT) == (307, {})
         with pytest.raises(FetchError, match="without the expected JSON"):

@@ -44,25 +44,25 @@ async def test_handshakes_run_newest_first_and_skip_clients_that_disconnected() 
     assert await begun(["a", "b", "c", "d"], hung_up=["c"]) == ["d", "b", "a"]
 
 
-async def test_a_new_client_waits_neither_behind_a_storm_nor_behind_a_flood() -> None:
+async def test_handshake_of_a_new_client_runs_before_a_reconnect_storm_and_a_single_source_flood() -> None:
     storm = [f"retrying-{number}" for number in range(20)]
     earlier = [*storm * RETRYING, *["flood"] * FLOODING]
     order = await begun([*earlier, "new", *storm, *["flood"] * 50])
     assert order[:3] == ["new", storm[-1], "flood"]
 
 
-async def test_a_client_with_a_long_timeout_is_not_buried_by_newer_ones() -> None:
+async def test_handshake_of_a_long_waiting_client_is_not_starved_by_newer_ones() -> None:
     order = await begun(["runner", *"abcdef"], pauses_s={"runner": PATIENT_S})
     assert order[:3] == ["f", "runner", "e"]
 
 
-async def test_the_attempts_of_a_network_are_forgotten() -> None:
+async def test_priority_penalty_for_repeated_handshakes_from_a_network_decays_over_time() -> None:
     networks = [*["a"] * RETRYING, "b", "a"]
     assert (await begun(networks))[0] == "b"
     assert (await begun(networks, pauses_s={"b": HALF_LIFE_S}))[0] == "a"
 
 
-async def test_the_oldest_is_refused_when_too_many_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_handshake_queue_drops_its_oldest_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handshake_queue, "WAITING_MAX", 2)
     assert await begun(["a", "b", "c"]) == ["c", "b"]
 

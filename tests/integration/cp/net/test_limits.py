@@ -107,7 +107,7 @@ async def test_a_slow_or_oversized_body_is_rejected(make_api: ApiFactory) -> Non
         writer.close()
 
 
-async def test_a_request_to_join_is_short_json(make_api: ApiFactory) -> None:
+async def test_cluster_join_endpoint_rejects_yaml_and_oversized_bodies(make_api: ApiFactory) -> None:
     """It needs no user, and to read YAML takes long."""
     api = await make_api()
     headers = {"Content-Type": "application/yaml"}
@@ -130,7 +130,9 @@ async def test_one_address_cannot_take_all_file_descriptors(make_api: ApiFactory
         writer.close()
 
 
-async def test_tls_connections_count_before_their_handshake(make_api: ApiFactory, tmp_path: Path) -> None:
+async def test_connections_count_toward_the_limit_before_their_tls_handshake(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
     api = await make_api(
         RAFTMESH_API_SERVER_HTTPS_ENABLED="true",
         RAFTMESH_API_SERVER_HTTPS_PORT="0",

@@ -135,7 +135,9 @@ async def test_a_client_that_does_not_read_its_response_is_disconnected(api: Api
         client.close()
 
 
-async def test_unfinished_heads_stay_within_the_budget_of_their_address(api: Api) -> None:
+async def test_incomplete_headers_over_the_per_address_memory_budget_close_the_oldest_connection(
+    api: Api,
+) -> None:
     async with served(api) as (port, timeouts):
         timeouts.memory = MemoryBudget(25_000, 100_000)
         connections = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
@@ -154,7 +156,9 @@ async def test_unfinished_heads_stay_within_the_budget_of_their_address(api: Api
             writer.close()
 
 
-async def test_forged_tokens_are_charged_to_their_address(make_api: ApiFactory) -> None:
+async def test_forged_tokens_throttle_their_source_address_without_affecting_valid_users(
+    make_api: ApiFactory,
+) -> None:
     """The budget pays for a few, and is not refilled during the test."""
     api = await make_api(RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
     await eventually(lambda: USER.exist(api.worker.live.view), within_s=REACTION_S)

@@ -34,7 +34,9 @@ async def sides(tmp_path: Path) -> AsyncIterator[tuple[Side, Side]]:
     client[1].transport.abort()
 
 
-async def test_much_data_passes_both_ways_and_close_sends_the_rest(sides: tuple[Side, Side]) -> None:
+async def test_large_payloads_pass_in_both_directions_and_close_flushes_the_write_buffer(
+    sides: tuple[Side, Side],
+) -> None:
     (reader, writer), client = sides
     async with asyncio.timeout(30):
         client[1].write(DATA)
@@ -49,14 +51,14 @@ async def test_much_data_passes_both_ways_and_close_sends_the_rest(sides: tuple[
         await writer.wait_closed()
 
 
-async def test_a_client_that_disappears_is_noticed(sides: tuple[Side, Side]) -> None:
+async def test_server_socket_closes_when_the_client_aborts_during_a_write(sides: tuple[Side, Side]) -> None:
     (_, writer), client = sides
     writer.write(DATA)
     client[1].transport.abort()
     await asyncio.wait_for(writer.wait_closed(), 30)
 
 
-async def test_a_silent_client_is_disconnected() -> None:
+async def test_tls_handshake_times_out_and_disconnects_a_silent_client() -> None:
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
     with theirs:

@@ -43,7 +43,7 @@ async def connected(
         await server.stop(0)
 
 
-async def test_the_rebuild_has_the_settings_of_the_worker() -> None:
+async def test_audit_regenerates_xds_with_the_worker_settings_and_finds_no_false_difference() -> None:
     of_3_0, connections = resource(mesh(compatibility="3.0")), Connections()
     view, _ = world().with_changes(2, [(of_3_0.key, of_3_0)])
     source = DerivedConfigSource(view, later=asyncio.get_running_loop().call_soon, restrict_outbound=False)
@@ -52,7 +52,9 @@ async def test_the_rebuild_has_the_settings_of_the_worker() -> None:
         assert await Auditor(lambda mesh: source, connections, "", Metrics(), 1.0).check_next() == []
 
 
-async def test_a_derivation_that_misses_an_event_is_caught(caplog: pytest.LogCaptureFixture) -> None:
+async def test_audit_reports_and_counts_xds_resources_left_stale_by_a_missed_event(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """A derivation that reads what is not recorded does not hear of it: as if it were not told."""
     view, metrics, connections = world(), Metrics(), Connections()
     source = DerivedConfigSource(view, later=asyncio.get_running_loop().call_soon)

@@ -78,7 +78,7 @@ assert seen.count(2) == 1
     )
 
 
-def test_a_size_that_cannot_be_read_once_does_not_end_the_collections() -> None:
+def test_gc_monitor_keeps_running_after_a_failure_to_read_the_process_memory_size() -> None:
     """A process without a free file descriptor cannot read its size."""
     run(
         """

@@ -9,7 +9,7 @@ import pytest
 from tests.support.cp.worker import ApiFactory
 
 
-async def test_proxies_connect_by_both_versions_of_ip(make_api: ApiFactory) -> None:
+async def test_dataplane_server_accepts_both_ipv4_and_ipv6_connections(make_api: ApiFactory) -> None:
     """Envoy resolves `localhost` to ::1 unless its bootstrap says otherwise, and that of kuma-dp does not."""
     if not socket.has_dualstack_ipv6():
         pytest.skip("this machine has no IPv6")

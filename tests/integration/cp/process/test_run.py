@@ -161,7 +161,7 @@ async def test_three_replicas_then_two_then_one(tmp_path: Path) -> None:
         assert (await rest[0].get("/meshes?consistency=linearizable"))[0] == 503
 
 
-async def test_two_workers_share_the_ports_and_come_back(tmp_path: Path) -> None:
+async def test_two_workers_serve_the_same_ports_and_are_restarted_after_being_killed(tmp_path: Path) -> None:
     ports = free_ports(4)
     config = settings(tmp_path, "cp-1", ports) | {"workers": 2}
     async with processes() as (session, started):

@@ -17,7 +17,7 @@ from raftstore.settings import StoreConfig
 WAIT_S = 20.0
 
 
-async def test_a_store_that_fails_ends_the_replica_with_its_error(tmp_path: Path) -> None:
+async def test_a_disk_failure_in_the_store_stops_the_replica_with_that_error(tmp_path: Path) -> None:
     api, xds, diagnostics = free_ports(3)
     environ = {
         "RAFTMESH_RAFT_DATA_DIR": str(tmp_path),

@@ -167,7 +167,7 @@ async def test_a_temporary_child_failure_is_fatal_only_at_the_first_start(
 
 @pytest.mark.slow
 @pytest.mark.process
-async def test_a_child_that_can_never_run_stops_everything(tmp_path: Path) -> None:
+async def test_a_permanent_child_failure_stops_the_supervisor_without_a_restart(tmp_path: Path) -> None:
     (tmp_path / "store").write_text(str(os.EX_CONFIG))
     (tmp_path / "store.reason").write_text("store: cannot run: for this reason\n")
     parent = supervisor(tmp_path)
@@ -178,7 +178,7 @@ async def test_a_child_that_can_never_run_stops_everything(tmp_path: Path) -> No
 
 @pytest.mark.slow
 @pytest.mark.process
-async def test_children_see_that_their_parent_is_gone(tmp_path: Path) -> None:
+async def test_a_child_exits_when_its_stdin_pipe_from_the_supervisor_closes(tmp_path: Path) -> None:
     parent = supervisor(tmp_path)
     running = asyncio.create_task(parent.run())
     await until(tmp_path, "worker-0 waits for cp-7")

@@ -75,7 +75,9 @@ async def test_zone_status_exits_1_on_disconnection_rejected_resources_or_unconf
     assert (await cli("zone", "status", "east", api=on_global)).status == 0
 
 
-async def test_a_zone_is_switched_off_and_on(on_global: Api, cli: Cli) -> None:
+async def test_zone_enable_and_disable_set_the_enabled_field_and_reject_unknown_zones(
+    on_global: Api, cli: Cli
+) -> None:
     for command, enabled in (("disable", False), ("enable", True)):
         ran = await cli("zone", command, "east", "-o", "json", api=on_global)
         assert json.loads(ran.out) == {"zone": "east", "enabled": enabled}
@@ -84,7 +86,9 @@ async def test_a_zone_is_switched_off_and_on(on_global: Api, cli: Cli) -> None:
         assert (unknown.status, unknown.err) == (1, "Error: there is no zone moon; known: east\n")
 
 
-async def test_a_zone_is_removed(on_global: Api, cli: Cli) -> None:
+async def test_zone_remove_succeeds_once_and_fails_for_an_already_removed_zone(
+    on_global: Api, cli: Cli
+) -> None:
     assert (await cli("zone", "remove", "east", api=on_global)).out == "east is removed\n"
     assert (await cli("zone", "remove", "east", api=on_global)).status == 1
 
@@ -98,7 +102,7 @@ async def test_zone_token_issues_a_jwt_with_the_zone_name_and_control_plane_scop
     assert (claims["Zone"], claims["Scope"]) == ("east", ["cp"])
 
 
-async def test_a_zone_without_a_token_needs_its_networks(on_global: Api, cli: Cli) -> None:
+async def test_allowing_a_zone_without_a_token_requires_source_cidrs(on_global: Api, cli: Cli) -> None:
     ran = await cli("zone", "allow", "east", "--without-token", api=on_global)
     assert ran.status == 1 and "requires --from CIDR" in ran.err
     ran = await cli(
@@ -121,7 +125,7 @@ async def test_a_zone_without_a_token_needs_its_networks(on_global: Api, cli: Cl
     }
 
 
-async def test_a_zone_without_a_global_has_no_links(api: Api, cli: Cli) -> None:
+async def test_zone_status_on_a_standalone_zone_is_empty_and_suggests_zone_join(api: Api, cli: Cli) -> None:
     ran = await cli("zone", "status", api=api)
     assert ran.status == 0 and "raftmesh zone join" in ran.out
     assert (await cli("zone", "status", "-o", "json", api=api)).out.strip() == "[]"
@@ -138,6 +142,6 @@ async def test_global_only_commands_fail_with_an_explanation_on_a_zone_control_p
     assert ran.status == 1 and "not a global control plane (mode: zone)" in ran.err
 
 
-async def test_a_token_needs_the_name_of_its_zone(cli: Cli) -> None:
+async def test_zone_token_rejects_an_empty_zone_name(cli: Cli) -> None:
     ran = await cli("zone", "token", "")
     assert ran.status == 2 and "ZONE: must not be empty" in ran.err

@@ -51,7 +51,9 @@ async def test_zone_join_requires_the_prefer_flag_if_resources_differ_on_global(
     assert (await zone.get("/global-link")).json["by"] == ""
 
 
-async def test_only_a_global_control_plane_is_joined(make_api: ApiFactory, api: Api, cli: Cli) -> None:
+async def test_zone_join_rejects_a_target_that_is_not_a_global_control_plane(
+    make_api: ApiFactory, api: Api, cli: Cli
+) -> None:
     other = await make_api()
     ran = await cli("zone", "join", other.base, "--yes", api=api)
     assert ran.status == 1 and "not a global one" in ran.err
@@ -59,13 +61,15 @@ async def test_only_a_global_control_plane_is_joined(make_api: ApiFactory, api: 
     assert ran.status == 1 and "'moon' is neither a URL" in ran.err
 
 
-async def test_a_zone_leaves(api: Api, cli: Cli) -> None:
+async def test_zone_leave_succeeds_on_a_zone_that_has_no_global(api: Api, cli: Cli) -> None:
     ran = await cli("zone", "leave", api=api)
     assert ran.status == 0, ran.err
 
 
 @pytest.mark.slow
-async def test_a_zone_joins_with_its_keys(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+async def test_zone_join_copies_meshes_and_signing_keys_to_global_and_is_idempotent(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
     """An interrupted command continues: the second one finds everything done."""
     zone = await make_api(**KEYS, KUMA_MULTIZONE_ZONE_NAME="east")
     await zone.mesh("shop")
@@ -116,7 +120,7 @@ def rate_limit(name: str, number: int) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-async def test_a_zone_leaves_and_joins_the_same_global_again(
+async def test_a_zone_resyncs_after_rejoining_global_and_neither_join_nor_leave_can_be_undone(
     make_api: ApiFactory, on_global: Api, cli: Cli, tmp_path: Path
 ) -> None:
     zone, path = await make_api(**KEYS, KUMA_MULTIZONE_ZONE_NAME="east"), "/meshes/shop/meshratelimits"

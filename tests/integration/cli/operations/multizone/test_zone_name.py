@@ -46,7 +46,7 @@ async def test_naming_a_zone_cannot_be_undone_but_earlier_policy_changes_can(api
     assert restored["labels"]["kuma.io/zone"] == "east"
 
 
-async def test_the_write_of_a_lagging_replica_is_relabelled(api: Api) -> None:
+async def test_a_policy_written_without_the_new_zone_name_is_relabelled_with_it(api: Api) -> None:
     await api.mesh()
     await api.put("/zone-name", {"name": "east"})
     await api.store.submit(transaction_of(resource(mesh_timeout("slow"), "default")))
@@ -58,7 +58,9 @@ async def test_the_write_of_a_lagging_replica_is_relabelled(api: Api) -> None:
 
 
 @pytest.mark.slow
-async def test_the_trust_domain_of_all_unnamed_clusters_is_replaced(api: Api, cli: Cli) -> None:
+async def test_naming_a_zone_replaces_the_default_trust_domain_with_a_zone_specific_one(
+    api: Api, cli: Cli
+) -> None:
     await api.mesh()
     bundled = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True}
     spec = {

@@ -41,7 +41,9 @@ async def address() -> AsyncIterator[str]:
     await server.stop(None)
 
 
-async def test_a_zone_joins_and_leaves(api: Api, address: str) -> None:
+async def test_api_checks_creates_and_deletes_the_connection_of_a_zone_to_global(
+    api: Api, address: str
+) -> None:
     assert (await api.get("/global-link")).json["by"] == ""
     await api.mesh()
     body = {"addresses": [address], "token": "valid", "cluster": "c1"}
@@ -65,7 +67,9 @@ async def test_a_zone_joins_and_leaves(api: Api, address: str) -> None:
     assert (await api.put("/meshes/other", {"type": "Mesh", "name": "other"})).status == 201
 
 
-async def test_nothing_is_recorded_if_global_refuses(api: Api, address: str) -> None:
+async def test_link_to_global_is_not_stored_if_global_rejects_the_token_or_is_unreachable(
+    api: Api, address: str
+) -> None:
     refused = await api.put("/global-link", {"addresses": [address], "token": "wrong"})
     assert refused.status == 502 and "invalid zone token" in refused.json["detail"]
     absent = await api.put("/global-link", {"addresses": ["grpc://127.0.0.1:1"]})

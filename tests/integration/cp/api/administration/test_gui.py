@@ -29,7 +29,7 @@ async def test_index_page_embeds_the_control_plane_configuration(make_api: ApiFa
     }
 
 
-async def test_a_browser_is_led_to_the_page_and_to_the_description_of_the_api(make_api: ApiFactory) -> None:
+async def test_api_root_serves_the_gui_to_browsers_and_json_to_other_clients(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_API_SERVER_BASE_PATH="/cp")
     browser = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8", "X-Forwarded-For": "10.0.0.9"}
     assert "kuma-config" in (await api.get("/cp/", headers=browser)).text

@@ -68,7 +68,9 @@ async def test_a_full_revocation_list_in_one_mesh_does_not_block_revocation_in_a
     assert await status_of(api, token_ids["shop"]) == "revoked"
 
 
-async def test_the_limit_of_instances_holds_for_a_list_that_is_written_by_hand(api: Api) -> None:
+async def test_a_directly_written_revocation_list_is_rejected_above_the_revoked_instance_limit(
+    api: Api,
+) -> None:
     entries = [f"instance:east:web-{number}::keep" for number in range(REVOKED_INSTANCES_MAX + 1)]
     assert (await write_list(api, "shop", ",".join(entries[1:]), {})).status == 200
     assert "revoked instances" in (await write_list(api, "shop", ",".join(entries), {})).text
@@ -82,7 +84,7 @@ async def test_revoking_a_token_id_in_the_wrong_mesh_warns_only_users_who_may_se
     assert (await revoke(api, eve, type="dataplane", mesh="shop", id=bob_id)).json == {"warnings": []}
 
 
-async def test_an_owner_with_hidden_meshes_manages_the_credentials_of_its_own(api: Api) -> None:
+async def test_a_mesh_owner_can_list_and_revoke_credentials_only_in_its_own_mesh(api: Api) -> None:
     unlimited = await user(api, "eve", *OWNER_OF_BOTH)
     await issue(api, "bank", unlimited)
     eve = await user(api, "eve", *OWNER_OF_BOTH, ONLY_MESH + "shop")

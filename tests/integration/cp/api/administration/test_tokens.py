@@ -80,7 +80,7 @@ async def test_invalid_token_requests_return_400_with_the_fields(
     assert [each["field"] for each in answer.json["invalid_parameters"]] == faults
 
 
-async def test_issuing_can_be_switched_off(api: Api) -> None:
+async def test_token_requests_return_400_if_the_issuer_is_disabled(api: Api) -> None:
     answer = await api.call("POST", "/tokens/user", {"name": "a", "validFor": "1h"})
     assert (answer.status, answer.json["detail"]) == (
         400,
@@ -88,7 +88,7 @@ async def test_issuing_can_be_switched_off(api: Api) -> None:
     )
 
 
-async def test_secrets_are_for_administrators(open_api: Api) -> None:
+async def test_anonymous_clients_cannot_read_secrets_directly_or_through_the_history(open_api: Api) -> None:
     api = open_api
     await api.mesh()
     path = "/meshes/default/secrets/s"
@@ -123,12 +123,14 @@ async def test_secrets_are_for_administrators(open_api: Api) -> None:
         {"Sec-Fetch-Site": "cross-site"},
     ],
 )
-async def test_a_page_of_another_site_is_not_the_administrator(api: Api, headers: dict[str, str]) -> None:
+async def test_proxied_or_cross_site_requests_from_localhost_get_401(
+    api: Api, headers: dict[str, str]
+) -> None:
     assert (await api.get("/who-am-i")).json["name"] == "mesh-system:admin"
     assert (await api.get("/who-am-i", headers=headers)).status == 401
 
 
-async def test_localhost_need_not_be_the_administrator(make_api: ApiFactory) -> None:
+async def test_localhost_requests_get_401_if_localhost_is_admin_is_disabled(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN="false")
     assert (await api.get("/who-am-i")).status == 401
     refused = await api.get("/meshes", headers={"Authorization": "Bearer nonsense"})

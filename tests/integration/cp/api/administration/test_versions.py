@@ -54,7 +54,9 @@ async def test_a_new_cluster_starts_at_the_newest_version() -> None:
 
 @pytest.mark.parametrize("profile", ["auto", "strict", "compatible"])
 @pytest.mark.parametrize("is_new", [True, False])
-async def test_only_a_new_cluster_is_strict_by_default(is_new: bool, profile: str) -> None:
+async def test_auto_security_profile_is_strict_for_new_clusters_but_not_for_upgraded_ones(
+    is_new: bool, profile: str
+) -> None:
     store = MemoryStore()
     if not is_new:
         await store.submit(transaction_of({"type": "GlobalSecret", "name": "earlier"}))
@@ -67,7 +69,7 @@ async def test_only_a_new_cluster_is_strict_by_default(is_new: bool, profile: st
     assert is_strict(load(None, {}).config, view) == (is_new and profile != "compatible")
 
 
-async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknown(
+async def test_finish_upgrade_returns_409_while_a_member_is_outdated_or_disconnected(
     make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     support_next_version(monkeypatch)
@@ -98,7 +100,7 @@ async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknow
 
 
 @pytest.mark.parametrize("revocation", [{"issuedBy": "eve"}, {"type": "user", "name": "eve"}])
-async def test_revoking_an_issuer_warns_of_the_tokens_from_before_the_upgrade(
+async def test_revoking_an_issuer_warns_that_tokens_from_an_earlier_release_stay_valid(
     make_api: ApiFactory, revocation: dict[str, str]
 ) -> None:
     api, _ = await upgraded(make_api)

@@ -27,7 +27,9 @@ async def on_global(make_api: ApiFactory) -> Api:
     return await make_api(KUMA_MODE="global")
 
 
-async def test_links_are_listed_as_recorded(on_global: Api) -> None:
+async def test_zone_links_endpoint_returns_the_stored_sync_status_and_404_for_unknown_zones(
+    on_global: Api,
+) -> None:
     assert (await on_global.get("/zone-links")).json == {"total": 0, "items": [], "next": None}
     await write_link(on_global, held=HELD)
     found = (await on_global.get("/zone-links/east")).json
@@ -53,7 +55,9 @@ async def test_global_lists_zones_that_never_connected(make_api: ApiFactory) -> 
     assert (await api.get("/zone-links/west")).json["since"] == ""
 
 
-async def test_held_deletions_are_allowed_up_to_their_number(on_global: Api) -> None:
+async def test_confirming_blocked_zone_deletions_allows_only_the_pending_count_per_kind(
+    on_global: Api,
+) -> None:
     await write_link(on_global, held=HELD)
     assert (await on_global.call("POST", "/confirmations", {"kinds": ["MeshRetry"]})).status == 400
     await confirm(on_global, "zone/east/MeshRetry")
@@ -65,7 +69,9 @@ async def test_held_deletions_are_allowed_up_to_their_number(on_global: Api) -> 
     }
 
 
-async def test_global_accepts_a_zone_without_a_token(make_api: ApiFactory) -> None:
+async def test_toggling_tokenless_access_of_a_zone_preserves_its_allowed_cidrs_and_meshes(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(KUMA_MODE="global")
     await write_link(api)
     path = "/zone-links/east/permissions"
@@ -76,7 +82,7 @@ async def test_global_accepts_a_zone_without_a_token(make_api: ApiFactory) -> No
         assert (found["withoutToken"], found["from"], found["meshes"]) == (allowed, ["10.1.0.0/24"], ["a"])
 
 
-async def test_invalid_permissions_are_refused(on_global: Api) -> None:
+async def test_invalid_zone_permissions_return_400_with_the_field(on_global: Api) -> None:
     bodies: list[tuple[dict[str, object], str]] = [
         ({"withoutToken": "yes"}, "withoutToken"),
         ({"withoutToken": True}, "from"),
@@ -98,7 +104,7 @@ async def test_a_zone_lists_its_own_link_while_it_is_under_global(api: Api, make
     assert (link["zone"], link["connected"]) == ("default", False)
 
 
-async def test_only_global_accepts_zones(api: Api) -> None:
+async def test_setting_zone_permissions_returns_405_on_a_zone_control_plane(api: Api) -> None:
     assert (await api.put("/zone-links/east/permissions", {"meshes": ["a"]})).status == 405
 
 

@@ -152,6 +152,6 @@ async def test_a_misspelled_resource_name_gets_a_suggestion(api: Api) -> None:
 
 
 @pytest.mark.parametrize("path", ["/meshes/nope/dataplanes/web/_explain", f"{PATH}".replace("web", "nope")])
-async def test_unknown_proxies_have_no_explanation(api: Api, path: str) -> None:
+async def test_explain_returns_404_for_an_unknown_mesh_or_dataplane(api: Api, path: str) -> None:
     await with_web(api)
     assert (await api.get(path)).status == 404

@@ -46,7 +46,7 @@ async def test_inspection_returns_the_policy_rules_outbounds_and_outbound_polici
     assert [each["conf"] for each in policies["policies"]] == [[{"connectionTimeout": "2s"}]]
 
 
-async def test_the_past_is_inspected_like_the_present(api: Api) -> None:
+async def test_at_parameter_returns_the_policy_rules_of_a_proxy_at_a_past_log_index(api: Api) -> None:
     await filled(api)
     index = (await api.delete(f"{BASE}/meshtimeouts/slow")).index
     path = f"{BASE}/dataplanes/web-1/_rules"
@@ -110,7 +110,7 @@ async def test_inspecting_a_missing_resource_returns_an_error(
     assert (answer.status, answer.json["title"]) == (status, title), answer.text
 
 
-async def test_a_mesh_without_services_has_no_layout(api: Api) -> None:
+async def test_layout_endpoints_return_400_if_the_mesh_does_not_use_meshservices(api: Api) -> None:
     await filled(api)
     for suffix in ("_layout", "_policies"):
         answer = await api.get(f"{BASE}/dataplanes/web-1/{suffix}")

@@ -75,7 +75,7 @@ async def test_invalid_requests_return_an_error_status(api: Api, path: str, stat
     assert (await api.get(path)).status == status
 
 
-async def test_a_proxy_that_never_connected_has_no_configuration(api: Api) -> None:
+async def test_config_endpoint_returns_404_for_a_proxy_that_never_connected(api: Api) -> None:
     await api.mesh()
     networking = {"address": "10.0.0.1", "inbound": [INBOUND]}
     await api.put("/meshes/default/dataplanes/dp", DATAPLANE | {"networking": networking})
@@ -83,12 +83,12 @@ async def test_a_proxy_that_never_connected_has_no_configuration(api: Api) -> No
     assert (answer.status, answer.json["title"]) == (404, "Failed to fetch dataplane insight")
 
 
-async def test_global_makes_no_configuration(make_api: ApiFactory) -> None:
+async def test_config_endpoint_returns_405_on_global(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_MODE="global")
     assert (await api.get(PATH)).status == 405
 
 
-async def test_a_configuration_that_is_too_large_is_not_derived(
+async def test_config_endpoint_returns_422_if_the_configuration_is_too_costly_to_generate(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await with_proxy(api)

@@ -11,7 +11,7 @@ PROCESS = "Could not process a resource"
 NO_PATH = "unknown path: "
 
 
-async def test_create_read_replace_delete(api: Api) -> None:
+async def test_a_resource_can_be_created_read_replaced_and_deleted_and_then_returns_404(api: Api) -> None:
     await api.mesh()
     created = await api.put(T1, TIMEOUT)
     assert (created.status, created.json) == (201, {})
@@ -39,7 +39,7 @@ async def test_create_read_replace_delete(api: Api) -> None:
     )
 
 
-async def test_a_dataplane_gets_the_zone_of_the_control_plane(api: Api) -> None:
+async def test_dataplane_inbounds_are_tagged_with_the_zone_of_the_control_plane(api: Api) -> None:
     """Routes, policies and localities by zone depend on it."""
     await api.mesh()
     assert (await api.put("/meshes/default/dataplanes/dp-1", dataplane())).status == 201
@@ -61,7 +61,7 @@ async def test_a_yaml_body_is_accepted(api: Api) -> None:
     assert answer.status == 201
 
 
-async def test_a_new_mesh_has_its_default_policies_in_one_event(api: Api) -> None:
+async def test_a_mesh_and_its_default_policies_are_created_in_one_commit(api: Api) -> None:
     created = await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
     names = [item["name"] for item in (await api.get("/meshes/default/meshtimeouts")).json["items"]]
     assert names == ["mesh-gateways-timeout-all-default", "mesh-timeout-all-default"]
@@ -86,7 +86,7 @@ async def test_default_mesh_is_created_at_start(make_api: ApiFactory) -> None:
     await _until_it_has_a_mesh(api)
 
 
-async def test_a_mesh_is_not_deleted_under_its_proxies(api: Api) -> None:
+async def test_deleting_a_mesh_returns_400_while_it_has_dataplanes(api: Api) -> None:
     await api.mesh()
     assert (await api.put("/meshes/default/dataplanes/dp-1", dataplane())).status == 201
     refused = await api.delete("/meshes/default")
@@ -99,7 +99,7 @@ async def test_a_mesh_is_not_deleted_under_its_proxies(api: Api) -> None:
     assert (await api.delete("/meshes/default")).status == 200
 
 
-async def test_a_status_is_never_the_clients_to_set(api: Api) -> None:
+async def test_a_client_supplied_status_is_ignored_on_write(api: Api) -> None:
     await api.mesh()
     body = {
         "type": "MeshExternalService",
@@ -154,7 +154,7 @@ async def test_a_resource_can_be_read_by_its_kri(api: Api) -> None:
         ("/meshes/m1", '{"type": "Mesh"}', 400, PROCESS, "Resource is not valid"),
     ],
 )  # fmt: skip
-async def test_a_wrong_write_is_refused(
+async def test_an_invalid_put_returns_a_descriptive_error_and_writes_nothing(
     api: Api, path: str, body: str, status: int, title: str, detail: str
 ) -> None:
     await api.mesh()
@@ -179,7 +179,7 @@ async def test_all_validation_errors_are_returned_together(api: Api) -> None:
     ]
 
 
-async def test_malformed_bodies_name_the_position(api: Api) -> None:
+async def test_json_and_yaml_syntax_errors_report_the_line_and_column(api: Api) -> None:
     json_fault = await api.put("/meshes/m1", '{"type": "Mesh",\n "name": }')
     assert "at line 2, column" in json_fault.json["detail"]
     yaml_fault = await api.put(
@@ -266,14 +266,16 @@ async def test_read_only_mode_rejects_put_and_delete_with_405(make_api: ApiFacto
     assert (await api.delete("/meshes/m1")).status == 405
 
 
-async def test_a_read_only_api_does_not_keep_the_control_plane_from_its_own_writes(
+async def test_default_mesh_is_created_even_if_the_api_is_read_only(
     make_api: ApiFactory,
 ) -> None:
     api = await make_api(RAFTMESH_API_SERVER_READ_ONLY="true", RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false")
     await _until_it_has_a_mesh(api)
 
 
-async def test_a_name_of_a_federated_zone_has_to_fit_on_global(make_api: ApiFactory) -> None:
+async def test_a_federated_zone_rejects_resource_names_that_are_too_long_with_the_zone_prefix(
+    make_api: ApiFactory,
+) -> None:
     """There it is called `<zone>.<name>`."""
     api = await make_api(
         RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpcs://global:5685", RAFTMESH_MULTIZONE_ZONE_NAME="east"

@@ -113,7 +113,7 @@ async def test_affected_proxies_are_omitted_on_request_and_on_global(api: Api, m
     assert "zones" in told["proxiesReason"]
 
 
-async def test_the_order_of_documents_does_not_matter(api: Api) -> None:
+async def test_a_transaction_accepts_a_mesh_and_its_policies_in_any_order(api: Api) -> None:
     documents = [TIMEOUT | {"mesh": "new"}, {"type": "Mesh", "name": "new"}]
     told = (await api.call("POST", "/transactions", documents)).json
     assert [each["type"] for each in told["results"]] == ["MeshTimeout", "Mesh"]
@@ -127,7 +127,7 @@ async def test_the_order_of_documents_does_not_matter(api: Api) -> None:
     assert [each["outcome"] for each in told["results"]] == ["deleted", "deleted"]
 
 
-async def test_a_refusal_names_the_document_among_many(api: Api) -> None:
+async def test_a_transaction_error_identifies_the_invalid_operation(api: Api) -> None:
     await api.mesh()
     bad = TIMEOUT | {"name": "bad", "spec": {"targetRef": {"kind": "Nothing"}}}
     refused = (await api.call("POST", "/transactions", [TIMEOUT, bad])).json

@@ -155,7 +155,9 @@ def lines(text: str) -> list[Any]:
     return [orjson.loads(line) for line in text.splitlines()]
 
 
-async def test_the_export_is_every_event_once_oldest_first(timed: Api) -> None:
+async def test_jsonl_history_export_lists_each_event_once_oldest_first_and_supports_filters(
+    timed: Api,
+) -> None:
     answer = await timed.get("/history?format=jsonl&include=changes")
     assert answer.headers["Content-Type"] == "application/x-ndjson"
     assert answer.headers["X-Raftmesh-Oldest-Index"] == "0"
@@ -169,14 +171,14 @@ async def test_the_export_is_every_event_once_oldest_first(timed: Api) -> None:
     assert [e["type"] for e in lines((await timed.get("/history?format=jsonl&type=Mesh")).text)] == ["Mesh"]
 
 
-async def test_an_export_with_a_gap_is_refused(timed: Api, make_api: ApiFactory) -> None:
+async def test_history_export_from_a_compacted_index_returns_410(timed: Api, make_api: ApiFactory) -> None:
     timed.store.events.compact(3)
     later = await make_api(timed.store)
     assert (await later.get("/history?format=jsonl&since=1")).status == 410
     assert [event["index"] for event in lines((await later.get("/history?format=jsonl")).text)] == [4]
 
 
-async def test_a_mesh_has_a_history_and_a_watch_of_its_own(timed: Api) -> None:
+async def test_history_and_its_watch_can_be_filtered_by_mesh(timed: Api) -> None:
     await timed.mesh("other")
     found = (await timed.get("/history?mesh=other")).json["items"]
     assert [(e["type"], e["name"]) for e in found] == [("Mesh", "other")]

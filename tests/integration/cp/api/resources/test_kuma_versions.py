@@ -69,7 +69,7 @@ async def test_generated_resources_can_be_written_back(api: Api) -> None:
     assert answer.status == 201, answer.text
 
 
-async def test_a_misspelled_field_of_an_old_kind_is_named_in_both_versions(api: Api) -> None:
+async def test_a_misspelled_mesh_field_is_accepted_with_a_warning_under_kuma_2_and_3(api: Api) -> None:
     for version in ("2.14", "3.0"):
         answer = await api.put(
             f"/meshes/m{version[0]}", MESH | {"name": f"m{version[0]}", "compatibility": version, "mTls": {}}
@@ -78,7 +78,9 @@ async def test_a_misspelled_field_of_an_old_kind_is_named_in_both_versions(api: 
 
 
 @pytest.mark.parametrize("version", ["2.14", "3.0"])
-async def test_a_refusal_names_the_misspelled_field_that_may_be_its_cause(api: Api, version: str) -> None:
+async def test_a_validation_error_also_lists_the_misspelled_field_that_may_have_caused_it(
+    api: Api, version: str
+) -> None:
     await api.put("/meshes/default", MESH | {"compatibility": version})
     to = [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeuot": "1s"}}]
     answer = await api.put(
@@ -89,7 +91,9 @@ async def test_a_refusal_names_the_misspelled_field_that_may_be_its_cause(api: A
 
 
 @pytest.mark.parametrize(("version", "status"), [("2.14", 201), ("3.0", 400)])
-async def test_a_domain_needs_a_port_only_in_kuma_3(api: Api, version: str, status: int) -> None:
+async def test_a_meshpassthrough_domain_requires_a_port_only_under_kuma_3(
+    api: Api, version: str, status: int
+) -> None:
     await api.put("/meshes/default", MESH | {"compatibility": version})
     match = {"type": "Domain", "value": "pay.test", "protocol": "tls"}
     spec = {"default": {"passthroughMode": "Matched", "appendMatch": [match]}}

@@ -65,7 +65,7 @@ async def test_changes_of_other_resources_do_not_postpone_bookmarks(
     assert (event, index > start) == ("bookmark", True)
 
 
-async def test_a_transaction_is_one_message(api: Api) -> None:
+async def test_watch_delivers_all_events_of_a_transaction_in_one_message(api: Api) -> None:
     start = api.worker.live.index
     async with watching(api, f"/meshes?watch=true&since={start}") as stream:
         await api.call("POST", "/transactions", [{"type": "Mesh", "name": name} for name in ("a", "b")])
@@ -77,7 +77,7 @@ async def test_invalid_watch_parameters_return_400(api: Api, query: str) -> None
     assert (await api.get(f"/meshes?{query}")).status == 400
 
 
-async def test_history_newest_first(api: Api) -> None:
+async def test_history_lists_events_newest_first_with_pagination(api: Api) -> None:
     await api.mesh()
     await api.put(T1, TIMEOUT, headers={"X-Raftmesh-Reason": "first"})
     await api.put(T1, TIMEOUT, headers={"X-Raftmesh-Reason": "second"})
@@ -98,7 +98,7 @@ async def test_history_newest_first(api: Api) -> None:
     assert (await api.get("/history?type=Nothing")).status == 400
 
 
-async def test_a_page_of_the_history_counts_all_pages(api: Api) -> None:
+async def test_history_pagination_keeps_a_stable_total_and_never_splits_a_transaction(api: Api) -> None:
     """Also while more is written between two pages; a transaction is never torn between them."""
     await api.mesh()
     policies = [TIMEOUT | {"name": f"t{n}"} for n in range(5)]

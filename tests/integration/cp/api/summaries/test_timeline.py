@@ -24,7 +24,7 @@ async def write(api: Api, *documents: Json, reason: str = "") -> int:
     return answer.index
 
 
-async def test_commits_come_in_pages_without_observations(api: Api) -> None:
+async def test_commit_list_is_paginated_and_searchable_and_can_omit_automatic_writes(api: Api) -> None:
     await api.mesh()
     created = await write(api, *(timeout(f"t{n}", "1s") for n in range(12)), reason="Slow peers")
     await api.store.submit(transaction_of(insight("p")))
@@ -38,7 +38,7 @@ async def test_commits_come_in_pages_without_observations(api: Api) -> None:
     assert sum((await api.get("/history/summary")).json["changes"]) == 3
 
 
-async def test_a_difference_omits_what_was_changed_back_and_has_a_direction(api: Api) -> None:
+async def test_history_diff_omits_reverted_changes_and_inverts_when_its_bounds_are_swapped(api: Api) -> None:
     await api.mesh()
     first = await write(api, timeout("back", "1s"))
     await write(api, timeout("back", "2s"), timeout("new", "1s"))
@@ -61,7 +61,7 @@ async def test_undoing_a_commit_leaves_other_resources_and_warns_of_later_change
     assert undo["warnings"] == ["MeshTimeout a was changed again later; that change is also undone"]
 
 
-async def test_the_steps_of_a_migration_cannot_be_undone(api: Api) -> None:
+async def test_undoing_a_step_of_an_identity_migration_returns_409_and_suggests_aborting_it(api: Api) -> None:
     before = await write(api, mesh(**MTLS))
     record = secret(RECORD, msgspec.json.encode(Rollout("migrate-identity", Issuer(), Issuer())))
     step = await write(api, identity(), record)
@@ -84,7 +84,9 @@ async def test_a_transaction_fails_if_its_resource_changed_since_the_given_index
         assert answer.status == status, name
 
 
-async def test_a_secret_stays_hidden_from_a_user_without_the_right(open_api: Api) -> None:
+async def test_history_rollback_and_inventory_endpoints_hide_secrets_from_unauthorized_users(
+    open_api: Api,
+) -> None:
     stranger, data = {"X-Forwarded-For": "10.0.0.9"}, "c2VjcmV0LXZhbHVl"
     await open_api.mesh()
     written = await write(open_api, {"type": "Secret", "mesh": "default", "name": "key", "data": data})

@@ -47,7 +47,7 @@ async def test_reported_effective_policy_value_matches_the_generated_envoy_confi
     ]
 
 
-async def test_too_many_combinations_are_a_clear_error(api: Api) -> None:
+async def test_too_many_overlapping_traffic_permission_rules_return_422_naming_the_policy(api: Api) -> None:
     clients = [
         {"targetRef": {"kind": "MeshSubset", "tags": {f"key{n}": "x"}}, "default": {"action": "Allow"}}
         for n in range(200)

@@ -43,7 +43,7 @@ async def logged_in(api: Api, provider: Glewlwyd, user: str, client: str = CLIEN
     return await api.call("POST", "/login/token", await confirmed(api, provider, user, client))
 
 
-async def test_a_person_logs_in_works_and_logs_out(
+async def test_oidc_login_grants_cli_access_until_logout_and_logs_no_secret(
     make_api: ApiFactory, provider: Glewlwyd, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG, "cp")
@@ -110,7 +110,7 @@ async def test_only_mapped_groups_give_roles(make_api: ApiFactory, provider: Gle
         assert (refused.status, reason in refused.text) == (403, True), refused.text
 
 
-async def test_a_code_gives_one_token_once_it_is_confirmed_at_any_replica(
+async def test_a_confirmed_device_code_is_redeemable_exactly_once_at_any_replica(
     make_api: ApiFactory, provider: Glewlwyd
 ) -> None:
     first = await make_api(**provider.settings())
@@ -144,7 +144,7 @@ async def test_oidc_login_works_without_a_client_secret_or_a_groups_claim(
         ({"ISSUER": "https://127.0.0.1:1"}, "Connection refused"),
     ],
 )
-async def test_wrong_settings_are_explained_and_requests_limited(
+async def test_misconfigured_oidc_returns_502_with_the_cause_and_login_attempts_are_rate_limited(
     make_api: ApiFactory,
     provider: Glewlwyd,
     changed: dict[str, str],

@@ -37,7 +37,7 @@ async def test_signing_out_ends_that_session_and_its_watch(api: Api) -> None:
     assert await reads_secrets(api, second)
 
 
-async def test_revoking_the_administrator_ends_sessions_and_links(api: Api) -> None:
+async def test_revoking_the_admin_user_invalidates_existing_sessions_and_login_links(api: Api) -> None:
     code = await new_link(api)
     session = await sign_in(api, code)
     await api.call("POST", "/tokens/revocations", {"type": "user", "name": "mesh-system:admin"})
@@ -47,7 +47,9 @@ async def test_revoking_the_administrator_ends_sessions_and_links(api: Api) -> N
 
 
 @pytest.mark.slow
-async def test_a_link_works_once_at_any_replica_and_its_session_at_all(make_api: ApiFactory) -> None:
+async def test_a_login_link_is_single_use_across_replicas_and_its_session_is_valid_on_all(
+    make_api: ApiFactory,
+) -> None:
     first = await make_api(**SETTINGS)
     await until_there(first, "GlobalSecret", "user-token-signing-key-1")
     second = await make_api(first.store, **SETTINGS)
@@ -59,7 +61,9 @@ async def test_a_link_works_once_at_any_replica_and_its_session_at_all(make_api:
     assert not sign_in_secrets(first.worker.live.view, use_secrets=False)
 
 
-async def test_the_links_of_a_user_are_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_too_many_login_links_for_one_user_return_429(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("cp.auth.login.link_uses.LINKS_AT_ONCE", 1)
     await new_link(api)
     local = {"Authorization": f"Bearer {api.worker.context.local_admin.token}"}

@@ -21,7 +21,7 @@ async def ask(api: Api, wait: str, version: str = "", **body: Any) -> Answer:
         return Answer(response.status, response.headers, await response.text())
 
 
-async def test_a_client_is_answered_when_its_targets_change(api: Api) -> None:
+async def test_mads_long_poll_returns_304_until_the_scrape_targets_change(api: Api) -> None:
     await api.mesh()
     first = await ask(api, "0s")
     assert (first.status, first.json["resources"]) == (200, [])
@@ -36,7 +36,7 @@ async def test_a_client_is_answered_when_its_targets_change(api: Api) -> None:
     assert [target["address"] for target in only["targets"]] == ["192.168.0.1:5670"]
 
 
-async def test_bad_requests_are_refused_with_the_reason(api: Api) -> None:
+async def test_malformed_mads_requests_return_400_with_the_reason(api: Api) -> None:
     answer = await ask(api, "soon")
     assert (answer.status, answer.json["title"]) == (400, "Could not parse fetch-timeout")
     answer = await ask(api, "1s", unknown=1)

@@ -8,7 +8,7 @@ import subprocess
 from cp.pki.certificates.own_names import own_names
 
 
-def test_the_addresses_of_all_interfaces_are_found() -> None:
+def test_certificate_names_include_all_interface_addresses_except_link_local_ones() -> None:
     """Also if the host name resolves to a loopback address, as on Debian."""
     listed = subprocess.run(["hostname", "-I"], capture_output=True, text=True, check=True).stdout.split()
     names = own_names()

@@ -29,7 +29,7 @@ def folder(tmp_path: Path) -> Path:
     return folder
 
 
-def test_files_below_the_folder_are_read(folder: Path) -> None:
+def test_files_inside_the_data_source_directory_are_readable(folder: Path) -> None:
     for name in ("v1/ca.pem", "current/ca.pem", str(folder / "v1/ca.pem"), str(folder / "current/ca.pem")):
         assert read_beneath(str(folder), name) == b"an authority"
 
@@ -69,7 +69,7 @@ async def test_a_file_is_read_in_the_background_and_then_cached(folder: Path) ->
     files.close()
 
 
-async def test_a_disk_that_does_not_answer_costs_a_clear_error(
+async def test_a_hung_file_read_times_out_with_an_error_and_does_not_block_other_files(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The thread hangs; the loop goes on, and another file is read."""
@@ -109,7 +109,9 @@ def mesh(**source: str) -> dict[str, object]:
     return {"type": "Mesh", "name": "m", "mtls": mtls}
 
 
-async def test_a_mesh_that_names_another_file_is_refused(make_api: ApiFactory, folder: Path) -> None:
+async def test_a_mesh_referencing_a_file_outside_the_data_source_directory_is_rejected(
+    make_api: ApiFactory, folder: Path
+) -> None:
     field = "mtls.backends[0].conf.cert.file"
     closed = await make_api()
     answer = await closed.put("/meshes/m", mesh(file=str(folder / "v1/ca.pem")))

@@ -61,7 +61,7 @@ def test_an_expired_authority_issues_nothing(authority: Ca) -> None:
         authority.issue(NOW_S + 11 * DAY_S, DAY_S, uris=["spiffe://a/b"])
 
 
-def test_keys_are_of_the_type_that_is_wanted(authority: Ca) -> None:
+def test_issued_keys_are_ecdsa_or_rsa_2048_as_requested(authority: Ca) -> None:
     keys = [
         load_pem_private_key(authority.issue(NOW_S, DAY_S, dns="x", key=kind).pair.key, None)
         for kind in ("ecdsa", "rsa")
@@ -70,12 +70,12 @@ def test_keys_are_of_the_type_that_is_wanted(authority: Ca) -> None:
     assert isinstance(keys[1], rsa.RSAPrivateKey) and keys[1].key_size == 2048
 
 
-def test_keys_are_not_shown(authority: Ca) -> None:
+def test_repr_of_a_leaf_certificate_omits_the_private_key(authority: Ca) -> None:
     leaf = authority.issue(NOW_S, DAY_S, dns="x")
     assert "PRIVATE KEY" not in repr(leaf) and leaf.pair.key.splitlines()[1].decode() not in repr(leaf)
 
 
-def test_openssl_takes_the_chain(authority: Ca, tmp_path: Path) -> None:
+def test_openssl_loads_an_issued_certificate_chain_and_its_roots(authority: Ca, tmp_path: Path) -> None:
     file = tmp_path / "leaf.pem"
     leaf = authority.issue(NOW_S, DAY_S, dns="x").pair
     file.write_bytes(leaf.certificate + leaf.key)

@@ -20,7 +20,7 @@ from tests.support.cp.pki.external.servers import needs_vault, real_vault
 from tests.support.cp.worker import ENVIRON, ApiFactory
 
 
-async def test_a_new_key_is_the_preferred_one_and_the_others_stay(tmp_path: Path) -> None:
+async def test_new_key_command_adds_a_primary_master_key_and_keeps_the_older_ones(tmp_path: Path) -> None:
     file = tmp_path / "keys"
     settings = Encryption(key_file=str(file), key=OLD)
     with pytest.raises(KeyProblem, match="cannot be read"):
@@ -38,7 +38,9 @@ async def test_a_new_key_is_the_preferred_one_and_the_others_stay(tmp_path: Path
 @pytest.mark.slow
 @needs_vault
 @pytest.mark.process
-async def test_vault_is_only_needed_to_start_and_to_rotate(make_api: ApiFactory, tmp_path: Path) -> None:
+async def test_a_sealed_vault_blocks_master_key_rotation_but_not_secret_writes(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
     async with real_vault(tmp_path) as vault:
         environ = {
             "RAFTMESH_RAFT_NODE_ID": "memory",

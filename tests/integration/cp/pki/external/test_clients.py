@@ -53,13 +53,13 @@ async def test_a_mesh_can_reference_a_configured_external_ca_but_cannot_define_o
     assert "pin-1234" not in (await api.get("/config")).text
 
 
-def test_credentials_are_not_among_the_files_that_resources_may_name(tmp_path: Path) -> None:
+def test_settings_reject_an_external_ca_token_file_inside_the_data_source_directory(tmp_path: Path) -> None:
     environ = environ_with(corp={"vault": VAULT | {"tokenFile": str(tmp_path / "token")}})
     with pytest.raises(SettingsError, match=r"must not contain externalAuthorities\[0\].vault.tokenFile"):
         load(None, environ | {"RAFTMESH_GENERAL_DATA_SOURCE_DIR": str(tmp_path)})
 
 
-async def test_roots_are_fetched_once_and_another_root_is_refused(
+async def test_external_ca_roots_are_pinned_and_a_certificate_from_another_root_is_rejected(
     make_api: ApiFactory, tmp_path: Path
 ) -> None:
     script = Script(tmp_path)
@@ -85,14 +85,18 @@ async def test_roots_are_fetched_once_and_another_root_is_refused(
         await api.worker.context.external.issue(remote, ORDER)
 
 
-async def test_the_timeouts_of_a_mesh_apply(make_api: ApiFactory) -> None:
+async def test_external_ca_requests_time_out_after_the_request_timeout_set_in_the_mesh(
+    make_api: ApiFactory,
+) -> None:
     api = await make_api(**environ_with(corp={"command": ["/bin/sh", "-c", "exec sleep 30"]}))
     answer = await api.put("/meshes/default", mesh_with("command", rootChain={"requestTimeout": "0.2s"}))
     assert answer.status == 201 and "no effect" not in answer.text
     await doctor_says(api, "no response within 0.2 s")
 
 
-def test_many_proxies_cause_few_requests_and_one_log_line(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failing_external_ca_gets_few_requests_and_one_log_line_despite_many_proxies(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     registry = CollectorRegistry()
 
     async def scenario() -> None:

@@ -157,7 +157,7 @@ async def test_telemetry_reaches_the_backend_through_an_otel_collector_with_the_
         await collector.kill()
 
 
-async def test_a_missing_collector_is_logged_and_stops_nothing(
+async def test_an_unreachable_otel_collector_is_logged_and_api_writes_still_succeed(
     make_api: ApiFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
     api = await make_api(**exporting_to("127.0.0.1:1"))
@@ -166,6 +166,6 @@ async def test_a_missing_collector_is_logged_and_stops_nothing(
 
 
 @pytest.mark.slow
-def test_the_sdk_is_not_loaded_unless_it_is_used() -> None:
+def test_importing_the_worker_does_not_load_the_opentelemetry_sdk() -> None:
     code = "import sys, cp.process.worker; sys.exit('opentelemetry.sdk.resources' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -16,7 +16,7 @@ from xds.proto import msg, parse
 SPECIFIER = "envoy.service.health.v3.HealthCheckSpecifier"
 
 
-async def test_a_proxy_that_is_declared_by_host_name_is_checked_at_its_address(api: Api) -> None:
+async def test_hds_checks_a_dataplane_declared_by_host_name_at_its_resolved_ip(api: Api) -> None:
     """Envoy refuses host names, and with them all checks: its inbounds never got any traffic."""
     await api.mesh()
     inbound = {"port": 80, "tags": {"kuma.io/service": "web"}, "serviceProbe": {"tcp": {}}}

@@ -46,7 +46,7 @@ class ThreeReplicas(MemoryStore):
         return replace(status, members=(*status.members, *others))
 
 
-async def test_streams_are_ended_with_a_reason_until_the_surplus_is_gone() -> None:
+async def test_rebalancer_closes_only_the_excess_xds_streams_with_unavailable() -> None:
     source, connections, store = StaticSource(), Connections(), ThreeReplicas()
     source.put(cluster("a"))
     settings = Streams(balance_per_second=1000, balance_interval=0.005)
@@ -73,7 +73,7 @@ async def test_streams_are_ended_with_a_reason_until_the_surplus_is_gone() -> No
         assert await balancer.check(view, 1e6) == []
 
 
-async def test_proxies_of_a_replica_that_has_them_all_spread_over_three(
+async def test_proxies_connected_to_one_replica_are_rebalanced_across_all_three(
     make_api: ApiFactory, tmp_path: Path
 ) -> None:
     """Three workers over one log, each with a dp-server; proxies go to the next address when they are sent away."""

@@ -102,7 +102,9 @@ def endpoints(answer: dict[str, Any]) -> list[tuple[str, int]]:
     return [(address["address"], address["portValue"]) for address in addresses]
 
 
-async def test_json_carries_the_yaml_and_the_settings_of_the_runner(settings: Settings) -> None:
+async def test_json_response_contains_the_envoy_bootstrap_and_the_kuma_sidecar_configuration(
+    settings: Settings,
+) -> None:
     async with serving(settings) as client:
         headers = {"Accept": "application/json"}
         async with client.post("/bootstrap", json=REQUEST, headers=headers) as response:
@@ -151,18 +153,22 @@ async def test_bootstrap_merges_metrics_aggregation_targets_of_the_mesh_and_the_
     ]
 
 
-async def test_the_bootstrap_is_one_that_envoy_understands(settings: Settings) -> None:
+async def test_bootstrap_parses_as_an_envoy_proto_with_the_node_id_and_delta_ads(settings: Settings) -> None:
     answer = await config(settings, cpAddresses=["https://localhost:5678"], features=["feature-delta-grpc"])
     message = proto.from_json("envoy.config.bootstrap.v3.Bootstrap", answer)
     assert (message.node.id, message.node.cluster) == ("default.web-1", "web")
     assert message.dynamic_resources.ads_config.api_type == 3  # DELTA_GRPC
 
 
-async def test_state_of_the_world_is_the_default_of_runners_that_do_not_say(settings: Settings) -> None:
+async def test_bootstrap_defaults_to_state_of_the_world_xds_if_the_request_does_not_ask_for_delta(
+    settings: Settings,
+) -> None:
     assert (await config(settings))["dynamicResources"]["adsConfig"]["apiType"] == "GRPC"
 
 
-async def test_a_runner_of_kuma_3_has_features_that_it_does_not_announce(settings: Settings) -> None:
+async def test_bootstrap_for_kuma_dp_3_enables_delta_xds_and_other_implied_features(
+    settings: Settings,
+) -> None:
     """Without them, its Envoy would get the old protocol and names, and no names of the mesh would resolve."""
     announced = ["feature-reuse-port"]
     for version, delta in (("2.14.3", False), ("3.0.0", True), ("3.1.0-preview.1", True), ("unknown", False)):
@@ -178,7 +184,9 @@ async def test_a_runner_of_kuma_3_has_features_that_it_does_not_announce(setting
         assert (answer["dynamicResources"]["adsConfig"]["apiType"] == "DELTA_GRPC") is delta
 
 
-async def test_envoy_knows_all_control_planes_that_the_runner_knows(settings: Settings) -> None:
+async def test_bootstrap_lists_and_trusts_every_control_plane_address_from_the_request(
+    settings: Settings,
+) -> None:
     urls = ["https://10.0.0.1:5678", "https://localhost:5678", "https://10.0.0.3:15678"]
     answer = await config(settings, cpAddresses=urls)
     assert endpoints(answer) == [("localhost", 5678), ("10.0.0.1", 5678), ("10.0.0.3", 15678)]
@@ -197,7 +205,9 @@ async def test_an_invalid_control_plane_address_returns_422(settings: Settings) 
     assert text.startswith("cpAddresses: 'https://:5678'")
 
 
-async def test_our_runner_gets_a_private_admin_socket(settings: Settings) -> None:
+async def test_bootstrap_for_raftmesh_dp_puts_envoy_admin_on_an_owner_only_unix_socket(
+    settings: Settings,
+) -> None:
     answer = await config(settings, cpAddresses=["https://localhost:5678"])
     pipe = answer["admin"]["address"]["pipe"]
     assert pipe == {"path": "/tmp/web-1/kuma-envoy-admin.sock", "mode": 0o600}
@@ -205,7 +215,7 @@ async def test_our_runner_gets_a_private_admin_socket(settings: Settings) -> Non
 
 
 @pytest.mark.parametrize(("offered", "told"), [(30901, "30901"), (0, None), (70000, None), (None, None)])
-async def test_the_port_that_our_runner_offers_leads_to_the_socket(
+async def test_a_valid_offered_admin_port_goes_into_node_metadata_while_admin_stays_on_a_socket(
     settings: Settings, offered: int | None, told: str | None
 ) -> None:
     answer = await config(settings, cpAddresses=["https://localhost:5678"], adminPort=offered)
@@ -223,7 +233,7 @@ async def test_a_socket_path_that_is_too_long_falls_back_to_a_port(
     assert answer["admin"]["address"]["socketAddress"] == {"address": "127.0.0.1", "portValue": port}
 
 
-async def test_the_admin_port_of_the_dataplane_wins(settings: Settings) -> None:
+async def test_admin_port_in_the_dataplane_takes_precedence_in_the_bootstrap(settings: Settings) -> None:
     networking = DATAPLANE["networking"] | {"admin": {"port": 19901}}  # type: ignore[operator]
     resource = json.dumps(DATAPLANE | {"networking": networking})
     answer = await config(settings, cpAddresses=["https://localhost:5678"], dataplaneResource=resource)
@@ -256,7 +266,7 @@ async def test_without_authentication_no_token_is_needed(certificate: bytes) -> 
     assert (await ask(open_door, dataplaneToken=""))[0] == 200
 
 
-async def test_an_invalid_dataplane_is_refused_with_its_faults(settings: Settings) -> None:
+async def test_an_invalid_dataplane_returns_422_with_the_invalid_fields(settings: Settings) -> None:
     bad = DATAPLANE | {"networking": {"address": "0.0.0.0", "inbound": [{"port": 0}]}}
     status, text = await ask(settings, dataplaneResource=json.dumps(bad))
     assert status == 422
@@ -279,7 +289,9 @@ async def test_an_invalid_dataplane_is_refused_with_its_faults(settings: Setting
         ({"name": "other"}, "name"),
     ],
 )
-async def test_bad_requests_are_told_what_is_wrong(settings: Settings, changes: Any, reason: str) -> None:
+async def test_invalid_bootstrap_requests_return_422_with_the_reason(
+    settings: Settings, changes: Any, reason: str
+) -> None:
     status, text = await ask(settings, **changes)
     assert status == 422
     assert reason in text
@@ -303,7 +315,7 @@ class Refusal:
 
 
 @pytest.mark.parametrize("named", [{}, {"mesh": "", "name": ""}])
-async def test_without_a_good_token_a_document_is_not_examined(
+async def test_an_invalid_token_returns_401_before_the_dataplane_is_validated(
     settings: Settings, named: dict[str, str]
 ) -> None:
     """Anybody may send one, and to examine a large one takes a tenth of a second."""
@@ -322,7 +334,7 @@ async def test_a_body_that_is_no_json_is_refused(settings: Settings) -> None:
         assert response.status == 422
 
 
-async def test_a_name_that_the_certificate_does_not_have_is_refused_with_the_names_it_has(
+async def test_a_host_missing_from_the_server_certificate_returns_400_listing_its_sans(
     settings: Settings,
 ) -> None:
     status, text = await ask(settings, host="cp.example.com")
@@ -331,7 +343,7 @@ async def test_a_name_that_the_certificate_does_not_have_is_refused_with_the_nam
     assert "localhost, 127.0.0.1" in text
 
 
-async def test_a_runner_without_a_host_in_its_request_gets_the_one_that_it_connected_to(
+async def test_xds_host_defaults_to_the_host_that_the_client_connected_to(
     settings: Settings,
 ) -> None:
     request = {name: value for name, value in REQUEST.items() if name != "host"}
@@ -341,7 +353,7 @@ async def test_a_runner_without_a_host_in_its_request_gets_the_one_that_it_conne
                 assert endpoints(yaml.safe_load(await response.text())) == [(host, 5678)]
 
 
-async def test_a_ca_that_the_runner_gives_is_used_and_must_be_one(
+async def test_a_supplied_ca_certificate_is_trusted_in_the_bootstrap_and_a_non_ca_returns_400(
     settings: Settings, certificate: bytes
 ) -> None:
     answer = await config(settings, host="cp.example.com", caCert=certificate.decode())
@@ -368,7 +380,7 @@ def leaf_certificate() -> str:
         ("1.40.2", 0, Counting.NONE),
     ],
 )
-async def test_a_proxy_counts_its_traffic_if_its_envoy_and_the_cluster_can(
+async def test_bootstrap_adds_a_traffic_stats_sink_only_if_envoy_and_cluster_versions_support_it(
     certificate: bytes, envoy: str, interval_s: float, counting: Counting
 ) -> None:
     counted = Settings(
@@ -383,7 +395,7 @@ async def test_a_proxy_counts_its_traffic_if_its_envoy_and_the_cluster_can(
     ("envoy", "is_enabled", "is_lean"),
     [("1.38.2", True, False), ("1.39.0", True, True), ("1.40.2", False, False)],
 )
-async def test_a_proxy_has_lean_statistics_if_its_envoy_and_the_cluster_can(
+async def test_bootstrap_filters_and_defers_stats_only_if_envoy_and_cluster_versions_support_it(
     certificate: bytes, envoy: str, is_enabled: bool, is_lean: bool
 ) -> None:
     lean = Settings(cert_pem=certificate, listen_port=5678, lean_stats=is_enabled)
@@ -393,7 +405,7 @@ async def test_a_proxy_has_lean_statistics_if_its_envoy_and_the_cluster_can(
 
 
 @pytest.mark.parametrize(("envoy", "has_flag"), [("1.38.2", False), ("1.39.3", True)])
-async def test_least_request_counts_pending_requests_if_envoy_can(
+async def test_bootstrap_sets_the_count_pending_requests_runtime_flag_only_for_newer_envoys(
     certificate: bytes, envoy: str, has_flag: bool
 ) -> None:
     answer = await config(
@@ -404,7 +416,7 @@ async def test_least_request_counts_pending_requests_if_envoy_can(
 
 
 @pytest.mark.parametrize(("envoy", "denies_early"), [("1.39.3", False), ("1.40.2", True)])
-async def test_only_an_envoy_that_accepts_the_filter_denies_early(
+async def test_bootstrap_enables_the_early_deny_feature_only_for_envoy_versions_that_support_it(
     certificate: bytes, envoy: str, denies_early: bool
 ) -> None:
     settings = Settings(cert_pem=certificate, listen_port=5678, filter_discovery=True)
@@ -421,7 +433,7 @@ async def test_envoy_offers_tls_1_2_and_1_3_to_the_control_plane(certificate: by
     assert versions == {"tlsMinimumProtocolVersion": "TLSv1_2", "tlsMaximumProtocolVersion": "TLSv1_3"}
 
 
-async def test_our_runner_gets_the_same_bootstrap_as_json(certificate: bytes) -> None:
+async def test_json_and_yaml_bootstrap_formats_have_the_same_content(certificate: bytes) -> None:
     async with serving(Settings(cert_pem=certificate, listen_port=5678)) as client:
         as_yaml = await (await client.post("/bootstrap", json=REQUEST)).text()
         as_json = await (

@@ -116,7 +116,7 @@ async def test_grpc_and_http_share_the_port(certificate: Certificate) -> None:
         await connection.close()
 
 
-async def test_the_address_that_a_stream_comes_from_is_known(
+async def test_xds_server_records_the_source_ip_of_a_stream(
     certificate: Certificate,
 ) -> None:
     source = mesh()
@@ -140,7 +140,7 @@ async def test_several_http_requests_use_one_connection(certificate: Certificate
     ("offered", "chosen"),
     [(["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), (["grpc-exp", "h2"], "h2"), ([], None)],
 )
-async def test_clients_that_offer_both_protocols_speak_http1(
+async def test_alpn_prefers_http1_if_the_client_offers_both_http1_and_h2(
     certificate: Certificate, offered: list[str], chosen: str | None
 ) -> None:
     async with serving(certificate, mesh()) as rig:
@@ -151,7 +151,7 @@ async def test_clients_that_offer_both_protocols_speak_http1(
         writer.close()
 
 
-async def test_a_preface_that_arrives_byte_by_byte_is_recognised(certificate: Certificate) -> None:
+async def test_an_http2_preface_sent_byte_by_byte_gets_a_settings_frame(certificate: Certificate) -> None:
     async with serving(certificate, mesh()) as rig:
         reader, writer = await asyncio.open_connection(
             "127.0.0.1", rig.port, ssl=rig.client_context(["h2"]), server_hostname="localhost"
@@ -193,7 +193,9 @@ async def test_a_request_that_stops_half_way_is_closed(
             await writer.wait_closed()
 
 
-async def test_connections_count_before_they_speak_tls(certificate: Certificate) -> None:
+async def test_connections_count_toward_the_limit_before_their_tls_handshake(
+    certificate: Certificate,
+) -> None:
     async with (
         serving(certificate, mesh(), per_address=2) as rig,
         asyncio.timeout(8),
@@ -285,7 +287,7 @@ def test_protocol_detection_racing_with_its_timeout_leaks_no_connection(data: by
     run(work())
 
 
-async def test_a_plain_text_client_gets_nothing(certificate: Certificate) -> None:
+async def test_a_plaintext_request_to_the_tls_port_gets_no_http_response(certificate: Certificate) -> None:
     async with serving(certificate, mesh()) as rig:
         reader, writer = await asyncio.open_connection("127.0.0.1", rig.port)
         writer.write(b"GET / HTTP/1.1\r\n\r\n")
@@ -336,7 +338,7 @@ class Journal:
 @pytest.mark.slow
 @pytest.mark.envoy
 @pytest.mark.process
-async def test_envoy_fails_over_to_another_control_plane_and_is_sent_nothing_again(
+async def test_envoy_fails_over_to_another_control_plane_and_receives_only_changed_resources(
     certificate: Certificate, tmp_path: Path
 ) -> None:
     async with AsyncExitStack() as stack:
@@ -402,7 +404,7 @@ async def bootstrap(rig: Rig, workdir: Path, addresses: Sequence[str]) -> dict[s
 SCENARIOS = (
     test_grpc_and_http_share_the_port,
     test_several_http_requests_use_one_connection,
-    test_a_preface_that_arrives_byte_by_byte_is_recognised,
+    test_an_http2_preface_sent_byte_by_byte_gets_a_settings_frame,
     test_a_large_configuration_arrives_whole,
 )
 
