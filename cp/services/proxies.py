@@ -12,7 +12,7 @@ from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
-from mesh.proxies.serving import takes_traffic
+from mesh.proxies.serving import NOT_LISTENING, ClosedPorts, takes_traffic
 from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.work import spend
@@ -42,7 +42,7 @@ class Behind(NamedTuple):
     """A summary of the proxies that a service selects.
 
     Attributes:
-        available: Whether at least one proxy has a ready inbound for each port.
+        available: Whether at least one proxy is ready at each port on which its application listens.
         services, spiffe_ids: The identities that the proxies present to clients.
         unreachable: Whether the service is available only because of unreachable proxies.
         preferred: The names of the ready and reachable Dataplanes; none if they are a minority, which must not get
@@ -85,12 +85,13 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     inbounds = [inbound for inbound in networking.inbound if inbound.state != "Ignored"]
     gateway = networking.gateway
     closed = closed_ports(ctx, *dataplane.key)
-    serving = [
-        candidate
-        for candidate in inbounds
-        if takes_traffic(candidate, closed) and selector.is_for(candidate.tags or {})
-    ]
+    selected = [inbound for inbound in inbounds if selector.is_for(inbound.tags or {})]
+    serving = [inbound for inbound in selected if takes_traffic(inbound, closed)]
     ready = not closed.all if gateway is not None else _serves(serving, ports)
+    # An application that has closed one port must not keep other zones from the instance's other ports.
+    stopped = [inbound for inbound in selected if _is_stopped(inbound, closed)]
+    serves_any = any(_serves(serving, (port,)) for port in ports)
+    available = ready or (serves_any and _serves(serving + stopped, ports))
     tagged = [gateway] if gateway is not None else inbounds
     services = {(section.tags or {}).get(SERVICE_TAG, "") for section in tagged} - {""}
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
@@ -98,14 +99,14 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     if (spiffe_ids or is_pod(dataplane)) and not services and has_mesh_ca(ctx, mesh):
         services = set(services_of(dataplane))
     online = is_online(ctx, mesh, name)
-    unreachable = ready and is_unreachable(ctx, *dataplane.key)
+    unreachable = available and is_unreachable(ctx, *dataplane.key)
     return Behind(
         Count(int(online is True), int(ready and online is not False), 1),
-        ready,
+        available,
         tuple(services),
         spiffe_ids,
         unreachable,
-        (name,) if ready and not unreachable else (),
+        (name,) if available and not unreachable else (),
     )
 
 
@@ -114,6 +115,11 @@ def is_online(ctx: Context, mesh: str, name: str) -> bool | None:
     """Return whether a proxy is connected to any replica; None if it never was."""
     insight = DATAPLANE_INSIGHT.get(ctx, mesh, name)
     return None if insight is None else insight.spec.is_online
+
+
+def _is_stopped(inbound: Inbound, closed: ClosedPorts) -> bool:
+    unready = closed.at(inbound.port)
+    return unready is not None and unready.reason in NOT_LISTENING
 
 
 def _serves(ready: list[Inbound], ports: Ports) -> bool:

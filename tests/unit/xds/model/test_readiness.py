@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from chaos.builders import mesh, mesh_service, policy
+from cp.services.proxies import proxies_behind
 from mesh.analysis.proxies import summarise
 from mesh.overview import Status, dataplane_status
 from tests.support.mesh.instances import STOPPED, instance_documents
@@ -16,7 +17,7 @@ from xds.envoy.messages.load_assignment import ASSIGNMENT, locality_assignment
 from xds.model.inputs.addresses.kubernetes import Reach
 from xds.model.inputs.addresses.names import Names
 from xds.model.inputs.addresses.stopped_services import stopped_services
-from xds.model.inputs.endpoints import preferred_endpoints, service_endpoints
+from xds.model.inputs.endpoints import Selector, preferred_endpoints, service_endpoints
 from xds.model.inputs.localities import ClientLocality
 from xds.proto import msg
 
@@ -100,3 +101,13 @@ def test_a_stopped_instance_is_a_backup_for_callers_with_outlier_detection(
         for entry in locality.lb_endpoints
     ]
     assert found == expected
+
+
+def test_other_zones_keep_an_instance_whose_application_has_closed_one_of_two_ports() -> None:
+    proxy, insight = instance_documents(1, instance=STOPPED)
+    inbounds = proxy["networking"]["inbound"]
+    inbounds.append({"port": 81, "tags": inbounds[0]["tags"]})
+    engine = engine_of(proxy, insight)
+    both = engine.get(proxies_behind, "default", Selector(name="api-1"), (80, 81))
+    assert (both.available, both.preferred, both.counts.healthy) == (True, ("api-1",), 0)
+    assert not engine.get(proxies_behind, "default", Selector(name="api-1"), (80,)).available
