@@ -53,6 +53,11 @@ class ApiError(Error):
         text = str(
             problem.get("title", f"the control plane responded with status {status}: {str(body)[:500]}")
         )
+        if status == 413 and not problem:
+            text = (
+                "a proxy in front of the control plane rejected the request as too large (413); raise its limit, "
+                "such as nginx's client_max_body_size"
+            )
         if problem.get("detail"):
             text += f" ({problem['detail']})"
         if operation:

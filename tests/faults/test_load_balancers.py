@@ -249,6 +249,9 @@ async def test_api_clients_behind_a_load_balancer_keep_working_through_a_partiti
         await spawn(program, balancer_command(cluster, program, tls))
         operator = await stack.enter_async_context(operator_at(cluster, url))
         await check_paging(operator)
+        if program == "nginx":
+            with pytest.raises(raftmesh.ApiError, match="client_max_body_size"):
+                await asyncio.to_thread(operator.client().apply, document("large", "v" * 1_100_000))
         await check_commands(operator, harness.directory)
         # With round robin, these reach one replica each.
         streams = [await operator.http.get(f"{url}/meshes?watch=true") for _ in cluster.replicas]
