@@ -20,6 +20,9 @@ SLOW = "{200, 600}"
 LONG_POLLS = "{200, 8000}"
 HANGS = "{200, 1e9}"
 FAILS = "{503, 5}"
+MOSTLY_HANGS = "{200, 1e9, cheap_every = 5}"
+MOSTLY_FAILS = "{503, 5, cheap_every = 7}"
+HALF_FAILS = "{503, 5, cheap_every = 2}"
 DENIES = "{403, 5}"
 NOT_FOUND = "{404, 5}"
 MANAGER = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
@@ -50,8 +53,8 @@ def sent_to_other_zone(*phases: tuple[str, str]) -> list[int]:
     return [int(count) for count in counts[1].split(",")]
 
 
-@pytest.mark.parametrize("own", [SLOW, HANGS, FAILS])
-def test_requests_fail_over_from_a_failing_zone_and_return_after_it_recovers(own: str) -> None:
+@pytest.mark.parametrize("own", [SLOW, HANGS, FAILS, MOSTLY_HANGS, MOSTLY_FAILS])
+def test_requests_leave_a_bad_zone_and_return(own: str) -> None:
     before, during, after = sent_to_other_zone((HEALTHY, HEALTHY), (own, HEALTHY), (HEALTHY, HEALTHY))
     assert before == 0
     assert during > 1140
@@ -70,3 +73,12 @@ def test_long_polls_stay_in_the_local_zone_after_a_few_failed_attempts_in_a_brok
 def test_failover_reaches_a_recovered_zone_that_denied_earlier_trial_requests() -> None:
     *_, moved = sent_to_other_zone((HEALTHY, DENIES), (SLOW, DENIES), (HANGS, HEALTHY))
     assert moved > 1080
+
+
+def test_one_bad_instance_of_two_does_not_make_its_zone_bad() -> None:
+    assert sent_to_other_zone((HEALTHY, HEALTHY), (HALF_FAILS, HEALTHY)) == [0, 0]
+
+
+def test_requests_return_to_a_slow_zone_when_the_other_one_begins_to_answer_404() -> None:
+    *_, moved = sent_to_other_zone((HEALTHY, HEALTHY), (SLOW, HEALTHY), (SLOW, NOT_FOUND))
+    assert moved <= 14

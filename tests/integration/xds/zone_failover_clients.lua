@@ -26,9 +26,10 @@ local function respond_later(stream, subset, status, latency_ms)
 end
 
 -- Send ten requests a second, and return how many went to the other zone. Each zone is {status, latency in ms}.
+-- With `cheap_every = N`, the own zone serves every Nth request quickly all the same.
 local function send(seconds, own_zone, other_zone)
   local sent_away = 0
-  for _ = 1, seconds * 1000 / STEP_MS do
+  for number = 1, seconds * 1000 / STEP_MS do
     clock_ms = clock_ms + STEP_MS
     for _, stream in ipairs(pending[clock_ms] or {}) do
       envoy_on_response(stream)
@@ -38,6 +39,8 @@ local function send(seconds, own_zone, other_zone)
     if stream.metadata[SUBSET_TAG] == "remote" then
       sent_away = sent_away + 1
       respond_later(stream, "remote", unpack(other_zone))
+    elseif own_zone.cheap_every and number % own_zone.cheap_every == 0 then
+      respond_later(stream, "local", 200, 5)
     else
       respond_later(stream, "local", unpack(own_zone))
     end

@@ -1,9 +1,14 @@
 -- A circuit breaker for the caller's own zone (ADR 274). Each worker thread has its own state.
 -- zone_failover.py defines LB_METADATA, SUBSET_TAG and OUTCOME_HEADER.
 
--- A subset is bad only if this many consecutive responses are. A single failing instance is ejected sooner, after eight.
-local WINDOW = 10
+-- A subset is bad if three quarters of its last responses are. So neither one failing instance makes it bad, nor does a
+-- cheap path such as /health make it good.
+local WINDOW = 14
+local QUANTILE = 0.25
+-- A subset stalls while it answers less than a third of its requests: each adds one, and each response takes off three.
 local UNANSWERED_MIN = 6
+local UNANSWERED_MAX = 12
+local RESPONSE_CREDIT = 3
 local REQUESTS_BETWEEN_TRIALS = 6
 local SLOW_FACTOR = 2
 local SLOW_MARGIN_MS = 200
@@ -21,7 +26,15 @@ local GRPC_ERRORS = { ["2"] = true, ["4"] = true, ["12"] = true, ["13"] = true, 
 local GRPC_PERMISSION_DENIED = "7"
 
 local function new_subset(name)
-  return { name = name, latencies = {}, unanswered = 0, skipped = math.huge, tried_at = 0, used_at = 0 }
+  return {
+    name = name,
+    latencies = {},
+    quantile_ms = FAILED,
+    unanswered = 0,
+    skipped = math.huge,
+    tried_at = 0,
+    used_at = 0,
+  }
 end
 
 local home = new_subset("local")
@@ -39,12 +52,12 @@ local function stall_ms(subset, now)
   return subset.unanswered >= UNANSWERED_MIN and elapsed_ms(subset.stalled_at, now) or 0
 end
 
--- Return the best recent latency, or the time for which responses have been missing; nil before the first response.
+-- Return the lower quartile of recent latencies, or the time for which responses have been missing; nil at first.
 local function latency_ms(subset, now)
   if #subset.latencies == 0 then
     return nil
   end
-  return math.max(math.min(unpack(subset.latencies)), stall_ms(subset, now))
+  return math.max(subset.quantile_ms, stall_ms(subset, now))
 end
 
 local function is_slower(latency, other)
@@ -114,9 +127,12 @@ local function has_failed(headers, subset)
   if subset == home then
     return false
   end
-  -- A quick 404 is no evidence that the other zone is better, so a failover must begin with a success.
-  local has_served = math.min(FAILED, unpack(remote.latencies)) < FAILED
-  return status == 403 or grpc_status == GRPC_PERMISSION_DENIED or (status >= 400 and not has_served)
+  if status == 403 or grpc_status == GRPC_PERMISSION_DENIED then
+    return true
+  end
+  -- A quick 404 is no better than a slow success, and no evidence that the other zone works at all.
+  local home_serves = home.quantile_ms < FAILED and home.unanswered < UNANSWERED_MIN
+  return status >= 400 and (home_serves or remote.quantile_ms == FAILED)
 end
 
 local function record(subset, latency, now)
@@ -126,6 +142,14 @@ local function record(subset, latency, now)
   end
   table.insert(subset.latencies, 1, latency)
   subset.latencies[WINDOW + 1] = nil
+  local sorted = { unpack(subset.latencies) }
+  table.sort(sorted)
+  subset.quantile_ms = sorted[math.ceil(#sorted * QUANTILE)]
+  -- A good trial is repeated immediately, because a recovery takes several.
+  if not is_slower(latency, baseline_ms or GRACE_MS) then
+    subset.tried_at = 0
+    subset.skipped = math.huge
+  end
   subset.used_at = now
   if subset == home and latency < FAILED then
     baseline_ms = math.min(latency, baseline_ms or FAILED)
@@ -145,7 +169,7 @@ function envoy_on_request(request)
   end
   -- No script runs when a client gives up, so a request counts as unanswered from its start.
   local intended = subset or home
-  intended.unanswered = intended.unanswered + 1
+  intended.unanswered = math.min(intended.unanswered + 1, UNANSWERED_MAX)
   if intended.unanswered == UNANSWERED_MIN then
     intended.stalled_at = now
   end
@@ -163,5 +187,5 @@ function envoy_on_response(response)
   end
   local selector = response:streamInfo():dynamicMetadata():get(LB_METADATA) or {}
   local intended = selector[SUBSET_TAG] == remote.name and remote or home
-  intended.unanswered = 0
+  intended.unanswered = math.max(intended.unanswered - RESPONSE_CREDIT, 0)
 end
