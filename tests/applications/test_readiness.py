@@ -293,9 +293,14 @@ async def test_a_rolling_restart_of_two_instances_continues_after_the_control_pl
         stopped_at = time.monotonic()
         await second.shell("systemctl stop api")
         print(f"avoided after {await traffic.avoids(second, stopped_at):.1f} s")
-        await traffic.served_by(first)
-        await site.cluster.start()
+        taken_over_at = time.monotonic()
+        await eventually(lambda: len(traffic.since(taken_over_at)) >= 200, "more calls were sent", poll_s=0.5)
         await start_api(second)
+        # Retries stay in their priority. So whenever the ejection expires, one call to each port renews it and fails.
+        calls = traffic.since(taken_over_at)
+        assert sum(call.served_by == first.name for call in calls) >= 0.9 * len(calls), traffic.summary()
+        traffic.excused.append((taken_over_at, time.monotonic()))
+        await site.cluster.start()
         await spare.shell("raftmesh dp drain --end")
         await traffic.served_by(second, spare)
 
