@@ -102,11 +102,13 @@ class Recorded(NamedTuple):
 
     Attributes:
         applications: Those that the runner should watch; None from release 0.4.0, which ignores statuses and drains.
+        strict_services: If requested, the services that would reject calls if this host left the mesh.
     """
 
     state: str
     refused_ports: list[int]
     applications: Sequence[Mapping[str, Any]] | None = None
+    strict_services: Sequence[str] = ()
 
 
 class NotRecorded(Exception):
@@ -157,10 +159,15 @@ class Reports:
         log.info("control plane: removed this proxy from the endpoints")
         return True
 
-    async def change_drain(self, request: Mapping[str, Any] | None, timeout_s: float) -> str:
-        """Send the instance's current status, and a DrainRequest if given. Returns why it was not recorded, or ""."""
+    async def plan_leaving(self, timeout_s: float) -> Sequence[str]:
+        """Send the current status. Return the services that reject calls if this host leaves. Raises NotRecorded."""
         if self._instance is not None:
             self._instance.check()
+        recorded = await _retry(partial(self._report, deregisters=False, plans_to_leave=True), timeout_s)
+        return recorded.strict_services
+
+    async def change_drain(self, request: Mapping[str, Any], timeout_s: float) -> str:
+        """Send a DrainRequest for this instance. Returns why it was not recorded, or ""."""
         try:
             recorded = await _retry(partial(self._report, deregisters=False, drain=request), timeout_s)
         except NotRecorded as error:
@@ -316,7 +323,9 @@ class Reports:
             f"check the load of this host, and Envoy's log in {self._options.work_dir / log_file.NAME}"
         )
 
-    async def _report(self, *, deregisters: bool, drain: Mapping[str, Any] | None = None) -> Recorded:
+    async def _report(
+        self, *, deregisters: bool, drain: Mapping[str, Any] | None = None, plans_to_leave: bool = False
+    ) -> Recorded:
         """Send one report, with hedged requests to the control planes. Raises NotRecorded."""
         options = self._options
         try:
@@ -329,6 +338,7 @@ class Reports:
         report["omittedSni"] = {_printable_name(zone): _printable_name(name) for zone, name in omitted}
         report["instance"] = self._instance.status.report if self._instance else None
         report["drain"] = drain
+        report["plansToLeave"] = plans_to_leave
         ignored: Recorded | None = None
         errors: list[NotRecorded] = []
         addresses = sorted(options.current_addresses(), key=lambda address: address != self._last_address)
@@ -364,7 +374,8 @@ class Reports:
                 document = json.loads(response.body)
                 self._last_address = address
                 refused_ports = list(map(int, document["refusedPorts"]))
-                return Recorded(str(document["state"]), refused_ports, document.get("applications"))
+                strict = tuple(document.get("strictServices", ()))
+                return Recorded(str(document["state"]), refused_ports, document.get("applications"), strict)
         text = " ".join(response.text.split())[:MESSAGE_CHARS_MAX]
         if response.status == 422 and report["drain"]:
             raise NotRecorded(text, may_succeed=False)  # all replicas would say the same

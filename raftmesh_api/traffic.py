@@ -267,12 +267,14 @@ class PortMode(Model, frozen=True):
 
     Attributes:
         observed_seconds: For a permissive port, the time during which its proxies have reported their callers.
+        in_transition: The Dataplanes that are joining or leaving. They get plaintext in either mode.
     """
 
     service: str
     port: int
     mode: Literal["Strict", "Permissive"]
     observed_seconds: int
+    in_transition: tuple[str, ...] = ()
 
 
 class Plaintext(Model, frozen=True):

@@ -3,12 +3,32 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 
+from dp.errors import RunnerError
 from dp.host import reconciler, sockets, status, units
 from dp.host.connections import close_when_idle
 from dp.host.service import WORK_DIR, systemctl_path
 from dp.instance import drain_socket
 from dp.transparent_proxy.programs import call
+
+
+def leaving_obstacle(work_dir: Path = WORK_DIR) -> str:
+    """Return why calls would fail if this host left now, with the remedy; "" if none would, or its proxy is stopped."""
+    if not (work_dir / drain_socket.NAME).exists():
+        return ""
+    try:
+        services = drain_socket.plan_leaving(work_dir)
+    except RunnerError as error:
+        return (
+            f"other proxies would not learn that this host has left, and would keep sending it mTLS: {error}"
+        )
+    if not services:
+        return ""
+    return (
+        f"calls by address from or to this host would lose mTLS, and be rejected by {', '.join(services)}; "
+        f"have an operator run `raftmesh mesh tls permissive {' '.join(services)}` first"
+    )
 
 
 def leave_mesh() -> None:
@@ -17,8 +37,13 @@ def leave_mesh() -> None:
         return
     # Callers must stop sending mTLS to this address while the proxy is still there to accept both.
     status.LEAVING.touch()
-    drain_socket.request_drain(WORK_DIR, None)
-    time.sleep(units.DEREGISTRATION_S)
+    try:
+        drain_socket.plan_leaving(WORK_DIR)
+        time.sleep(units.DEREGISTRATION_S)
+    except KeyboardInterrupt:
+        # Nothing else has changed yet, so the host stays in the mesh.
+        status.LEAVING.unlink()
+        raise
     # The reconciler's own table would drop the connections that no longer pass the proxy.
     call([systemctl_path(), "stop", units.RULES])
     ports = reconciler.stop_redirecting()

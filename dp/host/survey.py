@@ -14,6 +14,7 @@ from dp.host import sockets
 from dp.host.connections import from_other_hosts
 from dp.host.sockets import LISTEN, Socket
 from dp.transparent_proxy.installation import DEFAULT_USER
+from dp.transparent_proxy.settings import Settings
 
 WATCH_S: Final = 3.0
 _WATCHED_MAX: Final = 100_000
@@ -27,6 +28,7 @@ class DeclaredPort(NamedTuple):
     port: int
     app_port: int
     is_permissive: bool | None
+    protocol: str
 
 
 class Finding(NamedTuple):
@@ -34,6 +36,17 @@ class Finding(NamedTuple):
 
     text: str
     locks_out: bool = False
+
+
+def check_redirected(settings: Settings) -> None:
+    """Raise BadInput if a declared port is excluded, so that it would be shown as protected and be open to all."""
+    inbound = settings.redirect.inbound
+    for port in inbound.protect_ports:
+        if port in inbound.exclude_ports:
+            raise BadInput(
+                f"--port {port}: cannot be protected, because it is in --exclude-inbound-ports, or belongs to SSH or "
+                "the control plane; declare it or exclude it, but not both"
+            )
 
 
 def check_reachable(listed: Sequence[Socket], address: str, app_ports: Collection[int]) -> None:
@@ -76,6 +89,10 @@ def findings(
     """Yield the effect of the installation on each declared port, and on each other port in `callers`."""
     for port in declared:
         yield _describe_declared(port, callers.get(port.app_port), mesh)
+        if port.protocol == "http" and port.app_port in callers:
+            yield Finding(
+                f"port {port.port}: is proxied as plain HTTP; TLS and other protocols need /tcp after the port"
+            )
     for number in sorted(callers.keys() - {port.app_port for port in declared}):
         remedy = f"protect it with --port {number}/tcp, or keep it open with --exclude-inbound-ports {number}"
         if callers[number]:

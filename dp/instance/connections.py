@@ -21,7 +21,7 @@ from dp.host.connections import bypassing
 from dp.host.desired import excluded_sources
 from dp.host.sockets import ESTABLISHED, Socket, list_sockets
 from dp.http.client import Failed
-from dp.instance.status import BYPASSING_MAX
+from dp.instance.status import BYPASSING_MAX, EXCLUDED_PORTS_MAX
 from dp.transparent_proxy import record
 from dp.transparent_proxy.rules import declared_ports
 from dp.transparent_proxy.settings import Settings
@@ -57,13 +57,19 @@ class ConnectionMonitor:
         return "joining" if status.JOINING.exists() and not record.path().exists() else None
 
     def bypassing_callers(self) -> list[dict[str, Any]]:
-        """Return the client address and the inbound port of the connections from before the installation."""
+        """Return both addresses and the inbound port of the connections from before the installation."""
         inbound_ports = {entry["port"]: entry["inboundPort"] for entry in self.applications}
-        pairs = {(str(found.peer.address), found.local.port) for found in self._bypassing}
+        calls = {
+            (str(found.peer.address), str(found.local.address), found.local.port) for found in self._bypassing
+        }
         return [
-            {"address": address, "port": inbound_ports.get(port, port)}
-            for address, port in sorted(pairs)[:BYPASSING_MAX]
+            {"address": address, "destination": destination, "port": inbound_ports.get(port, port)}
+            for address, destination, port in sorted(calls)[:BYPASSING_MAX]
         ]
+
+    def excluded_outbound_ports(self) -> list[int]:
+        """Return the ports that this host calls without its proxy."""
+        return self._settings.redirect.outbound.exclude_ports[:EXCLUDED_PORTS_MAX]
 
     def closing(self) -> list[str]:
         """Return the cookies of the sockets that are due to be closed."""

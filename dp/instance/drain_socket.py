@@ -1,7 +1,7 @@
 """The socket through which `raftmesh dp drain` has the runner drain its instance, with the proxy's credentials.
 
 It is in the work directory, so only root and the runner's user reach it. The request is a DrainRequest on one line of
-JSON, and the response is `{"name": …, "error": …}`.
+JSON, and the response is `{"name": …, "error": …}`. `dp uninstall` sends `null`, and also gets `strictServices`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any, Final
 from dp.errors import BadInput, NoControlPlane
 from dp.http.server import unix_socket
 from dp.options import Options
-from dp.reports import Reports
+from dp.reports import NotRecorded, Reports
 
 NAME: Final = "drain.sock"
 # Longer than an election.
@@ -31,32 +31,45 @@ async def serve_drains(options: Options, reports: Reports) -> AsyncIterator[None
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
             request = json.loads(await asyncio.wait_for(reader.readline(), RECORD_S))
-            error = await reports.change_drain(request, RECORD_S)
-            writer.write(json.dumps({"name": options.name, "error": error}).encode())
+            writer.write(json.dumps({"name": options.name, **await _forward(reports, request)}).encode())
 
     server = await asyncio.start_unix_server(respond, sock=unix_socket(str(options.work_dir / NAME)))
     with contextlib.closing(server):
         yield
 
 
-def request_drain(work_dir: Path, request: Mapping[str, Any] | None) -> str:
-    """Have a runner begin or end its drain, and return the name of its Dataplane. Raises RunnerError.
+async def _forward(reports: Reports, request: Mapping[str, Any] | None) -> dict[str, Any]:
+    if request is not None:
+        return {"error": await reports.change_drain(request, RECORD_S)}
+    try:
+        return {"error": "", "strictServices": await reports.plan_leaving(RECORD_S)}
+    except NotRecorded as error:
+        return {"error": str(error)}
 
-    Args:
-        request: None only waits until the control plane has the instance's current status.
-    """
+
+def request_drain(work_dir: Path, request: Mapping[str, Any]) -> str:
+    """Have a runner begin or end its drain, and return the name of its Dataplane. Raises RunnerError."""
+    return str(_ask(work_dir, request, "retry, or use the API with `raftmesh dp drain NAME`")["name"])
+
+
+def plan_leaving(work_dir: Path) -> list[str]:
+    """Have a runner report its status. Return the services that reject calls if it leaves. Raises RunnerError."""
+    return list(_ask(work_dir, None, "see its log").get("strictServices", ()))
+
+
+def _ask(work_dir: Path, request: Mapping[str, Any] | None, remedy: str) -> dict[str, Any]:
     try:
         with socket.socket(socket.AF_UNIX) as runner:
             runner.settimeout(2 * RECORD_S)
             runner.connect(str(work_dir / NAME))
             runner.sendall(json.dumps(request).encode() + b"\n")
             with runner.makefile() as file:
-                response = json.load(file)
+                response: dict[str, Any] = json.load(file)
     except (OSError, ValueError) as error:
         raise BadInput(
             f"the runner in {work_dir} does not respond ({error}); it may be starting, or be of an earlier release; "
-            "retry, or use the API with `raftmesh dp drain NAME`"
+            f"{remedy}"
         ) from None
     if response["error"]:
         raise NoControlPlane(f"the request to the control plane failed: {response['error']}")
-    return str(response["name"])
+    return response

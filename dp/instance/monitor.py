@@ -85,6 +85,7 @@ class InstanceMonitor:
             host_facts = {
                 "transition": connections.transition(),
                 "bypassing": connections.bypassing_callers(),
+                "excludedOutboundPorts": connections.excluded_outbound_ports(),
             }
         if self.status.observe(are_stopped, self._redirection_state(), time.monotonic(), **host_facts):
             self.must_report.set()

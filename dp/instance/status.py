@@ -13,6 +13,7 @@ from mesh.tasks.token_bucket import TokenBucket
 METADATA_KEY: Final = "instanceStatus"
 APPLICATIONS_MAX: Final = 256
 BYPASSING_MAX: Final = 256
+EXCLUDED_PORTS_MAX: Final = 256
 # A reload may close its socket and bind again. Retries bridge that gap, so it is not reported.
 GRACE_S: Final = 0.7
 # An application that flaps returns to the endpoints only this often, which bounds the writes to the log.

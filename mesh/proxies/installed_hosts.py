@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.insights import insight_key
 from mesh.proxies.serving import has_deregistered
 from mesh.proxies.types import PORT_PROBES_FEATURE
@@ -56,3 +57,36 @@ def learned_access(reader: Reader, dataplane: Resource) -> Mapping[str, DirectGr
     """Return the direct access that a proxy's workload has learned, by service."""
     access = DIRECT_ACCESS.get(reader, caller_of(dataplane).suffix)
     return {} if access is None else access.services
+
+
+def has_listed_access(caller: Resource, service: str) -> bool:
+    """Return whether a Dataplane itself lists a service for direct access."""
+    proxying = caller.spec.networking.transparent_proxying
+    return proxying is not None and not {"*", service}.isdisjoint(proxying.direct_access_services)
+
+
+def excludes_outbound_port(reader: Reader, host: Resource, port: int) -> bool:
+    """Return whether a host's calls to a port bypass its proxy."""
+    instance = stream_of(reader, host).instance
+    return instance is not None and port in instance.excluded_outbound_ports
+
+
+def strict_direct_services(reader: Reader, host: Resource) -> list[str]:
+    """Return the strict services in direct access from or to a host. If it leaves, they get plaintext and reject it."""
+    services: set[str] = set()
+    for other in reader.list("Dataplane", host.mesh):
+        if other.key == host.key or other.spec.networking is None or is_in_transition(reader, other):
+            continue
+        if not has_deregistered(reader.get(*insight_key(other.key))):
+            services |= _strict_services(reader, host, other) | _strict_services(reader, other, host)
+    return sorted(services)
+
+
+def _strict_services(reader: Reader, caller: Resource, server: Resource) -> set[str]:
+    learned = learned_access(reader, caller)
+    return {
+        inbound.service or server.name
+        for inbound in server.spec.networking.inbound
+        if inbound.service in learned or has_listed_access(caller, inbound.service)
+        if inbound.port not in permissive_ports(reader, server)
+    }

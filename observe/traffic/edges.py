@@ -94,13 +94,13 @@ class Sighting(NamedTuple):
 
     Attributes:
         active: It had an open connection, or sent a request.
-        connected: It opened a new connection.
+        unredirected: It called on a path to which direct access does not apply.
         bypassing: It had a connection from before the installation of the server's proxy.
         rejected: A strict port rejected it.
     """
 
     active: float = 0.0
-    connected: float = 0.0
+    unredirected: float = 0.0
     bypassing: float = 0.0
     rejected: float = 0.0
 

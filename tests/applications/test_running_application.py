@@ -316,7 +316,11 @@ async def test_an_application_joins_and_leaves_without_a_failed_request(
         await eventually(
             has_drained, "the narrower permission has replaced the pooled connection", 60, poll_s=1
         )
+        with pytest.raises(CommandFailed, match="mesh tls permissive db"):
+            await site.hosts["jobs"].shell("raftmesh dp uninstall")
         await site.cluster.kill()
+        with pytest.raises(CommandFailed, match="would keep sending it mTLS"):
+            await site.hosts["db"].shell("raftmesh dp uninstall")
         assert await site.readable_hosts() == set()
         await restart_control_plane(site)
         await leave_and_return(site)

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from dp.instance.status import APPLICATIONS_MAX, BYPASSING_MAX, METADATA_KEY
+from dp.instance.status import APPLICATIONS_MAX, BYPASSING_MAX, EXCLUDED_PORTS_MAX, METADATA_KEY
 from mesh.kinds.observability.insights import InstanceStatus
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod
@@ -17,24 +17,32 @@ from mesh.resource import Resource
 from xds.config_source import NodeInfo
 from xds.model.inputs.facts import is_http
 
+_Address = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Fa-f.:]{2,45}\Z")]
+_Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
+
 
 class _Socket(msgspec.Struct, frozen=True, rename="camel"):
-    address: Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Fa-f.:]{2,45}\Z")]
-    port: Annotated[int, msgspec.Meta(ge=1, le=65535)]
+    address: _Address
+    port: _Port
+
+
+class _Bypassing(_Socket, frozen=True):
+    destination: _Address = ""
 
 
 class _Stopped(_Socket, frozen=True):
     has_listened: bool = False
 
 
-class InstanceReport(msgspec.Struct, frozen=True):
+class InstanceReport(msgspec.Struct, frozen=True, rename="camel"):
     """An InstanceStatus as a runner may send it."""
 
     sequence: Annotated[int, msgspec.Meta(ge=0, lt=1 << 53)]
     redirection: Literal["pending", "lost"] | None = None
     stopped: Annotated[tuple[_Stopped, ...], msgspec.Meta(max_length=APPLICATIONS_MAX)] = ()
     transition: Literal["joining", "leaving"] | None = None
-    bypassing: Annotated[tuple[_Socket, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
+    bypassing: Annotated[tuple[_Bypassing, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
+    excluded_outbound_ports: Annotated[tuple[_Port, ...], msgspec.Meta(max_length=EXCLUDED_PORTS_MAX)] = ()
 
 
 def newer_status(recorded: InstanceStatus | None, report: InstanceReport | None) -> InstanceStatus | None:

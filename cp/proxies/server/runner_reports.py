@@ -38,6 +38,7 @@ from mesh.kinds.observability.insights import (
     HostCondition,
 )
 from mesh.proxies.insights import insight_key
+from mesh.proxies.installed_hosts import strict_direct_services
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
 from raftmesh_api.drains import DrainRequest
@@ -77,6 +78,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
         omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
         instance: The state of its redirection and its applications.
         drain: Set if `raftmesh dp drain` was run on its host.
+        plans_to_leave: Whether `raftmesh dp uninstall` asks which strict services would reject calls.
     """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
@@ -88,6 +90,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     omitted_sni: Annotated[dict[_Name, _Name], msgspec.Meta(max_length=OMITTED_SNI_MAX)] = {}
     instance: InstanceReport | None = None
     drain: DrainRequest | None = None
+    plans_to_leave: bool = False
 
     def host_conditions(self) -> tuple[HostCondition, ...]:
         """Return the conditions to store: the last one of each type, unless its message is empty."""
@@ -145,6 +148,7 @@ class RunnerReports:
                 stream = await self._record(insight_key(key), report)
                 if report.drain is not None:
                     await self._drain(key, report.drain)
+                strict = await self._strict_services(key) if report.plans_to_leave else []
         except (msgspec.DecodeError, RecursionError) as error:
             return web.Response(status=422, text=f"request: {error}")
         except BootstrapError as error:
@@ -154,9 +158,23 @@ class RunnerReports:
         except (StoreError, TimeoutError) as error:
             return web.Response(status=503, text=str(error) or "the report was not recorded in time; retry")
         applications = watched_applications(self._live.view, self._live.view.get(*key))
-        return web.json_response(
-            {"state": stream.state or "", "refusedPorts": stream.refused_ports, "applications": applications}
-        )
+        response = {
+            "state": stream.state or "",
+            "refusedPorts": stream.refused_ports,
+            "applications": applications,
+        }
+        return web.json_response({**response, "strictServices": strict} if strict else response)
+
+    async def _strict_services(self, key: ResourceKey) -> list[str]:
+        """Return the services that would reject calls if a host left. Raises BootstrapError."""
+        view = self._live.view
+        host = view.get(*key)
+        if host is None or host.kind != "Dataplane" or host.spec.networking is None:
+            return []
+        # This reads all Dataplanes of the mesh, so it is limited like a write.
+        if not self._condition_writes.take(insight_key(key), time.monotonic()):
+            raise BootstrapError(503, _TOO_MANY)
+        return await asyncio.to_thread(strict_direct_services, view, host)
 
     async def _drain(self, key: ResourceKey, request: DrainRequest) -> None:
         """Begin or end the drain of the runner's own instance. Raises BootstrapError and StoreError."""

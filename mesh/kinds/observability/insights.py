@@ -203,10 +203,12 @@ class BypassingCaller(Model):
     Attributes:
         address: The client's IP address.
         port: The port of the inbound.
+        destination: The server's IP address that the client has called.
     """
 
     address: str = ""
     port: UInt32 = 0
+    destination: str = ""
 
 
 class InstanceStatus(Model):
@@ -220,6 +222,7 @@ class InstanceStatus(Model):
         transition: `joining` during the first `dp install`, and `leaving` during `dp uninstall`. Calls to the host's
             address may then reach the application itself, so they do not use mTLS.
         bypassing: The clients with a connection from before the installation.
+        excluded_outbound_ports: The ports that the host calls without its proxy.
     """
 
     sequence: int = 0
@@ -227,6 +230,7 @@ class InstanceStatus(Model):
     stopped: tuple[StoppedApplication, ...] = ()
     transition: Literal["joining", "leaving"] | None = None
     bypassing: tuple[BypassingCaller, ...] = ()
+    excluded_outbound_ports: tuple[UInt32, ...] = ()
 
 
 class Drain(Model):

@@ -185,7 +185,7 @@ class Collector:
             return ()
         text = name.decode("ascii", "replace")
         if text.startswith(COUNTER_PREFIX):
-            self.table.plaintext.note_counter(self._view(), reader.proxy, text, self.clock())
+            self.table.plaintext.note_counter(self._view(), reader.proxy, text, start, self.clock())
             return ()
         if text.startswith(_GAUGE_START) and text.endswith(_GAUGE_END):
             cluster = self._names.cluster_of(reader.proxy, text[len(_GAUGE_START) : -len(_GAUGE_END)])

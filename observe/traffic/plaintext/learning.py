@@ -13,7 +13,7 @@ from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.features import Feature
 from mesh.proxies.coverage import has_mtls
-from mesh.proxies.installed_hosts import host_at, learned_access, proven_address
+from mesh.proxies.installed_hosts import has_listed_access, host_at, learned_access, proven_address
 from mesh.records import DIRECT_ACCESS
 from mesh.records.loading import Caller, caller_of
 from mesh.records.values import DirectAccess, DirectGrant
@@ -24,7 +24,7 @@ from observe.traffic import limits
 from observe.traffic.counting.collector import Collector
 from observe.traffic.edges import PlaintextCall, Sighting
 from observe.traffic.names import Names, source_of
-from observe.traffic.plaintext.needs import declared_ports, has_listed_access, servers_of
+from observe.traffic.plaintext.needs import declared_ports, servers_of
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Txn

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
 from functools import cache, partial
 from typing import Any
 
 from mesh.features import Feature
 from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.identity import caller_name
+from mesh.proxies.insights import insight_key
 from mesh.proxies.installed_hosts import (
+    excludes_outbound_port,
+    has_listed_access,
     host_at,
     is_in_transition,
     is_installed,
@@ -18,6 +20,7 @@ from mesh.proxies.installed_hosts import (
     proven_address,
     stream_of,
 )
+from mesh.proxies.serving import has_deregistered
 from mesh.resource import Resource
 from mesh.view import View
 from observe.traffic.edges import TAGGED, PlaintextCall, Sighting, Source, Target, edge_document, timestamp
@@ -25,8 +28,6 @@ from observe.traffic.summary import Summary
 from raftmesh_api.traffic import Need, PlaintextCaller, PortMode
 from xds.envoy.messages.traffic_stats import PLAINTEXT_INTERVAL_S
 
-# After a proxy has connected or has got direct access, its host may still open plaintext connections for this long.
-SETTLING_S = 30.0
 _REMEDIES: dict[Need, str] = {
     "proxy": "a proxy (`raftmesh dp install`), a gateway, or a port that stays permissive",
     "port": "a declared or an open port: repeat `raftmesh dp install` on the server with --port {port}/tcp or "
@@ -52,12 +53,6 @@ def declared_ports(server: Resource) -> set[int]:
     return {inbound.port for inbound in server.spec.networking.inbound}
 
 
-def has_listed_access(caller: Resource, service: str) -> bool:
-    """Return whether a Dataplane itself lists a service for direct access."""
-    proxying = caller.spec.networking.transparent_proxying
-    return proxying is not None and not {"*", service}.isdisjoint(proxying.direct_access_services)
-
-
 def open_servers(view: View, mesh: str, service: str, port: int) -> set[str]:
     """Return the names of a service's Dataplanes that accept plaintext at a port."""
     names = set()
@@ -72,20 +67,25 @@ def open_servers(view: View, mesh: str, service: str, port: int) -> set[str]:
 def port_modes(summary: Summary, view: View, mesh: str) -> list[PortMode]:
     """Return the mode of each service's ports. One permissive instance makes a port permissive."""
     permissive_servers: dict[tuple[str, int], list[Resource]] = {}
+    in_transition: dict[tuple[str, int], list[str]] = {}
     for server in view.list("Dataplane", mesh):
-        if server.spec.networking is None or is_in_transition(view, server):
+        is_moving = is_in_transition(view, server)
+        has_left = is_moving and has_deregistered(view.get(*insight_key(server.key)))
+        if server.spec.networking is None or (has_left and stream_of(view, server).disconnect_time):
             continue
         permissive = permissive_ports(view, server)
         for inbound in server.spec.networking.inbound:
-            servers = permissive_servers.setdefault(
-                (inbound.service or caller_name(server), inbound.port), []
-            )
+            key = inbound.service or caller_name(server), inbound.port
+            servers = permissive_servers.setdefault(key, [])
+            if is_moving:
+                in_transition.setdefault(key, []).append(server.name)
             if inbound.port in permissive:
                 servers.append(server)
     modes = []
     for (service, port), servers in sorted(permissive_servers.items()):
         observed_s = min((_observed_s(summary, view, server) for server in servers), default=0.0)
-        modes.append(PortMode(service, port, "Permissive" if servers else "Strict", round(observed_s)))
+        hosts = tuple(in_transition.get((service, port), ()))
+        modes.append(PortMode(service, port, "Permissive" if servers else "Strict", round(observed_s), hosts))
     return modes
 
 
@@ -105,7 +105,7 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
         if seen.active <= summary.since or not servers(*call[:2]) or not (is_open or accepting(*call[:3])):
             continue
         host = host_at(view, call.mesh, call.address)
-        need = _need(view, call, seen.connected - interval_s, host, servers(*call[:2]))
+        need = _need(view, call, seen.unredirected > summary.since, host, servers(*call[:2]))
         if need != "reconnection" or is_open:
             yield _caller(call, seen, caller_name(host) if host else "", need, seen.bypassing > open_since)
 
@@ -124,13 +124,14 @@ def _caller(
 
 
 def _need(
-    view: View, call: PlaintextCall, connected_at: float, host: Resource | None, servers: Sequence[Resource]
+    view: View, call: PlaintextCall, is_unredirected: bool, host: Resource | None, servers: Sequence[Resource]
 ) -> Need:
     if not any(call.port in declared_ports(server) for server in servers):
         return "port"
     if host is None:
         return "proxy"
-    since = max(_connect_time(view, proxy) for proxy in (host, *servers))
+    if is_unredirected or excludes_outbound_port(view, host, call.port):
+        return "redirection"
     if not has_listed_access(host, call.service):
         grant = learned_access(view, host).get(call.service)
         proven = {proven_address(view, server) for server in servers}.union(grant.addresses if grant else ())
@@ -138,13 +139,7 @@ def _need(
             return "direct-access"
         if grant is None:
             return "permission" if Feature.DIRECT_ACCESS.is_enabled(view) else "direct-access"
-        since = max(since, grant.since_s)
-    return "redirection" if connected_at > since + SETTLING_S else "reconnection"
-
-
-def _connect_time(view: View, proxy: Resource) -> float:
-    text = stream_of(view, proxy).connect_time
-    return datetime.fromisoformat(text).timestamp() if text else 0.0
+    return "reconnection"
 
 
 def rejected_callers(summary: Summary, before: View, after: View) -> Iterator[PlaintextCaller]:

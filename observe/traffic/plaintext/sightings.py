@@ -8,9 +8,18 @@ from __future__ import annotations
 import copy
 import re
 from collections import Counter
+from datetime import datetime
 
 from mesh.proxies.identity import caller_name
-from mesh.proxies.installed_hosts import host_at, is_in_transition, stream_of
+from mesh.proxies.installed_hosts import (
+    excludes_outbound_port,
+    has_listed_access,
+    host_at,
+    is_in_transition,
+    learned_access,
+    proven_address,
+    stream_of,
+)
 from mesh.resource import Resource
 from mesh.view import View
 from observe.traffic import limits
@@ -19,7 +28,9 @@ from xds.envoy.messages.traffic_stats import CONNECTED
 from xds.types import STAT_SCOPE
 
 COUNTER_PREFIX = f"{STAT_SCOPE}.plain.k."
-_FIELDS = re.compile(r"([0-9]{1,5});([0-9a-f:.]{2,45});(\w+)")
+# After a proxy has connected or has got direct access, its host may still open plaintext connections for this long.
+SETTLING_S = 30.0
+_FIELDS = re.compile(r"([0-9]{1,5});([0-9a-f:.]{2,45});([0-9a-f:.]{2,45});(\w+)")
 
 
 class Sightings:
@@ -54,18 +65,25 @@ class Sightings:
             return True
         return self._sizes[call[:2]] >= factor * limits.PLAINTEXT_PER_SERVICE_MAX
 
-    def note_counter(self, view: View, server: Resource, name: str, now: float) -> None:
-        """Record the caller in the name of a proxy's counter `plain`."""
-        if match := _FIELDS.fullmatch(name.removeprefix(COUNTER_PREFIX)):
-            # The callers of a joining or leaving host are told to send plaintext.
-            is_new = match[3] == CONNECTED and not is_in_transition(view, server)
-            self._note_at(view, server, int(match[1]), match[2], Sighting(now, now if is_new else 0.0))
+    def note_counter(self, view: View, server: Resource, name: str, start: float, now: float) -> None:
+        """Record the caller in the name of a proxy's counter `plain`, which has grown between `start` and `now`."""
+        match = _FIELDS.fullmatch(name.removeprefix(COUNTER_PREFIX))
+        if match is None or server.kind != "Dataplane":
+            return
+        port = int(match[1])
+        _, address, destination, event = match.groups()
+        # This is decided now, because the view forgets for how long a proxy was connected when it reconnects.
+        is_unexpected = event == CONNECTED and _expects_mtls(view, server, port, address, start)
+        is_unredirected = is_unexpected or destination != server.spec.networking.address
+        self._note_at(view, server, port, address, Sighting(now, now if is_unredirected else 0.0))
 
     def note_bypassing(self, view: View, server: Resource, now: float) -> None:
         """Record the callers whose connections are older than a proxy, as its runner has reported them."""
-        instance = stream_of(view, server).instance
+        instance = stream_of(view, server).instance if server.kind == "Dataplane" else None
         for caller in instance.bypassing if instance else ():
-            self._note_at(view, server, caller.port, caller.address, Sighting(active=now, bypassing=now))
+            is_unredirected = caller.destination not in ("", server.spec.networking.address)
+            sighting = Sighting(now, now if is_unredirected else 0.0, bypassing=now)
+            self._note_at(view, server, caller.port, caller.address, sighting)
 
     def note_rejection(self, view: View, server: Resource, port: int, address: str, now: float) -> None:
         """Record a client that a strict port has rejected, if direct access would help it."""
@@ -75,8 +93,7 @@ class Sightings:
     def _note_at(self, view: View, server: Resource, port: int, address: str, sighting: Sighting) -> None:
         if server.kind != "Dataplane":
             return
-        services = (inbound.service for inbound in server.spec.networking.inbound if inbound.port == port)
-        call = PlaintextCall(server.mesh, next(services, "") or caller_name(server), port, address)
+        call = PlaintextCall(server.mesh, _service_at(server, port) or caller_name(server), port, address)
         is_crowded = call not in self._entries and self._sizes[call[:3]] >= limits.OUTSIDERS_PER_PORT_MAX
         # The clients of a public port must not displace the hosts of the mesh.
         if is_crowded and host_at(view, server.mesh, address) is None:
@@ -101,3 +118,36 @@ class Sightings:
         snapshot = copy.copy(self)
         snapshot._entries = self._entries.copy()
         return snapshot
+
+
+def _service_at(server: Resource, port: int) -> str:
+    return next((inbound.service for inbound in server.spec.networking.inbound if inbound.port == port), "")
+
+
+def _expects_mtls(view: View, server: Resource, port: int, address: str, time: float) -> bool:
+    """Return whether a connection that a client opened at a time should have used direct access."""
+    host = host_at(view, server.mesh, address)
+    service = _service_at(server, port)
+    # The callers of a joining or leaving host are told to send plaintext.
+    if (
+        host is None
+        or not service
+        or is_in_transition(view, server)
+        or excludes_outbound_port(view, host, port)
+    ):
+        return False
+    since = max(_connect_time(view, host), _connect_time(view, server))
+    if not has_listed_access(host, service):
+        grant = learned_access(view, host).get(service)
+        if grant is None or server.spec.networking.address not in (
+            *grant.addresses,
+            proven_address(view, server),
+        ):
+            return False
+        since = max(since, grant.since_s)
+    return time > since + SETTLING_S
+
+
+def _connect_time(view: View, proxy: Resource) -> float:
+    text = stream_of(view, proxy).connect_time
+    return datetime.fromisoformat(text).timestamp() if text else 0.0

@@ -77,7 +77,12 @@ def tls(
                 "the mesh has no mTLS; see `raftmesh get meshtlses` and `raftmesh mesh status`"
             )
     effect = "only mTLS" if mode == "strict" else "mTLS and plaintext, and is not protected"
-    lines = [f"{service} accepts {effect}" for service in services]
+    known = {port.service for port in state.ports}
+    lines = [
+        f"{service} accepts {effect}"
+        + ("" if service in known else "; no proxy in this zone has that service yet")
+        for service in services
+    ]
     return safeguards.report(client, written.guard, output, {"items": documents}, lines)
 
 
@@ -88,6 +93,8 @@ def _require_known_callers(state: Plaintext, services: Sequence[str]) -> None:
         ports = [port for port in state.ports if port.service == service]
         if not ports:
             reasons.append(f"no proxy in this zone has a port of {service}")
+        elif any(port.in_transition for port in ports):
+            reasons.append(f"a host of {service} is joining or leaving, so its callers send plaintext")
         elif any(caller.service == service and caller.need != "reconnection" for caller in state.callers):
             reasons.append(f"{service} has plaintext callers, which `raftmesh mesh tls` lists")
         elif any(port.mode == "Permissive" and port.observed_seconds < OBSERVED_S_MIN for port in ports):
@@ -118,6 +125,10 @@ def _lines(state: Plaintext) -> Iterator[str]:
 
 def _verdict(port: PortMode, state: Plaintext) -> str:
     callers = [caller for caller in state.callers if caller.service == port.service]
+    if port.in_transition:
+        return (
+            f"not protected; `dp install` or `dp uninstall` is unfinished on {', '.join(port.in_transition)}"
+        )
     if port.mode == "Strict":
         is_closing = any(caller.port == port.port for caller in callers)
         return "closing its last plaintext connections" if is_closing else "protected"

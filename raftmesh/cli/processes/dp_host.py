@@ -174,6 +174,9 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
             flags, join_token=token_in_file(flags.join_token_file, "--join-token-file", may_be_pipe=True)
         )
     installation = installation_from(service, flags)
+    # If systemd listens for an SSH daemon, no process shows its port after a boot.
+    ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
+    installation = replace(installation, redirection=with_open_ssh(installation.redirection, ports))
     _warn_of_defaults(service, flags, installation)
     check_own_address(installation.dataplane["networking"]["address"])
     _check_listeners(service, flags, installation)
@@ -182,9 +185,6 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     installation = replace(
         installation, token=token_to_install(installation, flags.join_token_file, flags.join_token)
     )
-    # If systemd listens for an SSH daemon, no process shows its port after a boot.
-    ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
-    installation = replace(installation, redirection=with_open_ssh(installation.redirection, ports))
     _check_callers(service, flags, installation, check_control_plane(options_of(installation)))
     create_user()
     check_program(installation.program, user_id(DEFAULT_USER))
@@ -214,10 +214,11 @@ def _warn_of_defaults(service: str, flags: InstallFlags, installation: Installat
 
 
 def _check_listeners(service: str, flags: InstallFlags, installation: Installation) -> None:
-    """Raise BadInput if the proxy could not reach a running application."""
+    """Raise BadInput if the proxy could not protect a port, or could not reach its running application."""
     from dp.host.sockets import list_sockets
-    from dp.host.survey import check_reachable
+    from dp.host.survey import check_reachable, check_redirected
 
+    check_redirected(installation.redirection)
     app_ports = [port.app_port for port in parse_ports(service, flags.ports, flags.protocol)]
     with contextlib.suppress(OSError):  # `_check_callers` reports it
         check_reachable(list_sockets(), installation.dataplane["networking"]["address"], app_ports)
@@ -237,7 +238,10 @@ def _check_callers(
     unaffected = set(installed_ports()) & {port.app_port for port in ports}
     unaffected.update(installation.redirection.redirect.inbound.exclude_ports)
     ports = [port for port in ports if port.app_port not in unaffected]
-    declared = [DeclaredPort(port.service, port.port, port.app_port, modes.get(port.port)) for port in ports]
+    declared = [
+        DeclaredPort(port.service, port.port, port.app_port, modes.get(port.port), port.protocol)
+        for port in ports
+    ]
     try:
         callers = find_callers(unaffected)
     except OSError as error:
@@ -422,13 +426,21 @@ def require_root() -> None:
 
 
 @command()
+@click.option(
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="remove the proxy even if calls would fail, or no control plane responds",
+)
 @output_option()
-def uninstall(output: str) -> None:
+def uninstall(yes: bool, output: str) -> None:
     """Remove what `raftmesh dp install` has installed."""
-    from dp.host.leaving import leave_mesh
+    from dp.host.leaving import leave_mesh, leaving_obstacle
     from dp.host.service import remove
 
     require_root()
+    if not yes and (obstacle := leaving_obstacle()):
+        raise HarmfulWrite(f"{obstacle}\nNothing was removed. If these calls may fail, add --yes")
     try:
         leave_mesh()
     except (RunnerError, OSError) as error:

@@ -127,7 +127,8 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         serve(vm)
         is_served(web)
         say("both machines were restarted without a control plane")
-        vm.run("raftmesh dp uninstall")
+        refused(vm, "raftmesh dp uninstall", "would keep sending it mTLS")
+        vm.run("raftmesh dp uninstall --yes")
         assert vm.run(STATE) == before
         say("everything is removed")
 

@@ -105,7 +105,7 @@ def count_handshakes(listener: Draft, counting: Counting, port: int) -> None:
 
 
 def count_plaintext(listener: Draft, counting: Counting) -> None:
-    """Add the counter `plain`, with the fields `port;client address;event`, to an inbound's chains without mTLS."""
+    """Add the counter `plain` (`port;client address;server address;event`) to an inbound's chains without mTLS."""
     if Counting.ADDRESSES not in counting:
         return
     chains = {
@@ -113,13 +113,16 @@ def count_plaintext(listener: Draft, counting: Counting) -> None:
     }
 
     def logger(event: str, only: Draft | None = None) -> Any:
-        fields = f"%DOWNSTREAM_LOCAL_PORT%;%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%;{event}"
+        addresses = "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%;%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
+        fields = f"%DOWNSTREAM_LOCAL_PORT%;{addresses};{event}"
         return _logger(counting, {"counters": [_counter("plain", fields)]}, only, "plaintext")
 
     for proxy in hcm.tcp_proxies(chains):
         _log_while_open(proxy, logger("%ACCESS_LOG_TYPE%", _while_open()), PLAINTEXT_INTERVAL_S)
     for manager in hcm.managers(chains):
-        _append(manager, "access_log", (logger("request"),))
+        # A gRPC stream, an event stream or a WebSocket may never end.
+        manager["access_log"] = [*map(_only_at_end, manager.get("access_log", ())), logger("request")]
+        manager["access_log_options"] = {"access_log_flush_interval": seconds(PLAINTEXT_INTERVAL_S)}
     if any(hcm.managers(chains)):
         # A request does not tell the age of its connection. One that closes this early was new.
         is_new = _where("!connection.mtls && response.size > 0 && request.duration < duration('10s')")
@@ -139,20 +142,28 @@ def count_direct_access(listener: Draft, counting: Counting) -> None:
 
 def _log_while_open(proxy: Draft, logger: Any, interval_s: int) -> None:
     """Make a TCP proxy log a connection when it opens, and then periodically. Policies still log only its end."""
-    loggers = []
-    for of_policy in proxy.get("access_log", ()):
-        at_end = _while_open(exclude=True)
-        only = {"and_filter": {"filters": [of_policy["filter"], at_end]}} if "filter" in of_policy else at_end
-        loggers.append(of_policy | {"filter": only})
-    proxy["access_log"] = [*loggers, logger]
+    proxy["access_log"] = [*map(_only_at_end, proxy.get("access_log", ())), logger]
     proxy["access_log_options"] = {
         "flush_access_log_on_connected": True,
         "access_log_flush_interval": seconds(interval_s),
     }
 
 
+def _only_at_end(logger: Any) -> Draft:
+    """Return a copy of an AccessLog, given as a draft or a message, that ignores open connections and requests."""
+    draft: Draft = (
+        logger if isinstance(logger, dict) else {field.name: value for field, value in logger.ListFields()}
+    )
+    at_end = _while_open(exclude=True)
+    return draft | {
+        "filter": {"and_filter": {"filters": [at_end, draft["filter"]]}} if "filter" in draft else at_end
+    }
+
+
 def _while_open(*, exclude: bool = False) -> Draft:
-    return {"log_type_filter": {"types": [CONNECTED, "TcpPeriodic"], "exclude": exclude}}
+    return {
+        "log_type_filter": {"types": [CONNECTED, "TcpPeriodic", "DownstreamPeriodic"], "exclude": exclude}
+    }
 
 
 def _append(draft: Draft, field: str, loggers: tuple[Any, ...]) -> None:

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
 import pytest
 
 from chaos.builders import dataplane, policy
+from cp.proxies.lifecycle.instance_reports import InstanceReport, newer_status
 from cp.runtime.settings.schema import Config
 from mesh.features import NEWEST
+from mesh.kinds.base import required
 from mesh.proxies.coverage import permissive_policies
+from mesh.proxies.installed_hosts import strict_direct_services
 from mesh.proxies.types import PORT_PROBES_FEATURE
 from mesh.records import CLUSTER_VERSION
 from mesh.view import View
 from observe.traffic import limits
 from observe.traffic.edges import Query, decode_part, encode_part
 from observe.traffic.plaintext.learning import host_calls, new_records
-from observe.traffic.plaintext.needs import plaintext_callers, rejected_callers
+from observe.traffic.plaintext.needs import plaintext_callers, port_modes, rejected_callers
 from observe.traffic.plaintext.sightings import COUNTER_PREFIX
 from tests.support.observe.traffic.zone import Zone, allowing
 from tests.support.xds.envoy.worlds import Json, view_of
@@ -25,6 +30,7 @@ from xds.server.stat_reports import Report
 from xds.types import STAT_SCOPE
 
 JOB, DB, OUTSIDER = "10.0.0.2", "10.0.0.5", "192.0.2.1"
+FLOATING_IP = "10.0.0.100"
 
 
 def installed(name: str, source: str, **instance: Any) -> Json:
@@ -51,8 +57,8 @@ class Hosts(Zone):
         report = Report(counters=[(name.encode(), 1) for name in names], gauges=[], histograms=[])
         self.count(15, **{proxy: report})
 
-    def call(self, *addresses: str, port: int = 80, event: str = CONNECTED) -> None:
-        self.send("db", *(f"{COUNTER_PREFIX}{port};{address};{event}" for address in addresses))
+    def call(self, *addresses: str, port: int = 80, event: str = CONNECTED, to: str = DB) -> None:
+        self.send("db", *(f"{COUNTER_PREFIX}{port};{address};{to};{event}" for address in addresses))
 
     def learn(self) -> int:
         calls = host_calls(self.view, self.collector.table.plaintext.since(0))
@@ -126,6 +132,69 @@ def test_only_new_plaintext_connections_from_a_host_with_direct_access_block_str
     hosts.now += 600
     hosts.call(JOB, event=event)
     assert hosts.rejected() == rejected
+
+
+def reported(name: str, source: str, **instance: Any) -> Json:
+    """Return the insight of a host whose runner has sent this status."""
+    report = msgspec.convert({"sequence": 1, **instance}, InstanceReport)
+    return installed(name, source, **msgspec.to_builtins(newer_status(None, report)))
+
+
+@pytest.mark.parametrize(("destination", "rejected"), [(DB, set()), (FLOATING_IP, {JOB})])
+def test_a_pooled_connection_to_a_second_address_blocks_strict(destination: str, rejected: set[str]) -> None:
+    proxied = Hosts()
+    proxied.call(JOB, event="TcpPeriodic", to=destination)
+    older = Hosts(reported("db", DB, bypassing=[{"address": JOB, "port": 80, "destination": destination}]))
+    older.call()
+    for hosts in (proxied, older):
+        assert hosts.learn() == 1
+        assert hosts.rejected() == rejected
+
+
+def test_a_pooled_connection_blocks_strict_while_its_host_excludes_the_port() -> None:
+    hosts = Hosts(reported("job", JOB, excludedOutboundPorts=[80]))
+    hosts.call(JOB, event="TcpPeriodic")
+    hosts.learn()
+    assert hosts.needs() == {JOB: "redirection"}
+    hosts.view = hosts.changed(installed("job", JOB))
+    assert hosts.rejected() == set()
+
+
+def test_a_job_that_bypasses_its_proxy_still_blocks_strict_after_the_proxy_reconnects() -> None:
+    hosts = Hosts()
+    hosts.call(JOB)
+    hosts.learn()
+    hosts.now += 600
+    hosts.call(JOB)
+    hosts.now += 600
+    insight = installed("job", JOB)
+    insight["subscriptions"][0]["connectTime"] = f"{datetime.fromtimestamp(hosts.now, UTC):%FT%TZ}"
+    hosts.view = hosts.changed(insight)
+    assert hosts.rejected() == {JOB}
+
+
+def test_a_leaving_host_is_listed_until_its_proxy_has_stopped() -> None:
+    def listed(insight: Json) -> list[tuple[str, ...]]:
+        hosts = Hosts(tls("Strict"), insight)
+        ports = port_modes(hosts.summary(), hosts.view, "default")
+        return [port.in_transition for port in ports if port.service == "db"]
+
+    leaving = installed("db", DB, transition="leaving")
+    assert listed(leaving) == [("db",)]
+    leaving["subscriptions"][0] |= {"state": "goodbye", "disconnectTime": "2026-01-02T00:00:00Z"}
+    assert listed(leaving) == []
+
+
+@pytest.mark.parametrize(("name", "services"), [("job", ["db"]), ("db", ["db"]), ("web", [])])
+def test_strict_mode_keeps_both_ends_of_a_call_by_address_from_leaving(
+    name: str, services: list[str]
+) -> None:
+    hosts = Hosts()
+    hosts.call(JOB)
+    hosts.learn()
+    host = required(hosts.view.get("Dataplane", "default", name))
+    assert strict_direct_services(hosts.view, host) == []
+    assert strict_direct_services(hosts.changed(tls("Strict")), host) == services
 
 
 def test_long_lived_plaintext_connections_and_undeclared_ports_block_strict_mtls() -> None:

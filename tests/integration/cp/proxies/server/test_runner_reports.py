@@ -10,10 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from chaos.builders import MTLS, dataplane
 from chaos.waiting import REACTION_S, eventually
 from cp.auth.tokens import dataplane_claims, issue
 from dp.envoy.admin import Admin
+from dp.host.leaving import leaving_obstacle
 from dp.http.client import Address
+from dp.instance.drain_socket import serve_drains
 from dp.options import Options
 from dp.ports import free_ports
 from dp.reports import RUN_ID, NotRecorded, Reports, with_new_run_id
@@ -81,6 +84,23 @@ async def test_a_runner_drains_only_its_own_instance(make_api: ApiFactory, tmp_p
     assert insight["drain"] == {"actor": "proxy default.web"}
     with_new_run_id({}, tmp_path)  # the right token, but another Envoy
     assert await Reports(options).change_drain({"drained": False}, 0.3)
+
+
+async def test_a_host_cannot_leave_unnoticed_or_while_it_calls_a_strict_service(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
+    async def obstacle(runner: Options) -> str:
+        async with serve_drains(runner, Reports(runner)):
+            return await asyncio.to_thread(leaving_obstacle, tmp_path)
+
+    api, options = await connected(make_api, tmp_path, "sidecar")
+    assert leaving_obstacle(tmp_path) == ""  # its proxy is stopped
+    assert await obstacle(options) == ""
+    assert "keep sending it mTLS" in await obstacle(replace(options, cp_addresses=options.cp_addresses[:1]))
+    await store(api, {"type": "Mesh", "name": "default", "mtls": MTLS})
+    await store(api, dataplane("db", address="10.0.0.5"))
+    await store(api, dataplane("web", networking={"transparentProxying": {"directAccessServices": ["db"]}}))
+    assert "`raftmesh mesh tls permissive db`" in await obstacle(options)
 
 
 class LiveEnvoy(Admin):
