@@ -17,7 +17,7 @@ from mesh.analysis.status.population import shape_of
 from mesh.kinds.base import required
 from mesh.limits import STATUS_WORK_MAX, STATUSES_WORK_MAX
 from mesh.proxies.coverage import unmeshed_groups
-from mesh.proxies.ingress_addresses import resolved_hosts
+from mesh.proxies.ingress_addresses import advertised_addresses, resolved_hosts
 from mesh.reader import Reader
 from mesh.records import UNREACHABLE_ZONES
 from mesh.resource import Resource, ResourceKey
@@ -294,5 +294,9 @@ def _matching_inputs(view: Reader, mesh: Resource) -> tuple[Any, ...]:
         [service.tags for service in ingress.spec.available_services] for ingress in view.list("ZoneIngress")
     ]
     unmeshed = [(group.labels, group.ports) for group in unmeshed_groups(view, mesh.name) if group.addresses]
-    ingresses = resolved_hosts(view, mesh.name), UNREACHABLE_ZONES.get(view, mesh.name)
+    ingresses = (
+        advertised_addresses(view, mesh.name),
+        resolved_hosts(view, mesh.name),
+        UNREACHABLE_ZONES.get(view, mesh.name),
+    )
     return mesh, documents, services, secrets, gateways, remote_services, unmeshed, ingresses

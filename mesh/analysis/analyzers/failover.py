@@ -25,7 +25,7 @@ from mesh.policy.matching.targetref import matched
 from mesh.policy.values import Item
 from mesh.proxies.coverage import has_mtls, intended_identity
 from mesh.proxies.identity import caller_name, services_of, valid_id
-from mesh.proxies.ingress_addresses import resolved_hosts
+from mesh.proxies.ingress_addresses import advertised_addresses, resolved_hosts
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.records import UNREACHABLE_ZONES
@@ -167,8 +167,9 @@ def _path_obstacles(context: AnalysisContext, mesh: str, zone: str) -> Iterator[
             f"add the DNS record, or run `{_RUN_INGRESS} --advertise HOST:PORT` in zone {zone}",
         )
     elif zone in (UNREACHABLE_ZONES.get(context.view, mesh) or ()):
+        host, port = min(advertised_addresses(context.view, mesh)[zone])
         yield _Obstacle(
-            f"this zone's control plane cannot connect to its ingress at {min(hosts)}",
+            f"this zone's control plane cannot connect to its ingress at port {port} of {host}",
             "open the ingress's port for this zone's proxies and replicas, or run "
             f"`{_RUN_INGRESS} --advertise HOST:PORT` in zone {zone}",
         )
