@@ -17,9 +17,10 @@ Outputs = dict[str, list[str]]
 
 CURL = "curl -s -m 5 -w ' %{http_code}'"
 CALLS = {
-    "global": ["10.46.0.4:8000"],
     "web": ["localhost:10001"],
     "api": ["db.svc.mesh.local:5432", "payments.extsvc.mesh.local", "stock.svc.west.mesh.local:8080"],
+    # Last: until `web` has started, the gateway has no route, and the map would rightly show such a call too.
+    "global": ["10.46.0.4:8000"],
 }
 # Each caller makes two calls a second, or fewer on a busy machine.
 RATE = r"[12](\.\d+)?"
