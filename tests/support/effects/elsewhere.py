@@ -46,7 +46,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_ROLES}test_roles_are_given_by_name_and_by_group": "subjects[].type subjects[].name roles[]"
     },
     "MeshOpenTelemetryBackend": {
-        "tests/unit/xds/envoy/observability/test_otel_pipes.py::test_the_runner_gets_the_env_of_the_backend": (
+        "tests/unit/xds/envoy/observability/test_otel_pipes.py::test_the_sidecar_gets_the_otel_backend_env_policy": (
             "env.mode env.precedence env.allowSignalOverrides"
         )
     },
@@ -72,7 +72,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_ON_DEMAND}test_disabling_on_demand_loading_removes_its_filter_chains_after_a_delay": (
             "networking.outbound.loading"
         ),
-        "tests/unit/xds/envoy/test_kuma_versions.py::test_services_by_tags_exist_unless_only_resources_are_services": (
+        "tests/unit/xds/envoy/test_kuma_versions.py::test_tag_based_clusters_need_kuma_2_14_and_nonexclusive_mode": (
             "compatibility"
         ),
         f"{_MEMBERS}test_a_proxy_that_meets_no_mesh_requirement_is_rejected": (
@@ -92,7 +92,7 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_CAS}test_a_builtin_ca_is_loaded_from_secrets_with_kuma_compatible_names": "mtls.backends[].name",
     },
     "MeshGateway": {
-        f"{_GATEWAY}test_tls_may_end_at_the_gateway": "conf.listeners[].tls.mode",
+        f"{_GATEWAY}test_a_tls_terminating_listener_gets_its_certificate_over_sds": "conf.listeners[].tls.mode",
     },
     "MeshIdentity": {
         "tests/unit/mesh/proxies/test_identity.py::test_the_mesh_identity_with_the_most_matching_labels_is_chosen": (
@@ -125,26 +125,28 @@ _SHOWN: dict[str, dict[str, str]] = {
                 "insecureInline.value",
             )
         ),
-        f"{_SPIFFE}test_envoy_asks_the_spire_agent": "provider.spire.agent.timeout",
+        f"{_SPIFFE}test_envoy_gets_its_secrets_from_the_spire_agent_socket": "provider.spire.agent.timeout",
     },
     "MeshTrust": {
-        f"{_SPIFFE}test_the_bundle_has_each_domain_with_its_own_authorities": (
+        f"{_SPIFFE}test_the_trust_bundle_groups_ca_certificates_by_trust_domain": (
             "trustDomain caBundles[].type caBundles[].pem.value"
         )
     },
     "MeshService": {
         f"{_GENERATED}test_a_user_written_mesh_service_is_available_if_a_proxy_serves_all_its_ports": "state",
-        "tests/unit/xds/envoy/resources/test_zone_proxy.py::test_clients_ask_for_the_ids_that_a_service_declares": (
+        "tests/unit/xds/envoy/resources/test_zone_proxy.py::test_clients_verify_the_spiffe_ids_of_the_meshservice": (
             "identities[].value"
         ),
     },
-    "MeshZoneAddress": {f"{_ZONES}test_a_service_of_another_zone_is_at_its_zone_address": "address port"},
+    "MeshZoneAddress": {
+        f"{_ZONES}test_a_remote_service_uses_the_meshzoneaddress_of_its_zone_as_endpoint": "address port"
+    },
     "Secret": {
         "tests/integration/cp/auth/test_token_life.py::test_tokens_stay_valid_until_their_key_is_deleted": "data"
     },
-    "Zone": {f"{_ZONES}test_a_disabled_zone_gets_nothing": "enabled"},
+    "Zone": {f"{_ZONES}test_a_disabled_zone_contributes_no_endpoints": "enabled"},
     "ZoneIngress": {
-        f"{_ZONES}test_old_services_are_weighted_by_the_instances_behind_an_ingress": (
+        f"{_ZONES}test_the_ingress_endpoint_of_a_tagged_service_is_weighted_by_its_instance_count": (
             "availableServices[].tags availableServices[].instances availableServices[].mesh"
         ),
         f"{_ZONES}test_a_remote_service_uses_deduplicated_ingress_addresses": (

@@ -54,7 +54,9 @@ def test_transactions_come_back_equal(txn: Txn) -> None:
 
 @pytest.mark.slow
 @given(txns, st.data())
-def test_the_fast_decoder_takes_nothing_that_the_strict_one_refuses(txn: Txn, data: st.DataObject) -> None:
+def test_the_fast_and_the_strict_decoder_accept_and_reject_the_same_input(
+    txn: Txn, data: st.DataObject
+) -> None:
     encoded = bytearray(codec.encode_txn(txn))
     for _ in range(data.draw(st.integers(0, 2))):
         encoded[data.draw(st.integers(0, len(encoded) - 1))] = data.draw(st.integers(0, 255))
@@ -154,7 +156,7 @@ def test_errors_name_the_field() -> None:
         (Txn(tuple(Put(K, bytes(limits.VALUE_BYTES_MAX)) for _ in range(9))), "the transaction"),
     ],
 )
-def test_limits_are_checked_when_submitting(txn: Txn, message: str) -> None:
+def test_a_transaction_over_a_size_limit_raises_too_large_on_submission(txn: Txn, message: str) -> None:
     with pytest.raises(TooLarge, match=message):
         check_txn(txn)
 

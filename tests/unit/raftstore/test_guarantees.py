@@ -67,7 +67,7 @@ def test_a_correct_history_passes_every_checker() -> None:
     g.check_fenced([in_time, afterwards, Served("n2", "a write", 15, 16)], [CutOff("n1", 10, 20)], 1.0)
 
 
-def test_a_watch_from_a_snapshot_passes() -> None:
+def test_the_watch_checker_accepts_a_valid_history_that_starts_with_a_snapshot() -> None:
     record = Record(A, b"2", 2, 0, 0)
     items = [
         SnapshotStart(2, 2),

@@ -16,7 +16,9 @@ from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize("prepare", [os.symlink, os.link])
-def test_a_link_is_replaced_and_not_followed(tmp_path: Path, prepare: Callable[[Path, Path], None]) -> None:
+def test_writing_a_private_file_replaces_a_link_without_modifying_its_target(
+    tmp_path: Path, prepare: Callable[[Path, Path], None]
+) -> None:
     other, path = tmp_path / "other", tmp_path / "key"
     other.write_text("before")
     other.chmod(0o666)
@@ -32,7 +34,7 @@ def test_the_ca_key_is_not_written_through_a_planted_temp_file_symlink(tmp_path:
     assert not (tmp_path / "other").exists()
 
 
-def test_a_failure_keeps_the_old_file_and_leaves_nothing(tmp_path: Path) -> None:
+def test_a_failed_write_keeps_the_old_file_and_leaves_no_temporary_file(tmp_path: Path) -> None:
     path = tmp_path / "key"
     path.write_text("before")
     with pytest.raises(KeyError), private_file(path) as file:
@@ -48,7 +50,7 @@ def test_temporary_files_of_a_killed_writer_are_removed(tmp_path: Path) -> None:
     assert [each.name for each in tmp_path.iterdir()] == ["other"]
 
 
-def test_a_pipe_is_not_replaced(tmp_path: Path) -> None:
+def test_writing_a_private_file_over_a_fifo_raises(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(OSError, match="not a regular file"):
         write_private(tmp_path / "pipe", b"marker")

@@ -21,7 +21,7 @@ def test_store_config_round_trips_through_json() -> None:
     assert config.raft().heartbeat_s * 3 <= 0.16
 
 
-def test_peers_are_the_first_voters_and_may_leave_out_oneself() -> None:
+def test_initial_voters_are_the_peers_plus_this_node_unless_it_is_joining() -> None:
     config = StoreConfig(**LEAST, peers=PEERS, tls_dir="/tls")
     assert config.others() == {"n2": ("h2", 2), "n3": ("::1", 3)}
     assert config.first_voters() == ["n1", "n2", "n3"]

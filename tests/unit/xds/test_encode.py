@@ -52,7 +52,7 @@ def test_varint_is_what_protobuf_writes(number: int) -> None:
     assert written == (b"\x08" + e.varint(number) if number else b"")
 
 
-def test_encoded_resource_frames_the_object_encoding() -> None:
+def test_a_preencoded_resource_equals_the_protobuf_library_serialization() -> None:
     message = cluster("backend")
     encoded = e.encode(CLUSTER, "backend", message)
     response = msg(DELTA_RESPONSE)(
@@ -74,7 +74,9 @@ def test_equal_content_has_equal_version_and_changed_content_another() -> None:
 
 @pytest.mark.parametrize("control_plane", ["", "replica-1"])
 @pytest.mark.parametrize("count", [0, 1, 300])
-def test_delta_response_equals_the_object_encoding(count: int, control_plane: str) -> None:
+def test_a_spliced_delta_response_equals_the_protobuf_library_serialization(
+    count: int, control_plane: str
+) -> None:
     messages = {f"c{i}": cluster(f"c{i}") for i in range(count)}
     resources = [e.encode(CLUSTER, name, message) for name, message in messages.items()]
     spliced = e.delta_response(CLUSTER, "n-7", resources, ["gone", "also-gone"], control_plane)
@@ -103,7 +105,7 @@ def test_delta_response_is_read_alike_by_an_independent_decoder() -> None:
 
 
 @pytest.mark.slow
-def test_sotw_response_equals_the_object_encoding_and_is_read_alike() -> None:
+def test_a_spliced_sotw_response_equals_the_protobuf_library_serialization() -> None:
     message = cluster("a")
     spliced = e.sotw_response(CLUSTER, "v9", "n2", [e.encode(CLUSTER, "a", message)], "replica-1")
     objects = msg("envoy.service.discovery.v3.DiscoveryResponse")(
@@ -130,7 +132,7 @@ REST = {"metadata": lb_endpoint("", 0, 1).metadata, "load_balancing_weight": {"v
     st.text(st.characters(min_codepoint=33, max_codepoint=126), min_size=1, max_size=ADDRESS_MAX),
     st.integers(min_value=0, max_value=65535),
 )
-def test_hand_encoded_endpoint_equals_the_object_encoding(address: str, port: int) -> None:
+def test_a_hand_encoded_endpoint_equals_the_protobuf_library_serialization(address: str, port: int) -> None:
     rest = serialize(msg("envoy.config.endpoint.v3.LbEndpoint")(**REST))
     assert e.socket_endpoint_frame(address, port, rest) == frame(lb_endpoint(address, port, 3))
 
@@ -148,7 +150,7 @@ LOCALITIES = st.lists(
 
 @pytest.mark.slow
 @given(LOCALITIES)
-def test_spliced_assignment_equals_the_object_encoding(
+def test_a_spliced_load_assignment_equals_the_protobuf_library_serialization(
     localities: list[tuple[str, int, int | None, list[int]]],
 ) -> None:
     built = [
@@ -176,5 +178,5 @@ def test_a_large_assignment_is_read_alike_by_an_independent_decoder() -> None:
     assert [x.endpoint.address.socket_address.address for x in locality.lb_endpoints][999] == "10.0.3.249"
 
 
-def test_an_emptied_service_is_an_assignment_without_endpoints() -> None:
+def test_empty_assignment_encodes_a_load_assignment_without_endpoints() -> None:
     assert e.empty_assignment("backend").body == serialize(assignment("backend", []))

@@ -194,7 +194,7 @@ def target_of(body: bytes) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
-def test_no_reference_dangles_and_the_end_equals_the_mesh(seed: int) -> None:
+def test_random_xds_streams_converge_to_the_desired_config_without_dangling_references(seed: int) -> None:
     rig = Rig(seed)
     for _ in range(STEPS):
         action = rig.rng.choices(

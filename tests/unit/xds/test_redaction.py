@@ -43,7 +43,7 @@ def test_private_keys_are_hidden_and_certificates_are_not() -> None:
     }
 
 
-def test_bytes_that_are_no_certificate_are_hidden_wherever_they_stand() -> None:
+def test_non_certificate_data_in_a_trusted_ca_field_is_redacted() -> None:
     """Who names any Secret as an authority does not get to read it."""
     found = shown({"validation_context": {"trusted_ca": {"inline_bytes": encoded("a password")}}})
     assert found["validationContext"]["trustedCa"] == {"inlineBytes": encoded("(hidden)")}

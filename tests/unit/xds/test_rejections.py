@@ -71,7 +71,7 @@ def test_a_valid_resource_reverted_during_a_nacked_response_is_resent() -> None:
     )
 
 
-def test_a_rejection_blocks_nothing_else() -> None:
+def test_a_nacked_listener_does_not_block_updates_of_other_resources() -> None:
     assert (
         warm()
         >> Change(Put(LDS, "bad@1 in@2"), Put(CDS, "A@2"))
@@ -109,7 +109,7 @@ def test_a_nack_that_names_no_resource_is_bisected() -> None:
     )
 
 
-def test_a_rejection_is_visible_until_the_resource_is_accepted() -> None:
+def test_session_status_reports_a_nack_until_the_resource_is_acked() -> None:
     playbook = (
         warm() >> Put(LDS, "in@bad") << Response(LDS, "in@bad") >> Nack(LDS, "why") << Rejected(LDS, "in")
     )
@@ -123,7 +123,7 @@ def test_a_rejection_is_visible_until_the_resource_is_accepted() -> None:
     assert playbook.session.status.node.id == NODE
 
 
-def test_a_rejected_resource_that_is_withdrawn_is_refused_no_more() -> None:
+def test_deleting_a_nacked_resource_clears_its_rejection_status() -> None:
     session = delta()
     assert (
         Playbook(session)
@@ -142,7 +142,7 @@ def test_a_rejected_resource_that_is_withdrawn_is_refused_no_more() -> None:
     assert not session.status.types[CLUSTER].rejections
 
 
-def test_a_rejected_resource_that_is_no_longer_wanted_is_refused_no_more() -> None:
+def test_unsubscribing_from_a_nacked_resource_clears_its_rejection_status() -> None:
     session = delta()
     assert (
         Playbook(session)

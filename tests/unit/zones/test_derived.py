@@ -86,7 +86,7 @@ def test_remote_ingress_matches_every_sni_that_clients_send(zones: Zones, mesh: 
 
 
 @pytest.mark.slow
-def test_an_egress_takes_all_traffic_for_other_zones_if_the_mesh_wants_it(zones: Zones) -> None:
+def test_cross_zone_traffic_goes_through_the_egress_to_the_remote_ingress_when_enabled(zones: Zones) -> None:
     found = destinations(zones.config(VIEWER, "web", EGRESS))
     remote = {name: each for name, each in found.items() if any(" east " in at for at in each["endpoints"])}
     assert remote.keys() >= {"backend", "egress_backend__east_msvc_80", "egress_backend___mzsvc_80"}

@@ -123,7 +123,7 @@ def passed_on_unchanged(document: Json) -> Zones:
 
 
 @pytest.mark.slow
-def test_calling_zone_confines_a_producer_policy_that_global_forwarded_unchanged() -> None:
+def test_the_calling_zone_limits_a_synced_producer_policy_to_its_service_and_drops_its_log_file() -> None:
     zones = passed_on_unchanged(policy("MeshTimeout", BY_NAME | {"name": "cart_demo_svc_80"}))
     assert_only_for_east(zones, "MeshTimeout")
     clusters = passed_on_unchanged(policy("MeshTimeout", BY_NAME)).config("west", "web", MESH)["Cluster"]
@@ -134,7 +134,7 @@ def test_calling_zone_confines_a_producer_policy_that_global_forwarded_unchanged
 
 
 @pytest.mark.slow
-def test_a_backend_by_name_is_in_the_zone_of_the_caller_or_of_the_producer() -> None:
+def test_a_backend_name_resolves_in_the_callers_zone_but_for_a_producer_route_in_the_producers() -> None:
     rules = [{"matches": EVERY_PATH, "default": {"backendRefs": [CANARY]}}]
     route = of(MESH, "MeshHTTPRoute", "canary", to=[{"targetRef": BY_LABELS, "rules": rules}])
     assert "shop_canary_demo_west_msvc_80" in outbound(linked([route]), "east")
@@ -143,7 +143,7 @@ def test_a_backend_by_name_is_in_the_zone_of_the_caller_or_of_the_producer() -> 
 
 
 @pytest.mark.slow
-def test_a_backend_by_labels_is_not_taken_by_another_zone_while_the_own_has_one() -> None:
+def test_a_backend_ref_by_labels_prefers_the_local_service_to_a_remote_one() -> None:
     def service(name: str) -> Json:
         return of(MESH, "MeshService", name, ports=[{"port": 80, "appProtocol": "http"}]) | {
             "labels": {"a": "b"}

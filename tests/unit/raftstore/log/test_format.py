@@ -83,7 +83,7 @@ def test_a_malformed_record_raises_damage_with_the_reason() -> None:
 
 
 @pytest.mark.slow
-def test_an_entry_beyond_the_limit_is_not_written() -> None:
+def test_encoding_an_entry_over_the_size_limit_raises() -> None:
     with pytest.raises(ValueError, match="the limit is"):
         encode_record(Type.ENTRY, (1, 1, bytes(WAL_RECORD_BYTES_MAX)), SEEDS)
 
@@ -109,6 +109,6 @@ def test_has_hole_detects_only_sector_aligned_runs_of_zeros() -> None:
     assert not has_hole(full[:600] + bytes(1448), 500, 600), "beyond the batch nothing has to be written"
 
 
-def test_zeros_are_the_unused_end_of_a_segment() -> None:
+def test_is_blank_is_true_only_if_all_bytes_from_the_offset_are_zero() -> None:
     assert is_blank(b"\x01" + bytes(100), 1) and is_blank(b"\x01", 1)
     assert not is_blank(bytes(50) + b"\x01", 0) and not is_blank(b"\x01" + bytes(50), 0)

@@ -72,7 +72,7 @@ async def test_writes_during_an_fsync_share_the_next_one() -> None:
 
 
 @pytest.mark.slow
-async def test_a_full_disk_is_waited_for_and_nothing_is_lost() -> None:
+async def test_writes_to_a_full_disk_stay_pending_and_become_durable_once_space_is_freed() -> None:
     written = Written(GatedDisk())
     written.add()
     written.commit.schedule()
@@ -107,7 +107,7 @@ async def test_a_stalled_disk_write_is_reported_until_it_completes() -> None:
     await written.close()
 
 
-async def test_a_vote_does_not_hold_up_the_loop_and_is_withheld_until_it_is_durable() -> None:
+async def test_a_vote_is_recorded_without_blocking_and_is_not_reported_durable_before_its_fsync() -> None:
     written = Written(GatedDisk())
     written.disk.gate.clear()
     written.wal.setCurrentTerm(1, "n1")
@@ -119,7 +119,7 @@ async def test_a_vote_does_not_hold_up_the_loop_and_is_withheld_until_it_is_dura
 
 
 @pytest.mark.slow
-async def test_a_vote_that_finds_the_disk_full_is_withheld() -> None:
+async def test_a_vote_on_a_full_disk_is_kept_in_memory_but_not_reported_durable() -> None:
     written = Written(GatedDisk())
     written.wal.setCurrentTerm(1, "n1")
     written.wal.flush()
@@ -156,7 +156,7 @@ async def test_close_flushes_pending_writes() -> None:
     assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 2
 
 
-async def test_the_speed_of_the_disk_is_the_median_of_its_recent_syncs(
+async def test_reported_fsync_latency_is_the_median_of_recent_fsyncs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     written = Written(GatedDisk())

@@ -35,7 +35,7 @@ def test_dump_lists_every_record_in_on_disk_order(log: Path) -> None:
     assert lines[3].fields == (1, 2, b"cmd1") and lines[-1].fields == (3,)
 
 
-def test_a_torn_tail_is_reported_and_left_alone(log: Path) -> None:
+def test_verify_reports_a_torn_tail_without_modifying_the_file(log: Path) -> None:
     file = log / "000000000001.wal"
     file.write_bytes(file.read_bytes()[:-5])
     assert "5 bytes" not in verify(log).torn and "removed" in verify(log).torn
@@ -45,7 +45,7 @@ def test_a_torn_tail_is_reported_and_left_alone(log: Path) -> None:
     assert file.read_bytes() == before
 
 
-def test_corruption_is_raised(log: Path) -> None:
+def test_inspecting_a_corrupt_log_raises_an_error_that_suggests_recover_from_peers(log: Path) -> None:
     file = log / "000000000001.wal"
     data = bytearray(file.read_bytes())
     data[150] ^= 1

@@ -9,7 +9,7 @@ import pytest
 from chaos.memory.disk import MemoryDisk
 
 
-def test_unsynced_bytes_and_names_are_lost() -> None:
+def test_a_simulated_crash_loses_unsynced_data_and_unsynced_files() -> None:
     disk = MemoryDisk()
     disk.append("kept", b"synced")
     disk.datasync("kept")
@@ -35,7 +35,7 @@ def test_a_torn_write_keeps_a_prefix() -> None:
     assert lengths == {4, 5, 6, 7, 8}
 
 
-def test_of_a_write_over_synced_bytes_each_sector_is_old_or_new() -> None:
+def test_a_crash_during_an_overwrite_leaves_each_sector_either_old_or_new() -> None:
     seen = set()
     for seed in range(40):
         disk = MemoryDisk()
@@ -64,7 +64,7 @@ def test_of_a_write_over_synced_bytes_each_sector_is_old_or_new() -> None:
     assert disk.read("a") == b"Xld"
 
 
-def test_removals_and_renames_come_undone_before_the_directory_is_synced() -> None:
+def test_a_crash_undoes_removals_and_renames_if_the_directory_was_not_synced() -> None:
     disk = MemoryDisk()
     for name in ("a", "b"):
         disk.append(name, b"x")
@@ -76,7 +76,7 @@ def test_removals_and_renames_come_undone_before_the_directory_is_synced() -> No
     assert disk.list() == ["a", "b"]
 
 
-def test_a_full_disk_takes_what_fits() -> None:
+def test_a_write_to_a_full_disk_stores_the_bytes_that_fit_and_raises_enospc() -> None:
     disk = MemoryDisk(capacity=3)
     with pytest.raises(OSError, match="No space left"):
         disk.append("a", b"12345")

@@ -48,7 +48,7 @@ def cut(disk: MemoryDisk, name: str, size: int) -> MemoryDisk:
     return copy
 
 
-def test_every_prefix_of_the_last_batch_recovers_to_the_batches_before() -> None:
+def test_a_log_truncated_inside_its_last_batch_recovers_all_earlier_batches() -> None:
     disk = MemoryDisk()
     lengths = write(disk, [1, 2, 3])
     for size in range(lengths[1], lengths[2] + 1):
@@ -62,7 +62,7 @@ def test_every_prefix_of_the_last_batch_recovers_to_the_batches_before() -> None
         assert open_wal(copy)[-1] == (b"next", wal.last_index, 2)
 
 
-def test_after_a_torn_batch_the_next_one_may_need_a_new_segment() -> None:
+def test_the_log_reopens_if_the_first_write_after_a_torn_batch_starts_a_new_segment() -> None:
     """What was left of the torn one would look like an old segment that lost its end."""
     disk = MemoryDisk()
     lengths = write(disk, [1, 3])
@@ -73,7 +73,7 @@ def test_after_a_torn_batch_the_next_one_may_need_a_new_segment() -> None:
 
 
 @pytest.mark.slow
-def test_the_batch_after_a_torn_one_may_be_torn_too() -> None:
+def test_recovery_discards_two_successive_torn_batches_and_keeps_earlier_entries() -> None:
     disk = MemoryDisk()
     lengths = write(disk, [1, 3])
     for size in range(lengths[0], lengths[1], 5):
@@ -100,7 +100,7 @@ def test_a_torn_batch_partly_truncated_by_an_earlier_release_is_still_readable()
     assert open_wal(earlier)[:] == [(b"kept", 1, 1), (b"kept", 2, 1), (b"next", 3, 2)]
 
 
-def test_every_prefix_of_a_whole_log_opens() -> None:
+def test_a_log_truncated_at_any_byte_opens_with_consecutive_entries() -> None:
     """Even with several batches gone: such a file is what a crash before they were synced leaves."""
     disk = MemoryDisk()
     (*_, length) = write(disk, [1, 2, 1])
@@ -146,7 +146,7 @@ def test_every_flipped_bit_of_a_cleanly_written_log_is_noticed() -> None:
                 open_wal(copy)
 
 
-def test_the_message_names_segment_offset_and_remedy() -> None:
+def test_a_corruption_error_names_the_segment_the_offset_and_the_recovery_flag() -> None:
     disk = MemoryDisk()
     lengths = write(disk, [1, 1])
     disk.flip(FIRST, lengths[0] - 1)
@@ -185,7 +185,7 @@ def test_a_torn_new_segment_is_discarded() -> None:
     assert before in disk.list()
 
 
-def test_a_page_that_never_reached_the_disk_is_torn_though_later_ones_did() -> None:
+def test_a_zeroed_page_in_the_last_batch_is_treated_as_a_torn_write() -> None:
     disk = MemoryDisk()
     lengths = write(disk, [1, 40], size=100)
     data = disk.read(FIRST)
@@ -206,7 +206,7 @@ def test_a_zeroed_page_in_a_synced_batch_is_corrupt() -> None:
         open_wal(copy)
 
 
-def test_preallocated_zeros_after_the_last_record_are_cut() -> None:
+def test_trailing_preallocated_zeros_are_not_reported_as_a_torn_write() -> None:
     disk = MemoryDisk()
     write(disk, [2])
     disk.append(FIRST, bytes(4096))
@@ -214,7 +214,7 @@ def test_preallocated_zeros_after_the_last_record_are_cut() -> None:
     assert not recover(disk).torn
 
 
-def test_garbage_of_a_record_s_size_after_the_last_batch_is_refused() -> None:
+def test_record_sized_garbage_after_the_last_batch_raises_corrupt() -> None:
     disk = MemoryDisk()
     write(disk, [2])
     disk.append(FIRST, b"\xff" * (SYNC_RECORD_BYTES + 1))
@@ -231,7 +231,7 @@ def test_another_node_s_or_cluster_s_log_is_refused() -> None:
         open_wal(disk, cluster="c2")
 
 
-def test_a_newer_format_is_refused_by_name() -> None:
+def test_a_newer_log_format_is_rejected_with_the_found_and_supported_versions() -> None:
     disk = MemoryDisk()
     write(disk, [1])
     disk.flip(FIRST, 5)
@@ -242,7 +242,9 @@ def test_a_newer_format_is_refused_by_name() -> None:
 @pytest.mark.slow
 @example([1, 1], 61773, True)  # zeros in place of the header's length and checksum
 @given(st.lists(st.integers(1, 5), min_size=1, max_size=6), st.integers(0, 1 << 30), st.booleans())
-def test_damage_anywhere_never_invents_or_reorders(batches: list[int], seed: int, hole: bool) -> None:
+def test_a_randomly_damaged_log_is_rejected_or_recovers_a_prefix_of_its_entries(
+    batches: list[int], seed: int, hole: bool
+) -> None:
     """A random flip or zeroed range: refused, or a prefix of what was written."""
     disk = MemoryDisk()
     write(disk, batches, segment_bytes=400)

@@ -48,7 +48,7 @@ def test_nothing_is_durable_before_the_batch_is_written() -> None:
     assert wal.durable_index == 3 and not wal.pending() and wal.take() is None
 
 
-def test_one_sync_serves_all_that_waits() -> None:
+def test_all_pending_entries_are_flushed_with_one_fsync() -> None:
     disk = MemoryDisk()
     wal = open_wal(disk)
     for index in range(1, 101):
@@ -71,7 +71,7 @@ def test_flush_writes_batches_in_order_even_when_an_earlier_one_was_taken() -> N
     assert (again.last_index, again.getCurrentTerm(), again.getVotedForNodeId()) == (1, 2, "n1")
 
 
-def test_everything_survives_reopening() -> None:
+def test_entries_truncations_term_vote_and_commit_index_survive_reopening() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 5)
     wal.setCurrentTerm(4, None)
@@ -111,7 +111,7 @@ def test_appending_a_non_consecutive_index_raises() -> None:
         wal.add(b"x", 4, 1)
 
 
-def test_hard_state_is_durable_on_return() -> None:
+def test_term_and_vote_are_durable_as_soon_as_their_setter_returns() -> None:
     disk = MemoryDisk()
     open_wal(disk).setCurrentTerm(7, "n3")
     disk.power_cut()
@@ -182,7 +182,7 @@ def test_old_segments_are_not_deleted_until_clearing_the_log_is_durable() -> Non
     assert [entry[1] for entry in open_wal(disk, 300)[:]] == [50]
 
 
-def test_what_a_killed_process_wrote_is_synced_before_it_counts_as_durable() -> None:
+def test_opening_the_log_fsyncs_entries_that_a_killed_process_left_unsynced() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 2)
     wal.add(b"in the page cache", 3, 1)
@@ -214,7 +214,7 @@ class Recording(MemoryDisk):
         super().sync_dir()
 
 
-def test_each_removal_is_durable_before_the_next_so_that_no_gap_can_appear() -> None:
+def test_each_segment_deletion_is_followed_by_a_directory_fsync() -> None:
     disk = Recording()
     wal = filled(disk, 20, segment_bytes=300, size=50)
     disk.calls.clear()
@@ -280,7 +280,7 @@ class FailingSync(MemoryDisk):
         super().datasync(name)
 
 
-def test_a_failed_sync_is_final() -> None:
+def test_after_a_failed_fsync_later_flushes_also_raise_disk_failed() -> None:
     disk = FailingSync()
     wal = filled(disk, 1)
     disk.broken = True
@@ -304,7 +304,7 @@ def recycled(disk: MemoryDisk, size: int = 50) -> Wal:
     return wal
 
 
-def test_a_segment_is_wiped_and_used_again() -> None:
+def test_a_compacted_segment_file_is_zeroed_and_recycled_for_new_entries() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 20, segment_bytes=600, size=50)
     wal.drop_to(19, collect=False)
@@ -353,7 +353,7 @@ def test_stale_records_in_a_recycled_segment_fail_their_checksum() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
-def test_a_torn_write_over_a_used_file_is_torn_not_corrupt(seed: int) -> None:
+def test_a_torn_write_to_a_recycled_segment_recovers_all_durable_entries(seed: int) -> None:
     """Any of its sectors may be missing, in any order."""
     rng = random.Random(seed)
     disk = MemoryDisk()

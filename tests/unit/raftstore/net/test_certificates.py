@@ -29,7 +29,7 @@ def decoded(path: Path) -> dict:
     return ssl._ssl._test_decode_cert(str(path))  # what getpeercert() gives for it
 
 
-def test_a_node_is_named_by_uri_and_common_name(tmp_path: Path) -> None:
+def test_a_node_certificate_carries_its_identity_uri_and_its_dns_and_ip_sans(tmp_path: Path) -> None:
     cluster = create_ca(tmp_path)
     path = issue(tmp_path, "n1", ["n1.example", "10.0.0.1"])
     assert peer_identity(decoded(path)) == Identity(cluster, "n1")
@@ -54,7 +54,7 @@ def test_the_cluster_id_comes_from_the_ca_alone(tmp_path: Path) -> None:
     assert cluster_id(tmp_path / "a" / "ca.pem") == first
 
 
-def test_an_authority_is_never_overwritten(tmp_path: Path) -> None:
+def test_creating_a_ca_fails_instead_of_overwriting_an_existing_one(tmp_path: Path) -> None:
     create_ca(tmp_path)
     before = (tmp_path / "ca.key").read_bytes()
     with pytest.raises(BadCertificate, match="already exists"):
@@ -63,12 +63,12 @@ def test_an_authority_is_never_overwritten(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("node_id", ["", "-a", "a-", "a/b", "a b", "x" * 64, "ü", "a\n"])
-def test_a_node_id_must_be_a_plain_name(node_id: str, tmp_path: Path) -> None:
+def test_node_ids_with_invalid_characters_or_length_are_rejected(node_id: str, tmp_path: Path) -> None:
     with pytest.raises(BadCertificate, match="node id"):
         check_node_id(node_id)
 
 
-def test_a_certificate_of_another_cluster_or_node_is_named(tmp_path: Path) -> None:
+def test_a_certificate_of_another_cluster_or_node_is_rejected_with_both_identities(tmp_path: Path) -> None:
     create_ca(tmp_path / "a")
     create_ca(tmp_path / "b")
     issue(tmp_path / "a", "n1")
@@ -80,7 +80,9 @@ def test_a_certificate_of_another_cluster_or_node_is_named(tmp_path: Path) -> No
         check_node(tmp_path / "a", "n2")
 
 
-def test_an_expired_certificate_says_until_when_and_how_to_renew(tmp_path: Path) -> None:
+def test_the_expired_certificate_error_gives_the_validity_period_and_the_renewal_command(
+    tmp_path: Path,
+) -> None:
     create_ca(tmp_path)
     issue(tmp_path, "n1", days=1)
     later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=2)
@@ -89,7 +91,7 @@ def test_an_expired_certificate_says_until_when_and_how_to_renew(tmp_path: Path)
         check_node(tmp_path, "n1", later)
 
 
-def test_missing_or_damaged_files_are_named(tmp_path: Path) -> None:
+def test_errors_for_missing_or_damaged_tls_files_name_the_file(tmp_path: Path) -> None:
     with pytest.raises(BadCertificate, match=r"ca\.key.*No such file"):
         issue(tmp_path, "n1")
     create_ca(tmp_path)
@@ -104,7 +106,7 @@ def test_missing_or_damaged_files_are_named(tmp_path: Path) -> None:
         load_tls(tmp_path, "n1")
 
 
-def test_a_key_of_another_node_does_not_fit(tmp_path: Path) -> None:
+def test_loading_a_certificate_with_another_nodes_key_fails_with_a_key_mismatch(tmp_path: Path) -> None:
     create_ca(tmp_path)
     issue(tmp_path, "n1")
     issue(tmp_path, "n2")
@@ -124,7 +126,7 @@ def test_the_authority_can_be_replaced_and_the_cluster_keeps_its_id(tmp_path: Pa
     assert load_tls(tmp_path / "new", "n1").identity.cluster_id == old
 
 
-def test_clients_of_a_restored_cluster_trust_it_and_its_old_replicas_do_not(tmp_path: Path) -> None:
+def test_the_ca_of_a_restored_cluster_keeps_the_old_key_but_has_a_new_cluster_id(tmp_path: Path) -> None:
     """The new CA has the key of the old one, and another cluster id."""
     old = create_ca(tmp_path / "old")
     new = create_ca(tmp_path / "new", key_path=tmp_path / "old" / "ca.key")
@@ -138,7 +140,7 @@ def test_clients_of_a_restored_cluster_trust_it_and_its_old_replicas_do_not(tmp_
         create_ca(tmp_path / "third", key_path=tmp_path / "wrong.key")
 
 
-def test_a_renewed_certificate_is_taken_over_and_a_wrong_one_is_not(tmp_path: Path) -> None:
+def test_a_renewed_certificate_is_reloaded_but_one_for_another_node_is_rejected(tmp_path: Path) -> None:
     create_ca(tmp_path)
     issue(tmp_path, "n1")
     issue(tmp_path, "n2")

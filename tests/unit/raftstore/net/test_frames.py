@@ -36,7 +36,9 @@ def drain(decoder: FrameDecoder) -> list:
 @pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(values, max_size=5), st.data())
-def test_any_cut_of_the_stream_gives_the_same_values(sent: list, data: st.DataObject) -> None:
+def test_frames_decode_to_the_same_values_however_the_stream_is_chunked(
+    sent: list, data: st.DataObject
+) -> None:
     stream = b"".join(encode(value, 1 << 20) for value in sent)
     decoder, got, at = FrameDecoder(1 << 20), [], 0
     while at < len(stream):
@@ -51,7 +53,7 @@ def test_any_cut_of_the_stream_gives_the_same_values(sent: list, data: st.DataOb
 @pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=200))
-def test_garbage_is_values_or_a_frame_error_and_nothing_else(garbage: bytes) -> None:
+def test_decoding_arbitrary_bytes_raises_no_exception_other_than_frame_error(garbage: bytes) -> None:
     decoder = FrameDecoder(100)
     decoder.feed(garbage)
     try:
@@ -86,7 +88,7 @@ def test_malformed_frames_raise_frame_error(body: bytes, why: str) -> None:
         raw(body).next()
 
 
-def test_the_length_is_judged_before_the_body_arrives() -> None:
+def test_an_oversized_or_zero_frame_length_is_rejected_before_the_body_arrives() -> None:
     decoder = FrameDecoder(10)
     decoder.feed(struct.pack(">I", 11))
     with pytest.raises(FrameError, match="announces a frame of 11 bytes; the limit is 10"):
@@ -105,7 +107,7 @@ def test_the_limit_may_be_raised_between_frames() -> None:
     assert decoder.next() == ("x" * 50,)
 
 
-def test_too_large_or_foreign_values_are_not_encoded() -> None:
+def test_encoding_an_oversized_value_or_an_unsupported_type_raises_frame_error() -> None:
     with pytest.raises(FrameError, match="the limit is 10"):
         encode("x" * 20, 10)
     with pytest.raises(FrameError, match="cannot encode"):

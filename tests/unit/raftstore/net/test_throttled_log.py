@@ -26,7 +26,7 @@ def test_a_warning_is_logged_once_per_interval_with_the_number_of_repetitions(
     ]
 
 
-def test_memory_is_bounded() -> None:
+def test_the_number_of_remembered_warning_keys_is_bounded() -> None:
     throttled = ThrottledLog(logging.getLogger("throttled"), lambda: 0.0)
     for number in range(3 * KEYS_MAX):
         throttled.warning(number, "x")

@@ -75,7 +75,7 @@ def test_verify_reports_the_last_entry_term_and_not_the_election_term(data: Path
 
 
 @pytest.mark.slow
-def test_every_flipped_byte_of_the_log_is_found(data: Path) -> None:
+def test_verify_reports_any_flipped_log_byte_as_corruption_or_a_torn_tail(data: Path) -> None:
     size = segment(data).stat().st_size
     for offset in range(0, size, 7):
         flip(segment(data), offset)
@@ -146,7 +146,9 @@ def test_rebuild_marks_an_empty_disk_as_recovering(tmp_path: Path) -> None:
     assert meta is not None and meta.recovering
 
 
-def test_an_unreadable_meta_is_replaced_and_its_log_kept(data: Path) -> None:
+def test_rebuild_moves_a_corrupt_meta_file_and_the_log_aside_and_marks_the_replica_recovering(
+    data: Path,
+) -> None:
     name = segment(data).name
     (data / "meta.json").write_text("{")
     prepare_rebuild(data, **IDS)
@@ -156,7 +158,7 @@ def test_an_unreadable_meta_is_replaced_and_its_log_kept(data: Path) -> None:
     assert list(data.glob(f"set-aside-unowned-*/wal/{name}"))
 
 
-def test_a_log_whose_meta_is_lost_is_kept_aside_too(data: Path) -> None:
+def test_rebuild_moves_the_log_aside_if_the_meta_file_is_missing(data: Path) -> None:
     """Also what is left when setting aside an unreadable one is interrupted."""
     name = segment(data).name
     (data / "meta.json").unlink()
@@ -166,7 +168,7 @@ def test_a_log_whose_meta_is_lost_is_kept_aside_too(data: Path) -> None:
     assert list(data.glob(f"set-aside-unowned-*/wal/{name}"))
 
 
-def test_another_replicas_data_is_not_touched(data: Path) -> None:
+def test_rebuild_rejects_the_data_directory_of_another_replica_and_leaves_it_intact(data: Path) -> None:
     flip(segment(data), segment(data).stat().st_size // 2)
     with pytest.raises(WrongDataDir, match="belongs to node 'n1'"):
         prepare_rebuild(data, cluster_id="c1", node_id="n2")
@@ -197,7 +199,7 @@ def test_forcing_a_new_cluster_keeps_all_entries_and_makes_the_survivor_sole_vot
     }
 
 
-def test_a_stale_log_that_a_snapshot_was_to_replace_is_not_counted(data: Path) -> None:
+def test_offline_recovery_ignores_stale_log_entries_superseded_by_an_installed_snapshot(data: Path) -> None:
     """Killed after the snapshot from the leader had its name, and before the log was void: entries 5 and 6
     here are of a leader that had lost."""
     disk, machine = RealDisk(data / "snapshots"), StateMachine()

@@ -13,7 +13,9 @@ def told(caplog: pytest.LogCaptureFixture) -> list[str]:
     return found
 
 
-def test_a_lost_majority_is_a_warning_and_an_election_is_none(caplog: pytest.LogCaptureFixture) -> None:
+def test_quorum_loss_and_recovery_are_logged_but_an_ordinary_election_is_not(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     has_quorum = True
     quorum = QuorumLog(lambda now: has_quorum, lambda: "no quorum: of a, b, c only a can be reached")
     quorum.tick(0.0)

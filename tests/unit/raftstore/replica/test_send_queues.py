@@ -38,7 +38,7 @@ def test_order_is_kept_per_peer() -> None:
         assert [m["q"] for p, m in wire.sent if p == peer] == [0, 1, 2, 3, 4]  # type: ignore[index]
 
 
-def test_a_slow_peer_holds_up_itself_alone() -> None:
+def test_messages_queue_for_a_slow_peer_without_delaying_other_peers() -> None:
     wire = Wire()
     outbound = Outbound(wire, 0.0, lambda: 0.0)
     half = limits.PEER_WINDOW_BYTES // 2

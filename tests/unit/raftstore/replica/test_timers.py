@@ -78,7 +78,7 @@ def test_writes_in_a_row_cost_one_append_one_reply_and_one_sync_for_each_replica
 
 
 @pytest.mark.slow
-def test_a_follower_whose_client_waits_learns_of_each_commit_and_the_other_does_not(
+def test_only_a_follower_with_a_waiting_client_is_notified_of_every_commit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     three = Counted(monkeypatch)
@@ -88,7 +88,9 @@ def test_a_follower_whose_client_waits_learns_of_each_commit_and_the_other_does_
     assert three.cluster.now - began <= 100 * 6.5 * STEP_S, "no write waits for a timer"
 
 
-def test_a_write_after_a_pause_is_announced_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_followers_apply_the_first_write_after_an_idle_period_without_the_announce_delay(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     three = Counted(monkeypatch)
     three.write("A")
     assert three.cluster.run(STEP_S, three.is_applied_everywhere)

@@ -86,7 +86,7 @@ def test_a_timeout_is_not_blamed_on_an_election_that_has_ended(is_sent: bool) ->
     assert "the leader n1 may be overloaded" in str(results.got[1])
 
 
-def test_a_new_leader_is_sent_everything_that_is_open_in_order() -> None:
+def test_unanswered_writes_are_resent_in_order_to_a_new_leader() -> None:
     sender, results = forwarder(), Results()
     sender.set_route("n1", 0.0)
     for n in (1, 2, 3):
@@ -192,7 +192,7 @@ def test_a_write_beyond_the_queue_limit_raises_overloaded() -> None:
     assert len(sender) == limits.SUBMITS_WAITING_MAX
 
 
-def test_too_many_bytes_are_refused() -> None:
+def test_writes_over_the_queued_bytes_limit_or_the_transaction_size_limit_are_rejected() -> None:
     sender, results = forwarder(), Results()
     big = b"x" * limits.TXN_BYTES_MAX
     for n in range(limits.SUBMITS_WAITING_BYTES_MAX // len(big)):
@@ -256,7 +256,7 @@ def test_queued_writes_share_one_entry_and_get_separate_outcomes() -> None:
     ]
 
 
-def test_few_entries_are_in_flight_and_the_rest_is_batched() -> None:
+def test_writes_beyond_the_in_flight_entry_limit_are_batched_into_one_entry() -> None:
     leader = Leader()
     for n in range(limits.ENTRIES_IN_FLIGHT_MAX + 3):
         leader.intake.offer("n2", 5, n + 1, [txn(n)])
@@ -267,7 +267,7 @@ def test_few_entries_are_in_flight_and_the_rest_is_batched() -> None:
     assert len(decode_batch(leader.proposals[-1][0]).txns) == 3
 
 
-def test_after_a_refusal_the_rest_of_the_epoch_is_refused_too() -> None:
+def test_after_rejecting_a_write_the_leader_rejects_later_writes_of_the_same_sender_epoch() -> None:
     leader = Leader()
     leader.why_not = "not the leader"
     leader.intake.offer("n2", 5, 1, [txn(1)])

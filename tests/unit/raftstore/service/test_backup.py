@@ -38,12 +38,14 @@ def file(tmp_path: Path, state: State) -> Path:
     return path
 
 
-def test_a_backup_reads_back(file: Path, state: State) -> None:
+def test_a_backup_file_round_trips_the_state_and_leaves_no_temporary_file(file: Path, state: State) -> None:
     assert read_backup(file).state.digest() == state.digest()
     assert [p.name for p in file.parent.iterdir()] == ["mesh.backup"]
 
 
-def test_every_replica_of_the_new_cluster_starts_from_it(file: Path, tmp_path: Path, state: State) -> None:
+def test_restore_gives_each_replica_the_backed_up_state_with_new_voters_and_a_higher_index(
+    file: Path, tmp_path: Path, state: State
+) -> None:
     for node_id in VOTERS:
         header = restore(file, tmp_path / node_id, cluster_id="new", node_id=node_id, voters=VOTERS)
         assert (header.index, header.term, header.voters) == (9 + RESTORE_EPOCH_GAP, 2, VOTERS)

@@ -28,7 +28,7 @@ async def test_store_is_writable_after_open_and_persists_across_restarts(tmp_pat
     await again.close()
 
 
-async def test_the_same_request_after_a_restart_gets_the_same_answer(tmp_path: Path) -> None:
+async def test_a_transaction_retried_after_a_restart_returns_its_original_outcome(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     txn = Txn(put("a").writes, (Absent(Key("Thing", "default", "a")),), request_id="r1")
     first = await store.submit(txn)
@@ -39,7 +39,7 @@ async def test_the_same_request_after_a_restart_gets_the_same_answer(tmp_path: P
     await again.close()
 
 
-async def test_a_directory_is_used_by_one_at_a_time(tmp_path: Path) -> None:
+async def test_opening_a_data_directory_that_is_in_use_raises(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     with pytest.raises(DataDirInUse):
         await EmbeddedStore.open(config(tmp_path))
@@ -51,7 +51,7 @@ async def test_an_embedded_store_rejects_a_configuration_with_peers(tmp_path: Pa
         await EmbeddedStore.open(config(tmp_path, peers={"n2": "h:1"}, tls_dir="x"))
 
 
-async def test_after_close_nothing_hangs(tmp_path: Path) -> None:
+async def test_calls_on_a_closed_store_raise_unavailable(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     await store.close()
     await store.close()

@@ -35,13 +35,15 @@ def test_exit_codes_are_unique_and_documented() -> None:
     assert all(f"{int(code):3}  {code.name.lower()}" in (store_process.__doc__ or "") for code in Exit)
 
 
-def test_an_error_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_fatal_error_is_printed_to_stderr_as_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     report("n1", Corrupt("one\n  two\nthree"))
     assert capsys.readouterr().err == "raftstore: n1 cannot run: one two three\n"
     report("", KeyError())
     assert capsys.readouterr().err == "raftstore: replica cannot run: KeyError\n"
 
 
-def test_a_bad_configuration_ends_before_anything_begins(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_configuration_exits_with_bad_config_and_names_the_field(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["--config-json", "{}"]) == Exit.BAD_CONFIG
     assert "node_id: must be set" in capsys.readouterr().err

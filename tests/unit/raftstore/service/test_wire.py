@@ -46,12 +46,12 @@ def test_errors_round_trip_with_their_type_and_fields(error: StoreError) -> None
     assert type(found) is type(error) and str(found) == str(error) and vars(found) == vars(error)
 
 
-def test_an_error_that_no_client_can_act_on_arrives_as_a_plain_one() -> None:
+def test_an_internal_error_is_decoded_as_a_generic_store_error_with_its_message() -> None:
     found = error_from_wire(*error_to_wire(Corrupt("segment 1")))
     assert type(found) is StoreError and str(found) == "segment 1"
 
 
-def test_a_status_arrives_as_it_was() -> None:
+def test_a_status_round_trips_through_the_wire_format() -> None:
     members = (Member("n1", "h:1", "leader", True, None), Member("n2", "h:2", "follower", False, 4))
     status = Status("n1", "c", "leader", "n1", 3, 10, 9, 10, True, members, "disk full")
     assert status_from_wire(through_a_frame(status_to_wire(status))) == status

@@ -30,7 +30,7 @@ def test_no_scenario_contains_a_violation() -> None:
             assert not [line for line in block.output if "Error" in line or "NotConverged" in line], path
 
 
-def test_a_changed_line_is_detected() -> None:
+def test_replay_regenerates_the_true_output_of_a_scenario_whose_trace_was_edited() -> None:
     text = replay("# A comment.\ncluster A\n\nlead A\n\nshow\n")
     assert replay(text) == text
     assert replay(text.replace("A: leader", "A: follower")) == text

@@ -59,7 +59,7 @@ def test_digest_is_computed_lazily_and_incrementally() -> None:
     assert digest.value(lambda: iter(held)) == sum(map(hash_of, held)) % MODULUS and members.hashed == 102
 
 
-def test_after_many_changes_all_members_are_hashed_in_steps() -> None:
+def test_after_many_changes_the_digest_is_rebuilt_from_all_records_in_bounded_steps() -> None:
     members = Members()
     for number in range(NOTED_MAX + 1):
         members.toggle({number % 7})

@@ -52,7 +52,7 @@ def test_a_reader_gets_each_commit_once_then_a_bookmark() -> None:
     assert indexes(drain(reader)) == [4]
 
 
-def test_a_snapshot_is_spliced_onto_the_live_events() -> None:
+def test_a_new_reader_gets_a_snapshot_followed_by_later_commits() -> None:
     writer = Writer()
     writer.put("a")
     reader = writer.feed.reader()
@@ -89,7 +89,7 @@ def test_entries_that_change_nothing_become_bookmarks() -> None:
     ]
 
 
-def test_retention_by_count() -> None:
+def test_commits_beyond_the_retention_count_are_dropped_and_resuming_from_them_raises() -> None:
     writer = Writer(commits_max=3)
     writer.put(count=10)
     assert (writer.feed.first_index, writer.feed.commits) == (7, 3)
@@ -98,7 +98,7 @@ def test_retention_by_count() -> None:
         writer.feed.reader(6)
 
 
-def test_retention_by_age_and_by_bytes() -> None:
+def test_commits_beyond_the_age_or_byte_retention_limit_are_dropped() -> None:
     writer = Writer(age_ms_max=100)
     writer.put(count=2)
     writer.now_ms = 90
@@ -122,7 +122,7 @@ def test_a_slow_reader_gets_compacted_and_retains_no_commits() -> None:
     assert (caught.value.asked, caught.value.first_index) == (1, 8)
 
 
-def test_an_index_ahead_of_this_replica_is_waited_for() -> None:
+def test_a_reader_resuming_from_a_future_index_waits_and_gets_only_later_commits() -> None:
     writer = Writer(commits_max=2)
     reader = writer.feed.reader(5)
     assert reader.next(0.0) is None
@@ -174,7 +174,7 @@ def test_compact_discards_history_up_to_the_index_but_not_past_the_head() -> Non
     assert writer.feed.first_index == 5
 
 
-def test_indexes_at_or_below_the_head_are_ignored() -> None:
+def test_publishing_an_already_published_index_does_not_move_the_feed_head() -> None:
     writer = Writer()
     writer.put(count=3)
     writer.feed.publish(2, (), writer.machine.state, 0)
@@ -196,7 +196,7 @@ def fold(view: dict[Key, Record | bytes], item: FeedItem) -> None:
 
 @pytest.mark.slow
 @given(st.integers(0, 2**30))
-def test_every_reader_ends_with_the_state_whatever_its_pace(seed: int) -> None:
+def test_fast_and_slow_readers_all_reconstruct_the_final_store_state(seed: int) -> None:
     rng = random.Random(seed)
     writer = Writer(commits_max=rng.choice([2, 5, 50]))
     readers: list[tuple[Reader, dict[Key, Record | bytes]]] = []
@@ -256,7 +256,7 @@ async def test_an_idle_subscription_gets_periodic_bookmarks() -> None:
     assert await take(items, 3) == [Bookmark(1)] * 3
 
 
-async def test_compacted_is_raised_by_the_first_item() -> None:
+async def test_subscribing_at_a_compacted_index_raises_on_the_first_iteration() -> None:
     writer = Writer(commits_max=1)
     writer.put(count=3)
     with pytest.raises(Compacted):
@@ -276,7 +276,7 @@ async def _collect(items: AsyncIterator[FeedItem]) -> list[FeedItem]:
     return [item async for item in items]
 
 
-async def test_a_long_backlog_does_not_hold_the_loop() -> None:
+async def test_reading_a_long_backlog_yields_to_the_event_loop() -> None:
     writer = Writer()
     writer.put(count=1000)
     turns = 0

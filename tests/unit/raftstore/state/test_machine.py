@@ -86,7 +86,9 @@ class Model:
 @pytest.mark.slow
 @settings(max_examples=200)
 @given(st.lists(st.lists(txns, max_size=4), max_size=8))
-def test_the_machine_agrees_with_the_model(entries: list[list[Txn]]) -> None:
+def test_random_transactions_give_the_same_outcomes_events_and_records_as_a_reference_model(
+    entries: list[list[Txn]],
+) -> None:
     machine, model = StateMachine(), Model()
     for index, batch in enumerate(entries, 1):
         before = len(model.changes)
@@ -119,7 +121,7 @@ def test_applying_arbitrary_bytes_never_raises(data: bytes) -> None:
     assert machine.state.index == 1
 
 
-def test_garbage_has_no_effect_and_is_counted() -> None:
+def test_undecodable_entries_and_transactions_are_skipped_and_counted_as_rejected() -> None:
     machine = StateMachine()
     digest = machine.state.digest()
     assert machine.apply(1, 1, b"\xff garbage") == Applied(1)
@@ -143,7 +145,7 @@ def test_later_transactions_of_an_entry_see_earlier_ones_and_share_its_index() -
     assert [e.index for e in applied.events] == [1, 1] and all(o.applied for o in applied.outcomes)
 
 
-def test_a_mesh_is_not_deleted_under_a_dataplane_that_joins() -> None:
+def test_preconditions_let_only_the_first_of_a_mesh_deletion_and_a_dataplane_creation_succeed() -> None:
     machine = StateMachine()
     join = Txn((Put(A, b"dp"),), (Exists(M),))
     leave = Txn((Delete(M),), (AbsentScope(Scope(None, "default")),))
@@ -162,7 +164,7 @@ def test_a_cascade_deletes_in_key_order() -> None:
     assert machine.state.get(M) is not None
 
 
-def test_a_retry_gets_the_first_answer_in_the_same_entry_or_a_later_one() -> None:
+def test_a_duplicate_transaction_returns_the_original_outcome_without_being_applied_again() -> None:
     machine = StateMachine()
     txn = Txn((Put(A, b"1"),), (Absent(A),), request_id="r")
     assert apply(machine, txn, txn).outcomes == (Outcome(1), Outcome(1))
@@ -179,7 +181,7 @@ def test_a_retry_of_a_failed_transaction_returns_the_original_failure() -> None:
     assert apply(machine, txn).outcomes == (Outcome(1, 0, 0),)
 
 
-def test_requests_are_forgotten_by_log_time_even_when_a_clock_runs_backwards() -> None:
+def test_request_ids_expire_by_log_time_even_when_a_clock_runs_backwards() -> None:
     machine = StateMachine()
     old = Txn((Put(A, b"1"),), request_id="old")
     apply(machine, old, time_ms=1_000)
@@ -211,7 +213,7 @@ def test_an_update_takes_the_entry_time_and_keeps_the_creation_time() -> None:
     assert (event.actor, event.cause, event.via) == ("ann", "why", "n1")
 
 
-def test_an_entry_offered_again_changes_nothing() -> None:
+def test_reapplying_an_already_applied_log_index_changes_nothing() -> None:
     machine = StateMachine()
     data = encode_batch(0, [Txn((Put(A, b"1"),))])
     machine.apply(5, 1, data)

@@ -35,7 +35,7 @@ def record(**wanted: Wanted) -> dict[str, Entry]:
     return {node_id: Entry(f"{node_id}:1", want) for node_id, want in wanted.items()}
 
 
-def test_a_roster_survives_encoding() -> None:
+def test_a_membership_record_round_trips_through_its_encoding() -> None:
     some = record(a=VOTER, b=OBSERVER, c=REMOVED)
     assert decode(encode(some)) == some
     assert decode(None) == {}
@@ -82,7 +82,7 @@ def test_invalid_membership_changes_are_rejected(change: object, why: str) -> No
         change()  # type: ignore[operator]
 
 
-def test_a_replacement_is_one_change_of_the_roster() -> None:
+def test_replacing_a_replica_records_the_removal_and_the_addition_in_one_update() -> None:
     both = replaced({}, ABC, "a", "d", "d:1")
     assert {node_id: line.wanted for node_id, line in both.items()} == {"a": REMOVED, "d": VOTER}
     assert next_step(both, ABC, "b", {"c": 1, "d": 1}) == Step("remove", "a")
@@ -107,7 +107,7 @@ def test_tombstones_are_dropped_when_the_record_is_full() -> None:
     assert set(added(full, ABC, "d", "d:1", VOTER)) == {"d"}
 
 
-def test_a_replica_is_added_when_it_has_caught_up_and_not_before() -> None:
+def test_a_new_replica_becomes_a_voter_only_after_it_has_caught_up() -> None:
     wanted = record(d=VOTER)
     assert next_step(wanted, ABC, "a", {"b": 9, "c": 9}) is None
     assert next_step(wanted, ABC, "a", {"d": 9}) == Step("add", "d")

@@ -43,7 +43,7 @@ def test_record_lookups_and_scoped_scans_match_a_plain_dict(
 
 @pytest.mark.slow
 @given(changes)
-def test_the_digest_depends_on_content_and_not_on_the_way_there(
+def test_the_digest_depends_on_the_records_and_not_on_the_order_of_changes(
     steps: list[tuple[Key, bytes | None]],
 ) -> None:
     records, model = fold(steps)
@@ -112,13 +112,13 @@ def remember(count: int, gap_ms: int = 10) -> Requests:
     return requests
 
 
-def test_requests_are_forgotten_by_count_oldest_first() -> None:
+def test_request_ids_beyond_the_count_limit_are_evicted_oldest_first() -> None:
     kept = remember(10).forget(90, count_min=0, count_max=4, age_ms_max=1000)
     assert [request_id for request_id, _ in kept.in_order()] == ["r6", "r7", "r8", "r9"]
     assert kept.get("r5") is None and kept.get("r6") == Outcome(6)
 
 
-def test_requests_are_forgotten_by_age_but_the_newest_stay() -> None:
+def test_request_ids_expire_by_age_except_for_the_newest_ones() -> None:
     kept = remember(10).forget(10_000, count_min=3, count_max=100, age_ms_max=50)
     assert [request_id for request_id, _ in kept.in_order()] == ["r7", "r8", "r9"]
     by_age = remember(10).forget(100, count_min=0, count_max=100, age_ms_max=40)

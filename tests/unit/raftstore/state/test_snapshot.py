@@ -46,7 +46,7 @@ STATE = a_state()
 DATA = b"".join(encode(header(STATE), STATE))
 
 
-def test_a_snapshot_comes_back_whole() -> None:
+def test_a_snapshot_round_trips_its_records_digest_and_header() -> None:
     disk = MemoryDisk()
     name = save(disk, header(STATE), STATE)
     found = load(disk, name, cluster_id="c1")
@@ -55,7 +55,7 @@ def test_a_snapshot_comes_back_whole() -> None:
     assert found.header.voters == ("a", "b") and found.header.term == 3
 
 
-def test_requests_are_remembered_and_forgotten_alike_after_a_restore() -> None:
+def test_a_state_restored_from_a_snapshot_deduplicates_requests_like_the_original() -> None:
     reader = SnapshotReader()
     reader.feed(DATA)
     one, two = StateMachine(STATE), StateMachine(reader.finish().state)
@@ -83,7 +83,7 @@ def test_snapshot_index_cannot_be_below_the_applied_index() -> None:
         header(STATE, 1199)
 
 
-def test_bytes_may_come_in_any_portions() -> None:
+def test_a_snapshot_decodes_to_the_same_state_however_its_bytes_are_chunked() -> None:
     rng = random.Random(1)
     reader, at = SnapshotReader(), 0
     while at < len(DATA):
@@ -153,7 +153,9 @@ def test_another_cluster_s_snapshot_and_a_newer_format_are_refused() -> None:
     ("change", "message"),
     [({"digest": "0" * 32}, "digest differs"), ({"records": 7}, "1200 records, but its header says 7")],
 )
-def test_content_must_agree_with_the_header(change: dict[str, Any], message: str) -> None:
+def test_a_snapshot_whose_digest_or_record_count_differs_from_its_header_raises_corrupt(
+    change: dict[str, Any], message: str
+) -> None:
     reader = SnapshotReader()
     with pytest.raises(Corrupt, match=message):
         reader.feed(b"".join(encode(replace(header(STATE), **change), STATE)))
@@ -165,7 +167,7 @@ def test_an_oversized_chunk_length_is_rejected_before_buffering() -> None:
         reader.feed(DATA[:7] + b"\xff\xff\xff\xff" + bytes(4) + b"\x01")
 
 
-def test_writing_goes_in_slices_and_is_durable_only_when_done() -> None:
+def test_an_incrementally_written_snapshot_becomes_loadable_only_when_complete() -> None:
     disk = MemoryDisk()
     save(disk, header(a_state(2, 0)), a_state(2, 0))
     steps = save_in_slices(disk, header(STATE), STATE)
@@ -180,7 +182,7 @@ def test_writing_goes_in_slices_and_is_durable_only_when_done() -> None:
     assert found is not None and found.header.index == 1200
 
 
-def test_the_machine_moves_on_while_a_snapshot_is_written() -> None:
+def test_writes_applied_while_a_snapshot_is_being_written_are_not_included_in_it() -> None:
     machine, disk = StateMachine(STATE), MemoryDisk()
     steps = save_in_slices(disk, header(STATE), STATE)
     next(steps)
@@ -263,7 +265,7 @@ def test_a_partial_snapshot_is_valid_up_to_its_last_intact_chunk() -> None:
     assert intact_bytes([]) == intact_bytes([b"something else"]) == 0
 
 
-def test_pruning_spares_what_is_being_sent() -> None:
+def test_prune_keeps_snapshots_that_are_being_transferred() -> None:
     disk = MemoryDisk()
     for index in (1200, 1300, 1400):
         save(disk, header(STATE, index), STATE)

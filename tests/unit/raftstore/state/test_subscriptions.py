@@ -59,7 +59,7 @@ async def watched(event: Callable[[Writer], object], after_s: float) -> tuple[Wr
 @pytest.mark.slow
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("event", [name for name in EVENTS if "compacted" not in name])
-def test_no_bookmark_takes_the_place_of_an_event(event: str, moment: str) -> None:
+def test_events_that_race_with_the_bookmark_timer_are_still_delivered(event: str, moment: str) -> None:
     writer, items = run(watched(EVENTS[event], MOMENTS[moment]))
     assert isinstance(items[-1], Bookmark) and items[-1].index == writer.feed.head
     if event == "a snapshot":
@@ -78,13 +78,15 @@ def test_a_subscriber_that_missed_a_compacted_commit_gets_compacted(moment: str)
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_the_end_of_the_feed_ends_the_iterator_whenever_it_comes(moment: str) -> None:
+def test_closing_the_feed_stops_the_subscription_even_when_racing_with_the_bookmark_timer(
+    moment: str,
+) -> None:
     _, items = run(watched(lambda writer: writer.feed.close(), MOMENTS[moment]))
     assert items == [Bookmark(2)] * (2 if MOMENTS[moment] == 1.0 else 1)
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_a_reader_that_is_cancelled_ends_whenever_that_comes(moment: str) -> None:
+def test_cancelling_a_subscriber_stops_it_even_when_racing_with_the_bookmark_timer(moment: str) -> None:
     async def main() -> bool:
         writer = Writer()
         items = Subscriptions(writer.feed).subscribe(0, bookmark_s=BOOKMARK_S)

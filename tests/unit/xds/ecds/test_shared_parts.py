@@ -65,7 +65,7 @@ def test_ecds_filters_and_routes_are_unchanged_when_the_inbound_address_changes(
     discovery.sent(parts.values())
 
 
-def test_any_other_change_of_the_listener_replaces_its_chains() -> None:
+def test_changing_a_listener_level_field_changes_the_served_filter_chains() -> None:
     def chains(listener: Encoded) -> object:
         return msg_of_url(LISTENER).FromString(required(listener.split).listener.body).filter_chains
 

@@ -100,11 +100,11 @@ def test_inbound_filter_chains_are_replaced_only_when_a_caller_loses_access(
 
 
 @pytest.mark.parametrize("form", [by_tags, by_identity])
-def test_a_redundant_permission_can_be_deleted(form: Any) -> None:
+def test_deleting_a_redundant_permission_drains_no_listener(form: Any) -> None:
     assert Proxy(form("*", "a")).change(form("*")) == set()
 
 
-def test_a_chain_is_replaced_only_after_the_denial_was_accepted() -> None:
+def test_inbounds_drain_only_after_envoy_acks_the_denying_filter_update() -> None:
     proxy = Proxy(by_tags("a", "b"))
     responses = proxy.responses_to(by_tags("a"))
     assert [response.type_url for response in responses if isinstance(response, Send)] == [FILTER, ROUTE]
@@ -168,7 +168,7 @@ def patched(name: str, config: Json, *more: Json) -> Json:
     return policy("MeshProxyPatch", "patch", default={"appendModifications": [{"httpFilter": added}, *more]})
 
 
-def test_the_rbac_filter_of_a_patch_may_move_without_a_drain() -> None:
+def test_shifting_the_position_of_a_patched_in_rbac_filter_drains_no_listener() -> None:
     admin = {"permissions": [{"urlPath": {"path": {"prefix": "/admin"}}}], "principals": [{"any": True}]}
     rules = {"action": "DENY", "policies": {"admin": admin}}
     patch = patched("envoy.filters.http.rbac", {"@type": HTTP_RBAC, "rules": rules})
@@ -200,7 +200,7 @@ def test_a_filter_disabled_by_a_virtual_host_stays_named_in_the_listener() -> No
     assert b"mine" in proxy.envoy.resources[LISTENER][HTTP_IN]
 
 
-def test_an_older_envoy_gets_its_http_listeners_whole() -> None:
+def test_without_ecds_support_adding_a_permission_drains_the_inbound_listeners() -> None:
     assert Proxy(by_tags("a"), features=[TCP_FEATURE]).change(by_tags("a", "b")) == {HTTP_IN}
     assert Proxy(by_tags("a"), features=[]).change(by_tags("a", "b")) == INBOUNDS
 
@@ -217,7 +217,7 @@ def test_connection_drain_test_cases_cover_every_policy_kind() -> None:
     assert set(ROWS) == set(policies_with(lambda kind: True))
 
 
-def test_a_rejected_filter_stays_rejected_although_envoy_skips_what_it_has_seen() -> None:
+def test_a_nacked_filter_is_still_reported_as_rejected_after_reconnects_and_retries() -> None:
     last_seen: dict[str, bytes] = {}
 
     def judge(type_url: str, name: str, body: bytes) -> str | None:

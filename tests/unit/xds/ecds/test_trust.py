@@ -67,7 +67,9 @@ class Server:
 
 @pytest.mark.parametrize("features", [FEATURES, [TCP_FEATURE]])
 @pytest.mark.parametrize("how", [Server.change, Server.reconnect])
-def test_only_the_removal_of_a_ca_drains(how: Any, features: Sequence[str]) -> None:
+def test_removing_a_trusted_ca_drains_the_inbounds_but_adding_one_does_not(
+    how: Any, features: Sequence[str]
+) -> None:
     server = Server(OLD, features)
     for _ in range(2):
         assert how(server, BOTH) == set()
@@ -91,7 +93,7 @@ def test_a_proxy_that_left_during_a_routine_rotation_and_missed_the_next_one_dra
     assert server.reconnect(ca_secret(NAME, root("third").certificate)) == INBOUNDS
 
 
-def test_the_drain_begins_only_when_the_old_ca_is_refused() -> None:
+def test_inbounds_drain_only_after_envoy_acks_the_trust_bundle_without_the_old_ca() -> None:
     server = Server(BOTH)
     responses = server.responses_to(NEW)
     assert [response.type_url for response in responses if isinstance(response, Send)] == [SECRET]

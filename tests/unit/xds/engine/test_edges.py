@@ -12,7 +12,7 @@ from xds.engine.edges import TUPLE_MAX, Edges, with_edge, without_edge
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 2 * TUPLE_MAX))))
 @example([(adds, number) for adds in (True, True, False) for number in range(2 * TUPLE_MAX)])
-def test_members_are_unique_and_keep_their_order(steps: list[tuple[bool, int]]) -> None:
+def test_the_edge_collection_behaves_like_an_insertion_ordered_set(steps: list[tuple[bool, int]]) -> None:
     edges: Edges[int] = ()
     model: dict[int, None] = {}
     for adds, number in steps:

@@ -87,7 +87,7 @@ def test_readers_of_the_same_result_share_one_run() -> None:
     assert engine.runs["test_incremental.total"] == 1
 
 
-def test_each_node_runs_once_in_a_wave_even_below_a_diamond() -> None:
+def test_a_diamond_dependency_is_recomputed_once_per_change() -> None:
     engine = Engine(VIEW)
     engine.watch(page.query("r", "g"))
     engine.step(100)
@@ -120,7 +120,7 @@ def test_a_derivation_failure_propagates_to_dependents_until_its_input_is_fixed(
     assert engine.get(parity, "z") == "odd"
 
 
-def test_the_same_failure_again_is_no_change() -> None:
+def test_a_derivation_that_fails_again_with_the_same_error_is_not_reported_as_changed() -> None:
     engine = Engine(VIEW)
     engine.watch(number.query("z"))
     engine.step(100)
@@ -235,7 +235,7 @@ def test_changing_the_view_during_a_derivation_raises_engine_busy() -> None:
     assert isinstance(failed.value.cause, EngineBusy)
 
 
-def test_keyword_arguments_are_refused_because_they_would_make_two_keys_of_one() -> None:
+def test_keyword_arguments_to_a_derivation_raise_type_error() -> None:
     engine = Engine(VIEW)
     with pytest.raises(TypeError, match="keyword"):
         engine.get(number, name="a")

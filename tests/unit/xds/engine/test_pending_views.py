@@ -37,7 +37,7 @@ def test_a_long_recomputation_takes_newer_views_at_doubling_intervals() -> None:
     assert taken == [0, 1, 2, 4, 8, 16, 32, 64]
 
 
-def test_pending_views_are_merged_when_the_cycle_is_finished() -> None:
+def test_views_offered_during_a_recomputation_are_coalesced_into_one_when_it_finishes() -> None:
     pending = PendingViews()
     for index in range(1, 8):
         pending.offer(*_changed(index))

@@ -65,7 +65,7 @@ def answer(engine: Engine, query: object) -> object:
 
 @settings(max_examples=300, deadline=None)
 @given(st.dictionaries(st.sampled_from(NAMES), CELL), STEPS)
-def test_incremental_equals_full(
+def test_incremental_results_equal_those_of_a_fresh_engine_after_random_updates(
     start: dict[str, tuple[str, int]], steps: list[tuple[dict[str, tuple[str, int] | None], int, object]]
 ) -> None:
     view = Cells(start)
@@ -96,7 +96,7 @@ def test_incremental_equals_full(
 
 @settings(max_examples=100, deadline=None)
 @given(st.dictionaries(st.sampled_from(NAMES), CELL), st.lists(UPDATES, max_size=8))
-def test_nothing_is_kept_that_a_fresh_engine_would_not_have(
+def test_the_cache_is_as_large_as_that_of_a_fresh_engine_after_random_updates(
     start: dict[str, tuple[str, int]], updates: list[dict[str, tuple[str, int] | None]]
 ) -> None:
     view = Cells(start)

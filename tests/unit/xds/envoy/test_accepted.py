@@ -36,7 +36,9 @@ FOLDERS = (str(HERE), str(HERE.with_name("model")))
 MANY = ("--ignore", str(HERE / "policies" / "test_every_field.py"))
 # What a test means Envoy to refuse: part of the test's name -> why.
 REFUSED = {
-    "test_http_filters_are_added[AddLast": "a patch may do what it likes, also put a filter behind the router",
+    "test_add_operations_insert_an_http_filter_at_their_position_in_the_matched_listener[AddLast": (
+        "a patch may do what it likes, also put a filter behind the router"
+    ),
     "test_external_tls_applies_sans_versions_and_the_client_certificate": "the CA of the test is only some text",
 }
 # Sent, as Kuma does, to whoever does not say that their build of Envoy lacks it, as this one does.

@@ -31,7 +31,7 @@ def test_nested_any_and_struct_values_are_converted_to_protobuf() -> None:
     assert found["transportSocket"]["typedConfig"]["suppressEnvoyHeaders"] is True
 
 
-def test_an_unknown_field_is_named() -> None:
+def test_an_unknown_field_raises_an_error_that_names_it() -> None:
     with pytest.raises(ValueError, match="nonsense"):
         message(CLUSTER, {"nonsense": 1})
 
@@ -48,12 +48,12 @@ def test_editing_a_copied_draft_leaves_the_original_unchanged() -> None:
     ("text", "expected"),
     [("1h", (3600, 0)), ("250ms", (0, 250_000_000)), ("-1.5s", (-1, -500_000_000)), ("0", (0, 0))],
 )
-def test_durations_are_exact(text: str, expected: tuple[int, int]) -> None:
+def test_duration_strings_convert_to_exact_seconds_and_nanos(text: str, expected: tuple[int, int]) -> None:
     found = duration(text)
     assert (found["seconds"], found["nanos"]) == expected
 
 
-def test_durations_of_one_nanosecond() -> None:
+def test_one_nanosecond_converts_to_a_duration_without_rounding() -> None:
     assert duration_ns(1) == {"seconds": 0, "nanos": 1}
 
 

@@ -37,7 +37,7 @@ def outbounds(found: dict[str, Any]) -> set[str]:
 
 
 @pytest.mark.parametrize(("version", "by_tags"), [("2.14", True), ("3.0", False)])
-def test_services_by_tags_exist_unless_only_resources_are_services(version: str, by_tags: bool) -> None:
+def test_tag_based_clusters_need_kuma_2_14_and_nonexclusive_mode(version: str, by_tags: bool) -> None:
     assert ("api" in config(version, *API)[CLUSTER]) is by_tags
     assert "api" not in config(version, *API, settings={"meshServices": {"mode": "Exclusive"}})[CLUSTER]
 

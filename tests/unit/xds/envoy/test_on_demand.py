@@ -78,7 +78,7 @@ def test_meshpassthrough_chains_match_after_the_on_demand_chain_by_specificity()
     ]
 
 
-def test_a_looped_back_connection_is_not_held_again() -> None:
+def test_on_demand_filter_chains_match_on_the_source_ip_to_skip_looped_back_connections() -> None:
     envoy = Envoy(Plane(1, service(1, "10.96.0.7")))
     listener = parse(msg_of_url(LISTENER), envoy.has[LISTENER][PASSTHROUGH].resource.value)
     rules = listener.filter_chain_matcher.matcher_list.matchers
@@ -101,7 +101,7 @@ def test_a_proxy_loads_everything_without_delta_xds() -> None:
     assert WAY_BACK not in envoy.has[LISTENER]
 
 
-def test_a_proxy_whose_dataplane_arrives_after_it_is_never_sent_everything() -> None:
+def test_a_proxy_that_connects_before_its_dataplane_exists_still_starts_in_on_demand_mode() -> None:
     plane = Plane()
     envoy = Envoy(plane, "web-2")
     plane.write(caller("web-2"))
@@ -122,7 +122,7 @@ def test_neither_requests_nor_learned_destinations_reach_beyond_reachable_backen
     assert not envoy.mentions(NAMES, C)
 
 
-def test_a_service_is_sent_unasked_when_it_appears_and_again_after_its_deletion() -> None:
+def test_a_service_requested_before_it_exists_is_pushed_each_time_it_is_created() -> None:
     plane, late = Plane(), address_of(77)
     envoy = Envoy(plane)
     envoy.log.clear()
@@ -149,7 +149,7 @@ def test_services_by_tags_are_loaded_by_their_virtual_addresses_and_cluster_ips(
     assert plane.remembered() == {"db_shop_svc_5432", "web"}
 
 
-def test_a_runner_gets_the_names_that_it_uses_and_those_outside_the_domains_of_the_mesh() -> None:
+def test_a_proxy_gets_dns_records_only_for_used_services_and_non_mesh_domains() -> None:
     public = service(50)
     public["status"]["addresses"] = [{"hostname": "api.example.com"}]
     plane = Plane(10, public, caller("web-2"))
@@ -179,7 +179,7 @@ def test_instances_of_a_workload_share_learned_destinations_that_outlast_the_con
 
 @pytest.mark.slow
 @pytest.mark.parametrize("restarts", [True, False])
-def test_without_a_quorum_requests_are_answered_and_a_new_stream_takes_nothing_away(restarts: bool) -> None:
+def test_without_a_quorum_destinations_still_load_and_stay_loaded_after_a_reconnect(restarts: bool) -> None:
     plane = Plane(40)
     plane.has_quorum = False
     envoy = Envoy(plane)
@@ -227,7 +227,7 @@ def test_a_steady_supply_of_new_destinations_does_not_postpone_unloading() -> No
     assert plane.remembered() & {"s0", "s1", "s61"} == {"s0", "s61"}
 
 
-def test_nothing_is_unloaded_without_reports_nor_by_the_first_one_after_an_outage() -> None:
+def test_destinations_are_not_unloaded_during_or_right_after_a_gap_in_traffic_reports() -> None:
     plane = Plane()
     Envoy(plane).ask(A, B)
     plane.report(1, 2)
@@ -241,7 +241,7 @@ def test_nothing_is_unloaded_without_reports_nor_by_the_first_one_after_an_outag
 # --- switching -------------------------------------------------------------------------------------
 
 
-def test_a_running_proxy_loses_listeners_after_its_calls_are_known_and_clusters_after_the_drain() -> None:
+def test_switching_to_on_demand_removes_unused_listeners_first_and_their_clusters_after_the_drain() -> None:
     plane = Plane(10, settings("All"))
     envoy = Envoy(plane)
     plane.write(settings())
@@ -259,7 +259,7 @@ def test_a_running_proxy_loses_listeners_after_its_calls_are_known_and_clusters_
     envoy.check()
 
 
-def test_a_proxy_that_was_away_during_the_switch_keeps_everything_at_first() -> None:
+def test_a_proxy_that_reconnects_after_on_demand_was_enabled_initially_keeps_all_destinations() -> None:
     plane = Plane(10, settings("All"))
     envoy = Envoy(plane)
     envoy.disconnect()
@@ -281,7 +281,7 @@ def test_disabling_on_demand_loading_removes_its_filter_chains_after_a_delay() -
     assert envoy.has == Envoy(Plane(10, settings("All"))).has
 
 
-def test_inspection_shows_all_that_a_proxy_could_ask_for() -> None:
+def test_inspecting_an_on_demand_proxy_includes_destinations_that_it_has_not_loaded() -> None:
     plane = Plane()
     snapshot = DerivedConfigSource(plane.view).connect(Envoy(plane).node, lambda deltas: None).snapshot()
     assert snapshot is not None
@@ -312,7 +312,7 @@ def test_after_an_ip_scan_only_service_addresses_are_matched_even_after_a_restar
 
 
 @pytest.mark.slow
-def test_a_first_call_during_a_scan_is_answered() -> None:
+def test_a_real_service_requested_during_an_ip_scan_is_still_loaded() -> None:
     envoy = Envoy(Plane())
     envoy.ask(*(f"250.0.{number >> 8}.{number & 255}" for number in range(limits.RANGE_ASKED_MAX + 10)), A)
     assert envoy.loaded == envoy.answered == {A}
@@ -330,7 +330,7 @@ def test_excessive_requests_switch_a_proxy_to_full_loading() -> None:
 
 
 @pytest.mark.slow
-def test_a_proxy_stops_asking_before_a_new_stream_would_be_refused_for_its_requests() -> None:
+def test_a_proxy_switches_to_full_loading_before_reaching_the_subscription_limit() -> None:
     plane = Plane()
     envoy = Envoy(plane)
     envoy.subscribe(*(f"{PREFIX}listed:{minute:012}:{A}" for minute in range(limits.ON_DEMAND_REQUESTS_MAX)))
@@ -365,7 +365,7 @@ def test_a_request_flood_is_throttled_and_the_latest_request_is_still_answered()
     assert (envoy.answered, plane.writes) == ({A, B}, 2)
 
 
-def test_the_record_of_a_workload_is_deleted_only_long_after_its_last_dataplane() -> None:
+def test_learned_destinations_expire_only_after_the_workload_has_long_had_no_dataplane() -> None:
     plane = Plane()
     Envoy(plane).ask(A)
     written_ms = 1000 * plane.now
@@ -395,7 +395,7 @@ def test_a_full_learned_destinations_record_is_not_rewritten() -> None:
     assert f"s{DESTINATIONS_MAX + 49}" in plane.remembered()
 
 
-def test_a_proxy_that_has_gone_leaves_no_results_behind() -> None:
+def test_cached_configuration_is_freed_after_an_on_demand_proxy_disconnects() -> None:
     plane = Plane()
     envoy = Envoy(plane)
     envoy.ask(A)
@@ -421,7 +421,7 @@ def costs(services: int) -> tuple[int, int, int]:
 
 
 @pytest.mark.slow
-def test_what_a_proxy_costs_does_not_depend_on_the_size_of_the_mesh() -> None:
+def test_computation_and_bytes_sent_per_on_demand_proxy_are_independent_of_mesh_size() -> None:
     sent, _, per_service = small = costs(20)
     assert costs(1_000) == small
     assert sent < 2_041_000 / 20

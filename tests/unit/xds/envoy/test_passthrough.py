@@ -42,7 +42,7 @@ def restricted(mode: str, *places: dict[str, Any]) -> dict[str, Any]:
     return policy("MeshPassthrough", "mp", targetRef={"kind": "Mesh"}, default=default)
 
 
-def test_without_a_policy_everything_passes() -> None:
+def test_without_a_policy_outbound_passthrough_has_one_catch_all_filter_chain() -> None:
     chains = config()[LISTENER][OUTBOUND]["filterChains"]
     assert [chain.get("filterChainMatch") for chain in chains] == [None]
 
@@ -102,7 +102,7 @@ def test_an_ip_family_without_allowed_destinations_is_blocked() -> None:
     assert "outbound:passthrough:ipv6" not in found[CLUSTER]
 
 
-def test_addresses_of_the_other_family_are_in_the_other_listener() -> None:
+def test_an_allowed_ipv6_address_is_matched_in_the_ipv6_passthrough_listener() -> None:
     found = config(restricted("Matched", *PLACES))[LISTENER]["outbound:passthrough:ipv6"]["filterChains"]
     ranges = [chain["filterChainMatch"].get("prefixRanges") for chain in found]
     assert [{"addressPrefix": "2001:db8::7", "prefixLen": 128}] in ranges
@@ -123,7 +123,7 @@ def hosts_of(chain: dict[str, Any]) -> list[dict[str, Any]]:
     return hosts
 
 
-def test_hosts_that_nobody_allowed_are_refused() -> None:
+def test_http_requests_to_hosts_outside_the_allowlist_get_503() -> None:
     chains = config(restricted("Matched", *PLACES))[LISTENER][OUTBOUND]["filterChains"]
     hosts = hosts_of(chains[-1])
     assert hosts[0]["domains"] == ["www.example.com", "www.example.com:80"]
@@ -142,7 +142,7 @@ def test_a_domain_without_a_port_is_added_to_each_http_chain() -> None:
     assert hosts_of(chains[0])[0]["domains"] == ["any.example.com", "any.example.com:*"]
 
 
-def test_requests_to_an_address_need_no_host() -> None:
+def test_an_http_cidr_entry_matches_any_host_header() -> None:
     address = {"type": "CIDR", "value": "10.0.0.0/8", "port": 80, "protocol": "http"}
     [chain] = config(restricted("Matched", address))[LISTENER][OUTBOUND]["filterChains"]
     assert chain["name"] == "meshpassthrough_http_10.0.0.0/8_80"
@@ -150,7 +150,7 @@ def test_requests_to_an_address_need_no_host() -> None:
     assert chain["filterChainMatch"]["prefixRanges"] == [{"addressPrefix": "10.0.0.0", "prefixLen": 8}]
 
 
-def test_one_network_written_twice_is_one_chain() -> None:
+def test_equivalent_cidr_entries_produce_one_filter_chain() -> None:
     """Envoy refuses a listener of which two chains have the same conditions."""
     place = {"type": "CIDR", "port": 80, "protocol": "tcp"}
     written: list[dict[str, Any]] = [place | {"value": f"10.0.0.{i}/8"} for i in (0, 1)]
@@ -179,7 +179,7 @@ def test_envoy_accepts_matched_mode_filter_chains(tmp_path: Path) -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts_a_closed_mesh(tmp_path: Path) -> None:
+def test_envoy_accepts_the_configuration_for_passthrough_mode_none(tmp_path: Path) -> None:
     validate(config(restricted("None")), tmp_path)
 
 
@@ -189,7 +189,7 @@ def test_the_mesh_passthrough_setting_applies_without_a_policy() -> None:
     assert Match("IP", "192.0.2.1", 0, "mysql").chain == "meshpassthrough_tcp_192.0.2.1_*"
 
 
-def test_direct_access_reaches_every_proxy_of_a_service_as_a_member() -> None:
+def test_direct_access_adds_a_listener_per_instance_and_an_mtls_original_dst_cluster() -> None:
     direct = {"transparentProxying": TRANSPARENT["transparentProxying"] | {"directAccessServices": ["db"]}}
     client = dataplane("web", 8080, networking=direct)
     databases = [dataplane(f"db-{i}", 5432, service="db", address=f"10.0.0.{i}") for i in (1, 2)]
@@ -204,7 +204,7 @@ def test_direct_access_reaches_every_proxy_of_a_service_as_a_member() -> None:
 
 
 @pytest.mark.parametrize("size", [3, 40])
-def test_peers_reach_each_other_before_they_are_ready(size: int) -> None:
+def test_direct_access_listeners_include_peers_that_are_not_ready(size: int) -> None:
     direct = {"transparentProxying": TRANSPARENT["transparentProxying"] | {"directAccessServices": ["db"]}}
     members = [
         dataplane(f"db-{number}", 5432, service="db", address=f"10.0.0.{number}", networking=direct)

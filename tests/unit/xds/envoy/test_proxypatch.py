@@ -63,7 +63,7 @@ def manager(listener: dict[str, Any]) -> dict[str, Any]:
     return found
 
 
-def test_a_cluster_is_merged_with_a_value_in_any_spelling() -> None:
+def test_a_cluster_patch_merges_its_value_into_the_matched_cluster_only() -> None:
     change = {"operation": "Patch", "match": {"name": "backend"}, "value": "connect_timeout: 9s"}
     found = config({"cluster": change})[CLUSTER]
     assert found["backend"]["connectTimeout"] == "9s"
@@ -96,7 +96,7 @@ def test_add_replaces_a_resource_by_name_and_later_modifications_apply_to_it(nam
     assert name in config({"cluster": removed}, {"cluster": added})[CLUSTER]
 
 
-def test_filters_are_put_into_a_listener_that_was_added() -> None:
+def test_a_network_filter_patch_applies_to_a_listener_added_by_an_earlier_patch() -> None:
     address = "{socketAddress: {address: 127.0.0.1, portValue: 1}}"
     added = {"operation": "Add", "value": f"name: mine\naddress: {address}\nfilterChains: [{{}}]"}
     found = config(
@@ -126,7 +126,9 @@ def test_a_json_patch_sets_a_field_of_the_matched_listener() -> None:
         ("AddBefore", {"name": "nobody"}, ["router"]),
     ],
 )
-def test_http_filters_are_added(operation: str, match: dict[str, str], expected: list[str]) -> None:
+def test_add_operations_insert_an_http_filter_at_their_position_in_the_matched_listener(
+    operation: str, match: dict[str, str], expected: list[str]
+) -> None:
     change = {"operation": operation, "match": match | {"listenerName": IN}, "value": LUA}
     found = config({"httpFilter": change})[LISTENER]
     names = [f["name"].rpartition(".")[2] for f in manager(found[IN])["httpFilters"]]
@@ -223,27 +225,29 @@ def test_json_patch_operations_apply_without_mutating_the_input(
         {"op": "remove", "path": ""},
     ],
 )
-def test_operations_that_do_not_fit_are_named(operation: dict[str, Any]) -> None:
+def test_an_inapplicable_json_patch_raises_an_error_that_names_the_operation(
+    operation: dict[str, Any],
+) -> None:
     with pytest.raises(PatchError, match=str(operation["op"])):
         apply({"a": [1]}, [operation])
 
 
 @pytest.mark.parametrize("op", ["remove", "replace", "move", "copy"])
 @pytest.mark.parametrize("path", ["/x", "/x/y"])
-def test_an_error_does_not_quote_the_document(op: str, path: str) -> None:
+def test_json_patch_errors_do_not_leak_the_content_of_the_patched_document(op: str, path: str) -> None:
     with pytest.raises(PatchError) as raised:
         apply({"key": "confidential"}, [{"op": op, "path": path, "from": path}])
     assert "confidential" not in str(raised.value)
 
 
-def test_messages_merge_as_protobuf_merges() -> None:
+def test_merging_appends_lists_merges_nested_messages_and_overwrites_scalars() -> None:
     assert merge_messages({"a": [1], "b": {"c": 1, "d": 2}}, {"a": [2], "b": {"c": 3}}) == {
         "a": [1, 2],
         "b": {"c": 3, "d": 2},
     }
 
 
-def test_a_removal_without_a_name_is_for_all_filters() -> None:
+def test_an_http_filter_removal_without_a_name_removes_all_http_filters() -> None:
     change = {"operation": "Remove", "match": {"listenerName": IN}}
     assert "httpFilters" not in manager(config({"httpFilter": change})[LISTENER][IN])
 
@@ -252,7 +256,9 @@ def test_a_removal_without_a_name_is_for_all_filters() -> None:
     ("origin", "cluster"),
     [("meshpassthrough", "meshpassthrough_192.0.2.7_80"), ("transparent", "inbound:passthrough:ipv4")],
 )
-def test_meshpassthrough_clusters_have_their_own_origin(origin: str, cluster: str) -> None:
+def test_an_origin_match_distinguishes_meshpassthrough_from_transparent_proxy_clusters(
+    origin: str, cluster: str
+) -> None:
     change = {"operation": "Patch", "match": {"origin": origin}, "value": "connectTimeout: 9s"}
     place = {"type": "IP", "value": "192.0.2.7", "port": 80, "protocol": "tcp"}
     allowed = policy("MeshPassthrough", "mp", default={"passthroughMode": "Matched", "appendMatch": [place]})
@@ -264,7 +270,7 @@ def test_meshpassthrough_clusters_have_their_own_origin(origin: str, cluster: st
     assert all(name.startswith("meshpassthrough") == (origin == "meshpassthrough") for name in slow)
 
 
-def test_the_cluster_that_spans_go_to_has_an_origin_of_its_own() -> None:
+def test_a_patch_matching_the_meshtrace_origin_changes_only_the_trace_collector_cluster() -> None:
     change = {"operation": "Patch", "match": {"origin": "mesh-trace"}, "value": "connectTimeout: 9s"}
     zipkin = {"type": "Zipkin", "zipkin": {"url": "http://zipkin.test:9411/api/v2/spans"}}
     traced = policy("MeshTrace", "mt", default={"backends": [zipkin]})
@@ -288,7 +294,7 @@ WITHOUT_ORIGIN = {
 }
 
 
-def test_each_derivation_of_a_resource_that_can_be_patched_has_an_origin_or_is_listed() -> None:
+def test_every_patchable_resource_generator_has_a_patch_origin_or_is_explicitly_exempt() -> None:
     modules = [
         importlib.import_module(f"{package.__name__}.{module.name}")
         for package in (resources, redirection, observability)
@@ -299,7 +305,7 @@ def test_each_derivation_of_a_resource_that_can_be_patched_has_an_origin_or_is_l
     assert {each.name for each in made - ORIGINS.keys()} == WITHOUT_ORIGIN
 
 
-def test_a_patch_that_does_not_fit_keeps_no_outdated_permission() -> None:
+def test_a_listener_whose_patch_fails_is_kept_until_a_permission_change_and_then_removed() -> None:
     def permission(action: str) -> dict[str, Any]:
         return policy(
             "MeshTrafficPermission",

@@ -86,7 +86,7 @@ def test_envoy_accepts_configuration_from_policies_with_invalid_patterns(tmp_pat
     sidecar.validate(tmp_path)
 
 
-def test_an_invalid_condition_does_not_widen_retries() -> None:
+def test_an_invalid_retry_header_regex_is_replaced_by_one_that_matches_nothing() -> None:
     sidecar = Sidecar(to("MeshRetry", {"http": {"retriableRequestHeaders": [CONDITION]}}))
     (header,) = sidecar.routes(HTTP_OUT)[0]["route"]["retryPolicy"]["retriableRequestHeaders"]
     assert header["stringMatch"]["safeRegex"]["regex"] == regexes.NOTHING
@@ -101,7 +101,7 @@ def with_patterns(*patterns: str) -> Json:
 
 
 @pytest.mark.envoy
-def test_envoy_agrees_with_the_library(tmp_path: Path) -> None:
+def test_the_regex_validator_and_envoy_accept_and_reject_the_same_patterns(tmp_path: Path) -> None:
     valid = [r"\pL{40}", r"(?<name>a)(?P<other>b)", r"\Qa(\E\z", r"[[:alpha:]]\x{FF}\C[à-₀]", "(?U)a{1000}"]
     assert not any(map(regexes.pattern_error, valid))
     validate(with_patterns(*valid, regexes.NOTHING), tmp_path)
@@ -151,7 +151,7 @@ def test_a_regex_that_exceeds_its_max_program_size_is_a_violation() -> None:
 
 
 @pytest.mark.parametrize("change", [BY_VALUE, BY_JSON_PATCH])
-def test_a_stored_patch_withholds_only_the_listener_that_it_changes(change: Json) -> None:
+def test_a_stored_patch_with_an_invalid_regex_withholds_only_the_patched_listener(change: Json) -> None:
     """Serving the listener without the patch could turn a denial off."""
     sidecar = Sidecar(patch(change))
     assert set(Sidecar().config[LISTENER]) - set(sidecar.config[LISTENER]) == {HTTP_IN}
@@ -214,7 +214,9 @@ def spoiled(sample: Json) -> Iterator[Json]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", SAMPLES)
-def test_no_text_of_a_stored_policy_becomes_an_invalid_pattern(kind: str) -> None:
+def test_invalid_regex_text_in_any_stored_policy_field_never_reaches_an_envoy_regex_matcher(
+    kind: str,
+) -> None:
     view = view_of(WORLD)
     source = DerivedConfigSource(view)
     streams = [source.connect(node(name), lambda deltas: None) for name in ("web", "edge-1")]

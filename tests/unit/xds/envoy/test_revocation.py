@@ -24,7 +24,7 @@ def engine_with(entries: str) -> Engine:
     return Engine(view_of([mesh(mtls=MTLS), dataplane("backend"), permission, secret]))
 
 
-def test_a_revocation_reaches_a_server_whose_plan_cannot_be_derived() -> None:
+def test_a_certificate_revocation_reaches_a_proxy_even_if_its_config_generation_fails() -> None:
     last = engine_with("a-token").get(sidecar_plan, *SERVER)
     assert last is not None
     engine = engine_with(RevokedInstance(STOLEN).encode())
@@ -33,7 +33,7 @@ def test_a_revocation_reaches_a_server_whose_plan_cannot_be_derived() -> None:
     assert STOLEN.id.encode() in engine.get(changed.derivation, *changed.args).body
 
 
-def test_only_a_pod_is_identified_by_its_uid() -> None:
+def test_the_instance_id_depends_on_the_pod_uid_on_kubernetes_but_not_on_universal() -> None:
     def id_of(environment: str, uid: str) -> str:
         return instance_of(
             "default", "east", "db-0", {"kuma.io/env": environment, "raftmesh.io/pod-uid": uid}

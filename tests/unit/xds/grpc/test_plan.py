@@ -99,7 +99,7 @@ def test_unsupported_policies_are_reported_and_unsupported_security_ones_deny_al
         assert codes == ["proxyless-ignored"] and last["rules"]["policies"]
 
 
-def test_the_cas_of_other_trust_domains_are_left_out() -> None:
+def test_the_proxyless_trust_bundle_omits_the_cas_of_other_trust_domains() -> None:
     def trust(domain: str, pem: str) -> Json:
         spec = {"trustDomain": domain, "caBundles": [{"type": "Pem", "pem": {"value": pem}}]}
         return {"type": "MeshTrust", "mesh": "default", "name": domain, "spec": spec}

@@ -26,7 +26,7 @@ AT_ONCE = 250
 
 
 @pytest.mark.slow
-def test_no_slice_runs_many_derivations_whatever_changes() -> None:
+def test_recomputation_after_any_change_runs_in_slices_of_bounded_work() -> None:
     world = World()
     limit = {"local": {"http": {"requestRate": {"num": 5, "interval": "10s"}}}}
     for documents in (
@@ -61,7 +61,7 @@ def test_a_large_snapshot_for_a_connecting_proxy_is_computed_in_bounded_slices()
 
 
 @pytest.mark.slow
-def test_ten_thousand_resources_that_come_and_go_leave_nothing_behind() -> None:
+def test_creating_and_deleting_many_resources_leaks_no_cache_entries_or_objects() -> None:
     world = World(proxies=3)
     _churn(world, 2 * AT_ONCE)  # what is made once and kept is made
     nodes, objects = len(world.source.engine), _objects(world)
@@ -94,7 +94,7 @@ def _objects(world: World) -> int:
 
 
 @pytest.mark.slow
-def test_one_endpoint_among_many_is_encoded_alone() -> None:
+def test_changing_one_endpoint_of_a_large_service_reencodes_only_that_endpoint() -> None:
     world = World(proxies=1)
     many = [proxy(n * SERVICES + 20) for n in range(200)]  # all of service s0
     world.move(*many)

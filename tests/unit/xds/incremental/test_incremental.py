@@ -224,7 +224,7 @@ def test_sliced_updates_equal_a_full_build_and_have_no_dangling_references(
 
 
 @pytest.mark.slow
-def test_a_patch_that_cannot_be_applied_takes_nothing_from_a_connected_proxy() -> None:
+def test_a_failing_proxy_patch_removes_no_resources_from_connected_proxies() -> None:
     at = next(
         at for at, (first, *_) in enumerate(POOL) if first is not None and first.kind == "MeshProxyPatch"
     )
@@ -309,7 +309,7 @@ def all_derivations() -> set[str]:
 
 
 @pytest.mark.slow
-def test_an_independent_decoder_reads_the_same_from_what_is_emitted(walk: Walk) -> None:
+def test_generated_resources_decode_identically_with_an_independent_protobuf_library(walk: Walk) -> None:
     """Every resource by name, and of each name the first contents: it is pure Python, and slow."""
     seen: Counter[tuple[str, str]] = Counter()
     for (type_url, _), encoded in walk.emitted.items():

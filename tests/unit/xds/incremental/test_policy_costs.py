@@ -84,7 +84,7 @@ def test_instances_of_a_service_share_the_encoding_of_their_resources() -> None:
 
 
 @pytest.mark.slow
-def test_a_policy_that_selects_nobody_derives_next_to_nothing() -> None:
+def test_a_policy_that_selects_no_proxy_causes_almost_no_recomputation_and_no_push() -> None:
     mesh = Mesh()
     assert mesh.put(documents.unused_fault(0, PROXIES).document).total() <= 3 and not mesh.told
     nobody = {"kind": "Dataplane", "labels": {"app": "nobody"}}
@@ -93,7 +93,9 @@ def test_a_policy_that_selects_nobody_derives_next_to_nothing() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("change", [documents.access_log, documents.timeout])
-def test_a_new_policy_for_all_costs_about_as_much_as_its_change(change: Callable[[int, int], Change]) -> None:
+def test_creating_a_mesh_wide_policy_recomputes_about_as_much_as_updating_it(
+    change: Callable[[int, int], Change],
+) -> None:
     mesh = Mesh()
     first, second = (mesh.put(change(turn, PROXIES).document) for turn in (0, 1))
     assert first.total() - second.total() < PROXIES / 2, "only the sets of policies are derived in addition"
@@ -139,7 +141,7 @@ def test_outbound_listeners_are_encoded_once_per_distinct_access_log_format(text
 
 
 @pytest.mark.slow
-def test_a_policy_for_one_service_is_compared_with_its_proxies_only() -> None:
+def test_a_policy_for_one_service_recomputes_and_updates_only_the_proxies_of_that_service() -> None:
     mesh = Mesh()
     denied = [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Deny"}}]
     runs = mesh.put(policy("MeshTrafficPermission", "a", mesh=MESH, targetRef=OF_S1, from_=denied))
@@ -148,7 +150,7 @@ def test_a_policy_for_one_service_is_compared_with_its_proxies_only() -> None:
 
 
 @pytest.mark.slow
-def test_a_proxy_that_moves_to_another_group_never_gets_the_new_policy_with_its_old_profile() -> None:
+def test_a_new_health_check_is_never_pushed_without_the_tags_header_of_the_proxy() -> None:
     mesh = Mesh()
     mesh.put(to_all("MeshHealthCheck", {"http": {"path": "/checked"}}))
     bodies = {

@@ -51,7 +51,7 @@ def test_only_ready_inbounds_are_endpoints(inbound: dict[str, Any], expected: li
     assert ports(Selector(tags=TAGS), proxy("a", 1, **inbound)) == expected
 
 
-def test_others_reach_a_proxy_at_the_address_that_it_advertises() -> None:
+def test_an_endpoint_uses_the_advertised_address_of_its_dataplane() -> None:
     document = proxy("a", 1, address="10.0.0.1")
     document["networking"]["advertisedAddress"] = "203.0.113.7"
     (found,) = Engine(view_of([mesh(), document])).get(selected_endpoints, "default", Selector(tags=TAGS))
@@ -75,7 +75,7 @@ def test_each_meshservice_selector_type_finds_the_endpoints_of_its_port(selector
     assert engine.get(service_endpoints, "default", "api", 81) == ()
 
 
-def test_one_changed_proxy_encodes_one_endpoint() -> None:
+def test_changing_one_dataplane_recomputes_only_its_own_endpoint() -> None:
     documents = [proxy(f"a-{i}", 1000 + i) for i in range(30)]
     view = view_of([mesh(), *documents])
     engine = Engine(view)

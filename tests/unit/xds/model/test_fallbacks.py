@@ -31,7 +31,9 @@ def config(*documents: Any) -> Json:
 
 
 @pytest.mark.parametrize("is_3_0", [False, True])
-def test_http_gets_both_policies_and_tcp_keeps_round_robin(is_3_0: bool) -> None:
+def test_by_default_http_gets_least_request_tcp_gets_round_robin_and_both_get_outlier_detection(
+    is_3_0: bool,
+) -> None:
     sidecar = Sidecar(*default_documents("default", is_3_0=is_3_0))
     http = sidecar.cluster(HTTP_CLUSTER)
     assert http["lbPolicy"] == "LEAST_REQUEST"
@@ -52,19 +54,19 @@ def test_user_policies_override_both_fallback_policies(own: Json) -> None:
     assert Sidecar(own, *FALLBACKS).cluster(HTTP_CLUSTER) == Sidecar(own).cluster(HTTP_CLUSTER)
 
 
-def test_a_users_outlier_detection_inherits_nothing() -> None:
+def test_user_outlier_detection_inherits_no_fields_from_the_default_policy() -> None:
     own = to("MeshCircuitBreaker", {"outlierDetection": {"detectors": {"totalFailures": {"consecutive": 3}}}})
     alone = config(*INSTANCES, own)[CLUSTER]["api"]["outlierDetection"]
     assert config(*INSTANCES, own, *FALLBACKS)[CLUSTER]["api"]["outlierDetection"] == alone
 
 
-def test_a_longer_ejection_time_raises_its_limit() -> None:
+def test_max_ejection_time_is_raised_to_a_longer_base_ejection_time() -> None:
     edited = copy.deepcopy(FALLBACKS[0])
     edited["spec"]["to"][0]["default"]["outlierDetection"]["baseEjectionTime"] = "1m"
     assert Sidecar(edited).cluster(HTTP_CLUSTER)["outlierDetection"]["maxEjectionTime"] == "60s"
 
 
-def test_a_tagged_service_with_instances_in_another_zone_is_unchanged() -> None:
+def test_default_policies_do_not_apply_to_a_tagged_service_with_instances_in_another_zone() -> None:
     offer = {"mesh": "default", "instances": 2, "tags": {"kuma.io/service": "api", **HTTP}}
     documents = [*INSTANCES, ingress("in") | {"availableServices": [offer]}]
     with_fallbacks = config(*documents, *FALLBACKS)
@@ -96,7 +98,7 @@ def test_cross_zone_balancing_gets_outlier_detection_only_with_per_instance_endp
     assert ("outlierDetection" in cluster) == bool(labels)
 
 
-def test_an_ejection_moves_no_traffic_to_an_unreachable_instance() -> None:
+def test_with_default_outlier_detection_unreachable_instances_are_omitted_from_the_endpoints() -> None:
     degraded = config(*INSTANCES, unreachable("api-3"), *FALLBACKS)
     assert [len(locality["lbEndpoints"]) for locality in degraded[ENDPOINT]["api"]["endpoints"]] == [2]
     assert degraded[CLUSTER]["api"] == config(*INSTANCES, *FALLBACKS)[CLUSTER]["api"]
@@ -123,7 +125,7 @@ def test_only_the_http_fallback_ejects_by_marked_responses_and_failure_percentag
         assert other["outlierDetection"]["enforcingFailurePercentage"] == 0
 
 
-def test_detectors_that_a_user_adds_to_the_fallback_keep_their_meaning() -> None:
+def test_a_failure_percentage_detector_added_to_the_default_policy_counts_ordinary_errors() -> None:
     edited = copy.deepcopy(FALLBACKS[0])
     detectors = edited["spec"]["to"][0]["default"]["outlierDetection"]["detectors"]
     detectors |= {"failurePercentage": {"threshold": 90}, "gatewayFailures": {"consecutive": 2}}

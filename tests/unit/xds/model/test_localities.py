@@ -71,11 +71,11 @@ def test_an_address_that_is_listed_twice_has_the_sum_of_the_weights(awareness: A
     assert metadata.fields["version"].string_value == "v1"
 
 
-def test_without_a_policy_all_zones_are_equal() -> None:
+def test_without_a_policy_all_zones_have_the_same_priority() -> None:
     assert [found[0] for found in shape(assigned())] == [0, 0, 0]
 
 
-def test_a_mesh_may_prefer_the_own_zone() -> None:
+def test_mesh_level_locality_awareness_gives_remote_zones_a_lower_priority() -> None:
     assert shape(assigned(zone_first=True)) == [
         (0, "home", "", None, [1, 2, 3]),
         (1, "east", "", None, [4]),
@@ -83,12 +83,12 @@ def test_a_mesh_may_prefer_the_own_zone() -> None:
     ]
 
 
-def test_a_policy_prefers_the_own_zone_unless_it_says_otherwise() -> None:
+def test_a_load_balancing_policy_prefers_the_local_zone_unless_locality_awareness_is_disabled() -> None:
     assert [found[0] for found in shape(assigned({}))] == [0, 1, 1]
     assert [found[0] for found in shape(assigned({"disabled": True}))] == [0, 0, 0]
 
 
-def test_failover_goes_rule_by_rule_and_nowhere_else() -> None:
+def test_failover_rules_set_zone_priorities_in_order_and_unlisted_zones_are_omitted() -> None:
     rules = [
         {"from": {"zones": ["elsewhere"]}, "to": {"type": "Any"}},
         {"to": {"type": "Only", "zones": ["west"]}},
@@ -100,7 +100,9 @@ def test_failover_goes_rule_by_rule_and_nowhere_else() -> None:
 
 
 @pytest.mark.parametrize(("percentage", "factor"), [(25, 400), ("62.5", 160), (100, 100)])
-def test_the_threshold_is_an_overprovisioning_factor(percentage: Any, factor: int) -> None:
+def test_the_failover_threshold_is_converted_to_an_overprovisioning_factor(
+    percentage: Any, factor: int
+) -> None:
     found = assigned({"crossZone": {"failoverThreshold": {"percentage": percentage}}})
     assert found["policy"] == {"overprovisioningFactor": factor}
 
@@ -121,7 +123,7 @@ def test_failover_type_none_keeps_traffic_in_the_local_zone() -> None:
     assert [zone for _, zone, *_ in shape(found)] == ["home"]
 
 
-def test_the_same_node_gets_most_the_same_rack_most_of_the_rest() -> None:
+def test_affinity_tags_without_weights_get_decreasing_locality_weights_in_list_order() -> None:
     tags = {"localZone": {"affinityTags": [{"key": "node"}, {"key": "rack"}]}}
     assert shape(assigned(tags, tags=(("node", "n1"), ("rack", "r1"))))[:3] == [
         (0, "home", "", 1, [3]),
@@ -139,7 +141,7 @@ def test_an_explicit_affinity_tag_weight_becomes_the_locality_weight() -> None:
     ]
 
 
-def test_a_client_without_the_tag_has_no_preference() -> None:
+def test_an_affinity_tag_that_the_client_does_not_have_is_ignored() -> None:
     tags = {"localZone": {"affinityTags": [{"key": "rack"}]}}
     assert [found[2] for found in shape(assigned(tags))] == ["", "", ""]
 

@@ -55,7 +55,7 @@ def test_a_label_reference_resolves_to_the_first_matching_otel_backend(
 
 
 @pytest.mark.parametrize("kind", ["MeshMetric", "MeshTrace"])
-def test_a_reference_becomes_an_address_once_there_is_one(kind: str) -> None:
+def test_an_otel_backend_ref_is_omitted_until_the_backend_exists_and_then_resolves(kind: str) -> None:
     ref = {"kind": "MeshOpenTelemetryBackend", "labels": {"n": "one"}}
     backend = {"type": "OpenTelemetry", "openTelemetry": {"backendRef": ref}}
     document = policy(kind, "p", default={"backends": [backend]})
@@ -90,7 +90,7 @@ REF = {"openTelemetry": {"backendRef": {"kind": "MeshOpenTelemetryBackend", "lab
 BACKENDS = {"backends": [{"type": "OpenTelemetry", **REF}]}
 
 
-def test_spans_may_go_over_http() -> None:
+def test_an_http_otel_backend_exports_traces_with_http_service_instead_of_grpc() -> None:
     sidecar = over_http(policy("MeshTrace", "p", default=BACKENDS))
     provider = sidecar.manager(HTTP_IN)["tracing"]["provider"]["typedConfig"]
     assert provider["httpService"]["httpUri"] == {
@@ -102,7 +102,7 @@ def test_spans_may_go_over_http() -> None:
     assert "typedExtensionProtocolOptions" not in sidecar.cluster("meshtrace:opentelemetry")
 
 
-def test_logs_may_go_over_http() -> None:
+def test_an_http_otel_backend_exports_access_logs_to_the_v1_logs_path() -> None:
     sidecar = over_http(rules("MeshAccessLog", BACKENDS))
     (found,) = sidecar.manager(HTTP_IN)["accessLog"]
     config = found["typedConfig"]
@@ -110,7 +110,7 @@ def test_logs_may_go_over_http() -> None:
     assert config["logName"] == "MeshAccessLog" and "commonConfig" not in config
 
 
-def test_metrics_may_go_over_http() -> None:
+def test_the_metrics_cluster_of_an_http_otel_backend_has_no_http2_options() -> None:
     sidecar = over_http(policy("MeshMetric", "p", default=BACKENDS))
     assert "typedExtensionProtocolOptions" not in sidecar.cluster("_kuma:metrics:opentelemetry:one.test-4318")
 

@@ -31,7 +31,7 @@ def assignment(*documents: Any, name: str, mtls: bool = True) -> list[tuple[str,
 SERVICE = "default_api__far_msvc_80"
 
 
-def test_a_service_of_another_zone_is_at_its_zone_address() -> None:
+def test_a_remote_service_uses_the_meshzoneaddress_of_its_zone_as_endpoint() -> None:
     found = assignment(far_service(), ADDRESS, ingress("i"), name=SERVICE)
     assert found == [("far", "203.0.113.1", 10001, 1)]
 
@@ -45,17 +45,17 @@ def test_an_ingress_without_an_advertised_address_is_not_an_endpoint() -> None:
     assert assignment(far_service(), ingress("i", advertised=False), name=SERVICE) == []
 
 
-def test_without_certificates_zones_are_not_crossed() -> None:
+def test_a_remote_service_has_no_endpoints_without_mtls() -> None:
     assert assignment(far_service(), ADDRESS, name=SERVICE, mtls=False) == []
 
 
-def test_a_disabled_zone_gets_nothing() -> None:
+def test_a_disabled_zone_contributes_no_endpoints() -> None:
     disabled = {"type": "Zone", "name": "far", "enabled": False}
     assert assignment(far_service(), ADDRESS, disabled, name=SERVICE) == []
     assert assignment(ingress("i"), disabled, name="api") == []
 
 
-def test_old_services_are_weighted_by_the_instances_behind_an_ingress() -> None:
+def test_the_ingress_endpoint_of_a_tagged_service_is_weighted_by_its_instance_count() -> None:
     near = dataplane("api-1", 80, service="api", address="10.0.0.1")
     found = assignment(near, ingress("i"), name="api")
     assert found == [("far", "203.0.113.2", 30001, 3), ("near", "10.0.0.1", 80, 1)]
@@ -76,11 +76,11 @@ def test_zone_weights_follow_instance_counts_regardless_of_the_number_of_ingress
     ]
 
 
-def test_the_own_ingress_and_other_meshes_do_not_count() -> None:
+def test_local_ingresses_and_services_of_other_meshes_contribute_no_endpoints() -> None:
     assert assignment(ingress("own", zone="near"), ingress("other", mesh="elsewhere"), name="api") == []
 
 
-def test_a_service_of_all_zones_has_near_and_far_endpoints() -> None:
+def test_a_meshmultizoneservice_has_both_local_and_remote_endpoints() -> None:
     labelled = mesh_service("api", 80) | {"labels": {"app": "api"}}
     copy = far_service() | {"labels": FAR | {"app": "api"}}
     near = dataplane("api-1", 80, service="api", address="10.0.0.1")
@@ -88,7 +88,7 @@ def test_a_service_of_all_zones_has_near_and_far_endpoints() -> None:
     assert {(zone, address) for zone, address, *_ in found} == {("far", "203.0.113.1"), ("near", "10.0.0.1")}
 
 
-def test_of_two_ingresses_at_one_address_the_last_updated_one_knows_the_services() -> None:
+def test_the_most_recently_updated_of_two_ingresses_at_one_address_sets_the_endpoint_weight() -> None:
     """The proxy of the other one has ended, and its record stays as it was."""
     old, new = decode(ingress("i-1", instances=7)), decode(ingress("i-2", instances=2))
     empty = decode(ingress("i-3") | {"availableServices": []})
@@ -96,7 +96,7 @@ def test_of_two_ingresses_at_one_address_the_last_updated_one_knows_the_services
     assert assignment(*stored, name="api") == [("far", "203.0.113.2", 30001, 2)]
 
 
-def test_references_of_a_dataplane_by_name_reach_global_and_other_zones() -> None:
+def test_outbound_backend_refs_by_name_resolve_to_local_remote_and_multi_zone_services() -> None:
     def cluster_at(**ref: Any) -> str:
         outbound = [{"port": 10001, "backendRef": {"port": 80, **ref}}]
         client = dataplane("web", 8080, networking={"outbound": outbound})
@@ -111,7 +111,7 @@ def test_references_of_a_dataplane_by_name_reach_global_and_other_zones() -> Non
     assert cluster_at(kind="MeshService", name="absent") == ""
 
 
-def test_an_ingress_that_takes_no_traffic_is_no_endpoint() -> None:
+def test_a_stopped_ingress_is_omitted_from_the_endpoints() -> None:
     stopped = ingress("stopped") | {"labels": {"raftmesh.io/serving": "false"}}
     assert assignment(stopped, name="api") == []
     assert assignment(stopped, ingress("behind-the-same-address"), name="api") == [

@@ -40,7 +40,7 @@ LABELS: list[Json] = [
 
 
 @pytest.mark.parametrize("shadow", [False, True])
-def test_members_are_the_policies_that_select_the_proxy_in_their_order(shadow: bool) -> None:
+def test_policy_sets_list_the_same_ordered_policies_as_direct_per_proxy_matching(shadow: bool) -> None:
     rule = [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s"}}]
     policies = [
         policy("MeshTimeout", f"t{n}", targetRef=target, to=rule, from_=rule) | {"labels": labels}
@@ -61,7 +61,7 @@ def test_members_are_the_policies_that_select_the_proxy_in_their_order(shadow: b
         ]
 
 
-def test_clients_send_their_tags_once_a_fault_may_select_a_server() -> None:
+def test_clients_send_the_tags_header_only_if_a_fault_injection_policy_could_select_a_server() -> None:
     faults = [{"default": {"http": [{"abort": {"httpStatus": 500, "percentage": 1}}]}}]
     fault = policy(
         "MeshFaultInjection", "f", targetRef={"kind": "Dataplane", "labels": {"app": "web"}}, rules=faults

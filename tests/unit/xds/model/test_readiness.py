@@ -46,7 +46,7 @@ def addresses(*documents: dict[str, Any]) -> list[str]:
         ({"instance": STOPPED, "state": "goodbye"}, "ProxyStopping", False),
     ],
 )
-def test_all_readers_agree_on_an_unready_instance(
+def test_endpoints_port_readiness_and_dataplane_status_agree_that_an_instance_is_unready(
     fields: dict[str, Any], reason: str, is_last_resort: bool
 ) -> None:
     unready = instance_documents(1, **fields)

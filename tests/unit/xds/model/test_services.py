@@ -18,7 +18,7 @@ def engine(*documents: dict[str, Any]) -> Engine:
     return Engine(view_of([mesh(), *documents]))
 
 
-def test_each_service_is_named_once() -> None:
+def test_the_service_list_of_a_mesh_has_no_duplicates() -> None:
     found = engine(dataplane("a-1", service="a"), dataplane("a-2", service="a"), dataplane("b"))
     assert found.get(services_of, "default", False) == ("a", "b")
     assert found.get(services_of, "elsewhere", False) == ()
@@ -31,7 +31,7 @@ def test_gateway_services_are_listed_only_on_request() -> None:
 
 
 @pytest.mark.slow
-def test_a_proxy_that_moves_to_another_service_of_its_shard_is_seen() -> None:
+def test_the_service_list_follows_a_dataplane_that_changes_its_service_tag() -> None:
     """A shard knows its members, not what they changed to."""
     names = [f"s{number}" for number in range(400)]
     documents = [dataplane("dp", service=name) for name in names]

@@ -65,7 +65,7 @@ def test_instances_beyond_the_limit_share_the_slots_evenly() -> None:
 
 
 @pytest.mark.parametrize("table", ["aaabbb000", "aaa"])
-def test_endpoints_use_all_ingresses_and_fall_back_on_each_other(table: str) -> None:
+def test_each_remote_instance_endpoint_lists_all_ingress_addresses_in_a_different_order(table: str) -> None:
     _, endpoints = caller_config(table)
     assert all(is_placeholder(address_of(endpoint)) for endpoint in endpoints)
     orders = [list(map(address_of, endpoint["additionalAddresses"])) for endpoint in endpoints]
@@ -80,7 +80,7 @@ def test_a_replaced_instance_changes_only_its_own_endpoint() -> None:
 
 
 @pytest.mark.parametrize("table", ["", "000000", "abcd", "abc" * (SLOTS_MAX + 1)])
-def test_without_usable_slots_the_ingresses_are_the_endpoints(table: str) -> None:
+def test_an_empty_or_invalid_instance_slot_label_falls_back_to_one_endpoint_per_ingress(table: str) -> None:
     assert list(map(address_of, caller_config(table)[1])) == INGRESSES
 
 

@@ -77,7 +77,7 @@ def test_an_unreachable_majority_keeps_its_priority_and_gets_tcp_health_checks(
 
 
 @pytest.mark.parametrize(("heard", "expected"), [(1, [[1], [2, 3]]), (0, [[1, 2]])])
-def test_a_client_that_cannot_check_gets_an_unreachable_majority_last(
+def test_without_health_checks_an_unreachable_majority_gets_the_lowest_priority(
     heard: int, expected: list[list[int]]
 ) -> None:
     client = dataplane(
@@ -89,21 +89,21 @@ def test_a_client_that_cannot_check_gets_an_unreachable_majority_last(
     assert priorities(rendered({ENDPOINT: {fallback.name: fallback}})[ENDPOINT]["api"]) == expected
 
 
-def test_a_client_with_outlier_detection_never_fails_over_to_an_unchecked_endpoint() -> None:
+def test_user_outlier_detection_enables_health_checks_when_an_endpoint_is_unreachable() -> None:
     ejecting = for_all(
         "MeshCircuitBreaker", outlierDetection={"detectors": {"totalFailures": {"consecutive": 3}}}
     )
     assert backend(*instances(3, 1), ejecting)[1]["clusterName"] == "api" + CHECKED
 
 
-def test_a_health_check_of_a_policy_stays_and_runs_often_enough() -> None:
+def test_a_meshhealthcheck_is_kept_with_a_shorter_interval_while_endpoints_are_unreachable() -> None:
     checking = for_all("MeshHealthCheck", interval="60s", tcp={"send": "ping"})
     (check,) = backend(*instances(0, 2), checking)[0]["healthChecks"]
     assert check["interval"] == "2s"
     assert check["tcpHealthCheck"]["send"]
 
 
-def test_an_instance_that_awaits_its_check_causes_no_panic_unless_a_policy_says_so() -> None:
+def test_automatic_health_checks_lower_the_panic_threshold_unless_a_policy_sets_it() -> None:
     cluster, _ = backend(*instances(2, 4))
     assert cluster["commonLbConfig"]["healthyPanicThreshold"]["value"] < 100 / 6
     cluster, _ = backend(*instances(2, 4), for_all("MeshHealthCheck", healthyPanicThreshold=40, tcp={}))
@@ -124,7 +124,7 @@ def test_a_patched_in_health_check_replaces_the_automatic_tcp_check() -> None:
     assert cluster["healthChecks"] == [check | {"interval": "2s"}]
 
 
-def test_with_affinity_every_locality_of_the_last_resort_has_a_weight() -> None:
+def test_with_affinity_tags_the_localities_of_unreachable_endpoints_also_have_weights() -> None:
     near = for_all(
         "MeshLoadBalancingStrategy", localityAwareness={"localZone": {"affinityTags": [{"key": "node"}]}}
     )
@@ -142,7 +142,7 @@ def test_an_instance_replaced_at_the_same_address_counts_once() -> None:
     ] == [1]
 
 
-def test_a_successor_that_deregisters_gets_no_traffic_in_place_of_the_unreachable_one() -> None:
+def test_an_unreachable_endpoint_is_dropped_when_a_newer_proxy_at_its_address_shuts_down() -> None:
     new = dataclasses.replace(
         resource(dataplane("new", service="api", address="10.0.0.1"), "near"), version=9
     )
@@ -167,7 +167,7 @@ def test_a_zone_with_only_unreachable_instances_or_ingresses_is_a_last_resort() 
     assert backend(labelled)[1]["clusterName"] == "api" + CHECKED
 
 
-def test_an_unreachable_egress_is_a_last_resort() -> None:
+def test_an_unreachable_egress_gets_a_lower_priority_than_a_connected_one() -> None:
     egresses = [
         {"type": "ZoneEgress", "name": f"e{n}", "networking": {"address": f"10.0.1.{n}", "port": 1}}
         for n in (1, 2)

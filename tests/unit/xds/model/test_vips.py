@@ -65,7 +65,7 @@ def test_each_service_has_a_listener_a_cluster_and_endpoints() -> None:
 
 
 @pytest.mark.slow
-def test_addresses_lie_in_the_range_beside_those_of_resources() -> None:
+def test_tagged_service_vips_are_in_240_0_0_0_and_avoid_the_ranges_of_service_resources() -> None:
     found = [IPv4Address(vip_of(f"s{n}", dataplane(f"s{n}"))) for n in range(40)]
     assert all(address in IPv4Network("240.0.0.0/4") for address in found)
     taken = [IPv4Network(f"{first}.0.0.0/8") for first in (241, 242, 243)]
@@ -95,7 +95,7 @@ def test_mesh_services_mode_decides_the_outbound_listeners(mode: str, expected: 
 
 
 @pytest.mark.parametrize("mode", ["Everywhere", "ReachableBackends", "Exclusive"])
-def test_backends_that_a_proxy_names_are_sent_in_any_mode(mode: str) -> None:
+def test_reachable_backends_limit_outbound_listeners_in_each_meshservices_mode(mode: str) -> None:
     services = [mesh_service("api", vip="241.0.0.1"), mesh_service("other", vip="241.0.0.2")]
     refs = {"refs": [{"kind": "MeshService", "name": "api", "port": 80}]}
     found = config(*services, mode=mode, proxying={"reachableBackends": refs})
@@ -103,13 +103,13 @@ def test_backends_that_a_proxy_names_are_sent_in_any_mode(mode: str) -> None:
     assert "outbound:241.0.0.2:80" not in found[LISTENER]
 
 
-def test_a_proxy_may_name_the_services_that_it_uses() -> None:
+def test_reachable_services_limit_the_outbound_listeners() -> None:
     documents = [dataplane(f"{name}-1", service=name) for name in ("api", "db", "mail")]
     found = config(*documents, proxying={"reachableServices": ["api", "mail", "nowhere"]})
     assert outbounds(found) == {"api", "mail"}
 
 
-def test_services_of_other_zones_have_addresses_and_the_protocol_they_offer() -> None:
+def test_a_remote_http_service_gets_a_virtual_ip_with_an_http_listener() -> None:
     tags = {"kuma.io/service": "api", "kuma.io/protocol": "http", "kuma.io/zone": "far"}
     offer = ingress("far", tags=tags)
     found = config(offer)
@@ -142,7 +142,7 @@ def test_service_protocol_is_the_common_protocol_of_its_proxies(
     assert ("grpc_stats" in names) is (expected == "grpc")
 
 
-def test_names_with_underscores_have_a_twin_with_dots() -> None:
+def test_a_service_name_with_underscores_also_gets_a_dotted_hostname() -> None:
     assert hostnames("api") == ("api.mesh",)
     assert hostnames("api_ns_svc_80") == ("api_ns_svc_80.mesh", "api.ns.svc.80.mesh")
 

@@ -62,7 +62,7 @@ def test_a_user_policy_disables_the_automatic_zone_failover_filter(policy: Json)
     assert "lbSubsetConfig" not in resources[CLUSTER][SERVICE]
 
 
-def test_zones_back_each_other_up() -> None:
+def test_each_remote_zone_endpoint_lists_the_other_zone_as_a_fallback_address() -> None:
     assert addresses() == [[NORTH, NORTH, WEST], [WEST, WEST, NORTH]]
 
 

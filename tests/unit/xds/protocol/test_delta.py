@@ -64,7 +64,7 @@ def test_an_explicit_wildcard_works_for_every_type(service: str) -> None:
 
 
 @pytest.mark.parametrize("service", [CDS, LDS])
-def test_a_wildcard_brings_everything_then_changes_additions_and_removals(service: str) -> None:
+def test_a_wildcard_subscription_gets_all_resources_and_then_only_deltas(service: str) -> None:
     assert (
         served(delta(), service, "A@1 B@1 C@1")
         >> Put(service, "A@2")
@@ -79,7 +79,7 @@ def test_a_wildcard_brings_everything_then_changes_additions_and_removals(servic
     )
 
 
-def test_several_services_share_a_stream() -> None:
+def test_cds_and_lds_subscriptions_are_served_independently_on_one_stream() -> None:
     assert (
         served(delta(), CDS, "A@1 B@1", "B")
         >> Put(LDS, "A@1 B@1")
@@ -104,7 +104,7 @@ def test_resubscribing_resends_the_resource() -> None:
     )
 
 
-def test_reconnecting_with_the_present_versions_brings_nothing() -> None:
+def test_reconnecting_with_current_versions_resends_no_resources() -> None:
     assert (
         Playbook(delta())
         >> Change(Put(CDS, "A@1 B@1"), Put(EDS, "A@1"), Put(LDS, "in@1"))
@@ -114,7 +114,7 @@ def test_reconnecting_with_the_present_versions_brings_nothing() -> None:
     )
 
 
-def test_reconnecting_brings_what_changed_and_what_vanished_meanwhile() -> None:
+def test_reconnecting_sends_only_resources_changed_added_or_removed_in_the_meantime() -> None:
     assert (
         Playbook(delta())
         >> Put(LDS, "A@1 B@2 D@1")
@@ -124,7 +124,7 @@ def test_reconnecting_brings_what_changed_and_what_vanished_meanwhile() -> None:
     )
 
 
-def test_an_unknown_configuration_removes_nothing() -> None:
+def test_no_response_is_sent_until_the_configuration_of_the_proxy_is_computed() -> None:
     """A replica that has not derived the proxy's configuration yet answers nothing at all."""
     assert (
         Playbook(delta())
@@ -140,7 +140,7 @@ def test_a_first_cds_request_gets_an_empty_response_if_there_are_no_clusters() -
     assert Playbook(delta()) >> Nothing() >> Subscribe(CDS) << Response(CDS) >> Ack(CDS) >> Nothing()
 
 
-def test_a_wildcard_client_that_drops_a_name_learns_what_remains() -> None:
+def test_unsubscribing_under_a_wildcard_resends_existing_names_and_removes_unknown_ones() -> None:
     assert (
         Playbook(delta())
         >> Put(CDS, "A@1")
@@ -155,7 +155,7 @@ def test_a_wildcard_client_that_drops_a_name_learns_what_remains() -> None:
     )
 
 
-def test_on_demand_clusters_next_to_the_wildcard() -> None:
+def test_an_unknown_cluster_requested_beside_a_wildcard_is_reported_removed_and_sent_once_created() -> None:
     assert (
         Playbook(delta())
         >> Put(CDS, "A@1")
@@ -170,7 +170,7 @@ def test_on_demand_clusters_next_to_the_wildcard() -> None:
     )
 
 
-def test_a_cluster_on_demand_without_any_wildcard() -> None:
+def test_a_named_cds_subscription_gets_updates_only_for_that_cluster_until_it_unsubscribes() -> None:
     """A client that only ever asks for the clusters that its requests name."""
     assert (
         Playbook(delta())
@@ -243,7 +243,7 @@ def test_a_slow_client_gets_the_latest_state_and_not_the_history() -> None:
     )
 
 
-def test_a_change_that_is_taken_back_meanwhile_is_never_sent() -> None:
+def test_a_change_reverted_while_an_ack_is_pending_is_never_sent() -> None:
     assert (
         Playbook(delta())
         >> Put(EDS, "A@1")
@@ -294,7 +294,7 @@ def test_listeners_do_not_wait_for_a_changed_cluster() -> None:
     )
 
 
-def test_a_cluster_is_removed_after_the_routes_left_it() -> None:
+def test_a_cluster_is_removed_only_after_the_route_update_is_acked() -> None:
     assert (
         warm(clusters="A@1 B@1")
         >> Change(Drop(CDS, "B"), Put(RDS, "r@2"))
@@ -329,7 +329,7 @@ def test_a_route_is_removed_after_its_listener() -> None:
     )
 
 
-def test_a_cluster_that_never_warms_does_not_hold_listeners_for_ever() -> None:
+def test_a_listener_is_sent_after_a_timeout_if_its_cluster_never_warms() -> None:
     assert (
         warm()
         >> Change(Put(CDS, "B@1"), Put(LDS, "in@2/B"))
@@ -340,7 +340,7 @@ def test_a_cluster_that_never_warms_does_not_hold_listeners_for_ever() -> None:
     )
 
 
-def test_a_client_that_does_not_acknowledge_does_not_keep_old_clusters_for_ever() -> None:
+def test_a_cluster_is_removed_after_a_timeout_if_the_route_update_is_never_acked() -> None:
     assert (
         warm(clusters="A@1 B@1")
         >> Change(Drop(CDS, "B"), Put(RDS, "r@2"))
@@ -359,12 +359,12 @@ def test_no_timer_is_set_when_no_update_is_withheld() -> None:
 # --- endpoints ---------------------------------------------------------------------------------
 
 
-def test_endpoints_follow_a_changed_cluster_at_once() -> None:
+def test_endpoints_are_resent_after_a_cluster_update_without_waiting_for_the_cds_ack() -> None:
     """Envoy warms the changed cluster and acknowledges nothing of CDS until it has endpoints."""
     assert warm() >> Put(CDS, "A@2") << Response(CDS, "A@2") << Response(EDS, "A@1") >> Ack(EDS) >> Ack(CDS)
 
 
-def test_endpoints_follow_a_cluster_that_changed_while_the_client_was_away() -> None:
+def test_endpoints_are_resent_on_reconnect_if_their_cluster_has_changed() -> None:
     assert (
         Playbook(delta())
         >> Change(Put(CDS, "A@2"), Put(EDS, "A@1"))
@@ -375,7 +375,7 @@ def test_endpoints_follow_a_cluster_that_changed_while_the_client_was_away() -> 
     )
 
 
-def test_endpoints_follow_by_the_name_that_the_cluster_asks_for() -> None:
+def test_a_cluster_update_resends_the_endpoints_of_its_eds_service_name() -> None:
     assert (
         Playbook(delta())
         >> Change(Put(CDS, "A@1/shared"), Put(EDS, "A@1 shared@1"))
@@ -387,12 +387,12 @@ def test_endpoints_follow_by_the_name_that_the_cluster_asks_for() -> None:
     )
 
 
-def test_a_cluster_without_eds_has_no_endpoints_to_follow() -> None:
+def test_a_static_cluster_has_no_eds_resource_name() -> None:
     static = msg("envoy.config.cluster.v3.Cluster")(name="A", type="STATIC")
     assert endpoints_of(serialize(static)) is None
 
 
-def test_an_emptied_service_is_an_empty_assignment_and_never_a_removal() -> None:
+def test_deleted_endpoints_are_sent_as_an_empty_assignment_instead_of_a_removal() -> None:
     assert (
         warm()
         >> Drop(EDS, "A")
@@ -439,7 +439,7 @@ def test_a_stream_without_a_node_is_refused() -> None:
     assert Playbook(delta()) >> Raw(serialize(request)) << Refused("INVALID_ARGUMENT") >> Subscribe(CDS)
 
 
-def test_bytes_that_are_no_request_are_refused() -> None:
+def test_an_unparsable_request_closes_the_stream_with_invalid_argument() -> None:
     assert Playbook(delta()) >> Raw(b"\xff\xff\xff") << Refused("INVALID_ARGUMENT")
 
 
@@ -448,7 +448,7 @@ def test_a_request_without_a_type_is_refused() -> None:
     assert Playbook(delta()) >> Raw(serialize(request)) << Refused("INVALID_ARGUMENT")
 
 
-def test_too_many_types_are_refused() -> None:
+def test_subscribing_to_too_many_resource_types_fails_with_resource_exhausted() -> None:
     playbook = Playbook(delta())
     for number in range(TYPES_PER_STREAM_MAX):
         request = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(
@@ -458,7 +458,7 @@ def test_too_many_types_are_refused() -> None:
     assert playbook >> Subscribe(CDS) << Refused("RESOURCE_EXHAUSTED")
 
 
-def test_a_node_that_tells_too_much_is_refused() -> None:
+def test_an_oversized_node_message_fails_with_resource_exhausted() -> None:
     request = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(type_url=CLUSTER, node={"id": NODE})
     request.node.metadata["dataplane.resource"] = "x" * NODE_METADATA_BYTES_MAX
     assert Playbook(delta()) >> Raw(serialize(request))
@@ -468,7 +468,7 @@ def test_a_node_that_tells_too_much_is_refused() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("field", ["subscribe", "unsubscribe", "versions"])
-def test_too_many_names_are_refused(field: str) -> None:
+def test_a_request_with_too_many_resource_names_fails_with_resource_exhausted(field: str) -> None:
     names = [str(number) for number in range(NAMES_PER_TYPE_MAX + 1)]
     request = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(
         type_url=CLUSTER,
@@ -480,7 +480,7 @@ def test_too_many_names_are_refused(field: str) -> None:
     assert Playbook(delta()) >> Raw(serialize(request)) << Refused("RESOURCE_EXHAUSTED")
 
 
-def test_a_type_that_we_do_not_serve_is_answered_too() -> None:
+def test_a_requested_resource_of_an_unserved_type_is_reported_as_removed() -> None:
     session = delta()
     session.update({}, [], 0.0)
     request = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(

@@ -33,7 +33,7 @@ def test_outside_a_pod_a_cluster_is_removed_once_the_listener_removal_is_acked()
     )
 
 
-def test_a_cluster_that_comes_back_gets_its_changes_and_is_not_removed() -> None:
+def test_a_cluster_readded_during_the_listener_drain_is_updated_and_not_removed() -> None:
     assert (
         in_pod()
         >> DESTINATION_LEAVES

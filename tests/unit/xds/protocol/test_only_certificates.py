@@ -19,7 +19,7 @@ def arrived(ca_version: int) -> Playbook:
     )
 
 
-def test_only_the_certificate_is_sent_until_the_view_is_current() -> None:
+def test_a_stale_replica_sends_only_the_identity_certificate_until_it_has_caught_up() -> None:
     book = arrived(1)
     assert book << Response(SDS, f"{OWN}@2") >> Ack(SDS) >> Put(SDS, f"{OWN}@3") << Response(SDS, f"{OWN}@3")
     assert book >> Ack(SDS) >> Put(CDS, "A@2")
@@ -27,5 +27,5 @@ def test_only_the_certificate_is_sent_until_the_view_is_current() -> None:
     assert book >> Nothing() << Response(SDS, f"{OTHER}@1")
 
 
-def test_a_proxy_that_trusts_other_cas_gets_no_certificate() -> None:
+def test_a_stale_replica_sends_no_certificate_to_a_proxy_with_a_different_trust_bundle() -> None:
     assert arrived(2) >> Nothing()

@@ -52,7 +52,9 @@ def test_routes_do_not_wait_for_clusters_without_a_cds_subscription() -> None:
 @pytest.mark.parametrize(
     ("removed", "referring"), [(CLUSTER, ROUTE), (CLUSTER, LISTENER), (ROUTE, LISTENER), (ENDPOINT, CLUSTER)]
 )
-def test_removals_wait_for_what_may_refer_to_them(removed: str, referring: str) -> None:
+def test_a_removal_waits_for_pending_updates_of_resource_types_that_may_reference_it(
+    removed: str, referring: str
+) -> None:
     found = subscriptions(removed, referring)
     assert removal_wait(removed, found, {}) == 0.0
     found[referring].changed(["x"])
@@ -67,7 +69,7 @@ def test_removals_wait_for_a_rejected_resource_because_the_client_keeps_the_old_
     assert removal_wait(CLUSTER, found, {}) == 0.0
 
 
-def test_removals_wait_until_a_client_that_came_back_has_named_its_types() -> None:
+def test_after_a_reconnect_cluster_removals_wait_for_the_lds_and_rds_subscriptions() -> None:
     assert removal_wait(CLUSTER, subscriptions(CLUSTER, has="old"), {}) == RESUME_WAIT_S
     assert removal_wait(CLUSTER, subscriptions(CLUSTER), {}) == 0.0
     assert removal_wait(CLUSTER, subscriptions(CLUSTER, LISTENER, ROUTE, has="old"), {}) == 0.0

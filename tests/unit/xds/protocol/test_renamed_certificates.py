@@ -15,7 +15,7 @@ def certificate(name: str) -> Encoded:
     return encode(SECRET, name, field(1, name.encode()) + field(2, b"from the new CA"))
 
 
-def test_the_former_name_is_current_only_once_the_new_certificate_is_acknowledged() -> None:
+def test_a_renamed_certificate_is_sent_under_its_old_name_and_counts_as_delivered_after_the_ack() -> None:
     subscription = Subscription(SECRET)
     subscription.start({OLD: "from the old CA"})
     subscription.resume([OLD, "gateway"])

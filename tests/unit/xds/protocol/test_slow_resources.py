@@ -49,7 +49,7 @@ DAY = 24 * HOUR
 
 
 @pytest.mark.parametrize("rejects", [False, True])
-def test_a_client_that_cannot_begin_to_check_unreachable_endpoints_goes_on_getting_endpoints(
+def test_the_old_eds_name_keeps_getting_updates_if_the_health_checked_cluster_is_not_acked(
     rejects: bool,
 ) -> None:
     playbook = (
@@ -67,7 +67,7 @@ def test_a_client_that_cannot_begin_to_check_unreachable_endpoints_goes_on_getti
     assert playbook << Response(EDS, "A@2") >> Ack(EDS) >> Put(EDS, "A#checked@3") << Response(EDS, "A@3")
 
 
-def test_clusters_are_sent_without_the_ack_of_one_that_does_not_become_warm() -> None:
+def test_cds_updates_continue_while_a_warming_cluster_delays_the_ack() -> None:
     """Envoy acknowledges no cluster until all are warm; one whose name server is silent takes 50 s."""
     playbook = (
         warm()
@@ -89,7 +89,7 @@ def test_clusters_are_sent_without_the_ack_of_one_that_does_not_become_warm() ->
     assert (status.sent, status.acked) == (3, 3)
 
 
-def test_a_new_service_works_while_another_cluster_is_not_warm() -> None:
+def test_a_new_service_is_routed_after_its_eds_ack_while_another_cluster_is_still_warming() -> None:
     """The ACK of its endpoints says that a cluster is usable."""
     assert (
         warm()
@@ -105,7 +105,7 @@ def test_a_new_service_works_while_another_cluster_is_not_warm() -> None:
     )
 
 
-def test_a_cluster_with_health_checks_is_not_warm_with_its_endpoints() -> None:
+def test_an_eds_ack_does_not_release_routes_to_a_new_health_checked_cluster() -> None:
     assert (
         warm()
         >> Change(Put(CDS, "B@checked"), Put(EDS, "B@1"), Put(RDS, "r@2/B"))
@@ -130,7 +130,7 @@ def test_only_listeners_that_use_a_warming_cluster_wait_for_it() -> None:
     )
 
 
-def test_only_clusters_are_sent_without_an_ack() -> None:
+def test_listener_updates_wait_indefinitely_for_the_previous_ack_and_are_coalesced() -> None:
     """Envoy acknowledges the others at once. A client that does not is slow, and gets the latest state only."""
     assert (
         warm()
@@ -183,7 +183,7 @@ def test_a_sotw_ack_of_the_last_response_acknowledges_the_earlier_ones() -> None
 # --- endpoints ---------------------------------------------------------------------------------
 
 
-def test_endpoints_follow_a_new_cluster_that_does_not_ask_for_them() -> None:
+def test_endpoints_are_resent_for_a_new_cluster_that_shares_a_subscribed_eds_name() -> None:
     """Envoy has subscribed to that name already, for another cluster, and does not subscribe again."""
     assert (
         Playbook(delta())
@@ -247,7 +247,7 @@ def test_old_clusters_stay_until_what_replaces_them_has_its_certificate() -> Non
     )
 
 
-def test_a_new_proxy_waits_a_little_for_its_certificate_and_then_gets_the_rest() -> None:
+def test_the_first_cds_response_omits_clusters_whose_certificate_is_not_issued_in_time() -> None:
     assert (
         Playbook(delta())
         >> Issuing("cert")
@@ -261,7 +261,7 @@ def test_a_new_proxy_waits_a_little_for_its_certificate_and_then_gets_the_rest()
     )
 
 
-def test_the_first_response_with_all_secrets_waits_for_the_certificate() -> None:
+def test_the_first_wildcard_sds_response_waits_until_the_certificate_is_issued() -> None:
     assert (
         Playbook(delta())
         >> Issuing("cert")
@@ -276,7 +276,7 @@ def test_the_first_response_with_all_secrets_waits_for_the_certificate() -> None
 # --- refused, and tried again ------------------------------------------------------------------
 
 
-def test_a_refused_resource_is_tried_again_from_time_to_time() -> None:
+def test_a_nacked_listener_is_retried_with_backoff_until_it_is_acked() -> None:
     playbook = warm() >> Put(LDS, "in@2") << Response(LDS, "in@2") >> Nack(LDS, "no") << Rejected(LDS, "in")
     for pause in (RETRY_S, 2 * RETRY_S, 4 * RETRY_S):
         playbook = playbook >> Nothing() >> Wait(pause - 0.1) >> Wait(0.1) << Response(LDS, "in@2")
@@ -285,7 +285,7 @@ def test_a_refused_resource_is_tried_again_from_time_to_time() -> None:
     assert not playbook.session.status.of(LISTENER).rejections
 
 
-def test_a_refused_resource_is_tried_again_when_a_related_one_is_accepted() -> None:
+def test_a_nacked_listener_is_retried_after_a_cluster_update_is_acked() -> None:
     assert (
         warm()
         >> Put(LDS, "in@2")
@@ -327,7 +327,7 @@ def test_listeners_that_exchange_their_addresses_are_removed_and_added() -> None
     )
 
 
-def test_a_listener_that_takes_the_address_that_another_one_leaves_is_tried_again_at_once() -> None:
+def test_a_listener_nacked_for_an_address_that_another_just_freed_is_retried_immediately() -> None:
     assert (
         warm(listeners="a@1 b@1")
         >> Put(LDS, "a@2 b@2")
@@ -341,7 +341,7 @@ def test_a_listener_that_takes_the_address_that_another_one_leaves_is_tried_agai
     )
 
 
-def test_listeners_that_want_one_address_are_not_removed_again_and_again() -> None:
+def test_listeners_with_a_permanent_address_conflict_cause_no_remove_and_add_loop() -> None:
     assert (
         warm(listeners="a@1 b@1")
         >> Put(LDS, "a@2 b@2")

@@ -38,7 +38,7 @@ def present(*entries: str) -> str:
     return state_version({e.partition("@")[0]: playbook._resource(CDS, e) for e in entries})
 
 
-def test_reconnecting_with_the_present_state_brings_nothing() -> None:
+def test_reconnecting_with_the_current_version_gets_no_response_until_a_change() -> None:
     assert (
         Playbook(sotw())
         >> Put(CDS, "A@1 B@1")
@@ -48,7 +48,7 @@ def test_reconnecting_with_the_present_state_brings_nothing() -> None:
     )
 
 
-def test_reconnecting_with_another_state_brings_the_present_one() -> None:
+def test_reconnecting_with_an_outdated_version_gets_the_full_current_state() -> None:
     assert (
         Playbook(sotw())
         >> Put(CDS, "A@2 B@1")
@@ -69,11 +69,11 @@ def test_a_deleted_resource_is_omitted_from_the_next_response() -> None:
     )
 
 
-def test_an_unknown_configuration_answers_nothing_and_an_empty_one_does() -> None:
+def test_no_response_is_sent_before_the_config_is_computed_but_an_empty_config_is_sent() -> None:
     assert Playbook(sotw()) >> Want(CDS) >> Nothing() << Response(CDS) >> Ack(CDS)
 
 
-def test_a_replaced_cluster_stays_until_the_routes_left_it() -> None:
+def test_a_replaced_cluster_stays_in_cds_responses_until_the_route_update_is_acked() -> None:
     assert (
         Playbook(sotw())
         >> Change(Put(CDS, "old@1"), Put(LDS, "in@1"), Put(RDS, "r@1"))
@@ -96,7 +96,7 @@ def test_a_replaced_cluster_stays_until_the_routes_left_it() -> None:
     )
 
 
-def test_a_rejected_update_leaves_the_accepted_resource_in_the_next_state() -> None:
+def test_responses_after_a_nack_contain_the_last_accepted_version_of_the_resource() -> None:
     assert (
         served(sotw(), LDS, "A@1 B@1")
         >> Put(LDS, "A@bad")
@@ -111,7 +111,7 @@ def test_a_rejected_update_leaves_the_accepted_resource_in_the_next_state() -> N
     )
 
 
-def test_the_others_are_sent_without_the_offending_resource() -> None:
+def test_after_a_nack_the_response_is_resent_without_the_rejected_new_listener() -> None:
     assert (
         served(sotw(), LDS, "A@1")
         >> Put(LDS, "B@bad C@1")
@@ -123,7 +123,7 @@ def test_the_others_are_sent_without_the_offending_resource() -> None:
     )
 
 
-def test_endpoints_follow_a_changed_cluster() -> None:
+def test_endpoints_are_resent_after_their_cluster_is_updated() -> None:
     assert (
         Playbook(sotw())
         >> Change(Put(CDS, "A@1"), Put(EDS, "A@1"))
@@ -139,7 +139,7 @@ def test_endpoints_follow_a_changed_cluster() -> None:
     )
 
 
-def test_bytes_that_are_no_request_are_refused() -> None:
+def test_an_unparsable_request_closes_the_stream_with_invalid_argument() -> None:
     assert Playbook(sotw()) >> Raw(b"\xff") << Refused("INVALID_ARGUMENT")
 
 

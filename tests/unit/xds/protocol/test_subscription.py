@@ -57,7 +57,7 @@ def test_unchanged_and_unsubscribed_names_leave_nothing_pending() -> None:
     assert subscription.quiet()
 
 
-def test_removals_stay_due_while_they_are_held() -> None:
+def test_deferred_removals_stay_pending_until_removals_are_allowed() -> None:
     subscription = started(a="1", b="1")
     subscription.wildcard = True
     assert subscription.next_content({}, removals=False) == ResponseContent([], [])
@@ -71,7 +71,7 @@ def accept(subscription: Subscription, nonce: str) -> None:
     subscription.acked(response)
 
 
-def test_endpoints_that_vanished_are_emptied_once() -> None:
+def test_deleted_endpoints_are_sent_as_an_empty_assignment_only_once() -> None:
     subscription = started(ENDPOINT, a="1")
     subscription.resume(["a"])
     plan = subscription.next_content({}, removals=True)
@@ -96,11 +96,11 @@ def test_new_resources_are_distinguished_from_updates_until_acked() -> None:
     assert not subscription.adding(resources)
 
 
-def test_a_stale_nonce_is_taken_for_no_answer() -> None:
+def test_a_stale_nonce_matches_no_in_flight_response() -> None:
     assert started().take("1") is None
 
 
-def test_an_answer_to_the_last_of_several_responses_answers_all() -> None:
+def test_an_ack_of_the_latest_response_covers_all_earlier_in_flight_responses() -> None:
     """A state-of-the-world client whose ACKs were withheld sends only the last one."""
     subscription = started(a="0")
     subscription.wildcard = True
@@ -115,7 +115,7 @@ def test_an_answer_to_the_last_of_several_responses_answers_all() -> None:
     assert response.upserts == {name: subscription.has[name] for name in "abc"}
 
 
-def test_names_are_forgotten_when_they_are_no_longer_wanted() -> None:
+def test_unsubscribing_frees_all_state_of_the_resource_names() -> None:
     subscription = started(a="1")
     subscription.resume(["a"])
     subscription.unsubscribe(["a"])
@@ -123,7 +123,7 @@ def test_names_are_forgotten_when_they_are_no_longer_wanted() -> None:
 
 
 @pytest.mark.parametrize(("old", "new"), [("a", "a" + CHECKED), ("a" + CHECKED, "a")])
-def test_an_assignment_that_was_replaced_for_health_checks_is_neither_emptied_nor_withheld(
+def test_the_old_eds_name_keeps_its_endpoints_while_a_cluster_switches_health_checking(
     old: str, new: str
 ) -> None:
     localities = [LocalityEndpoints((socket_endpoint_frame("10.0.0.1", 80),))]

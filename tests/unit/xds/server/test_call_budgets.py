@@ -81,7 +81,9 @@ def load_request(name: str) -> bytes:
 @pytest.mark.parametrize("path", [DELTA, HEALTH, LOAD])
 @pytest.mark.parametrize("token", ["valid", "invalid"])
 @virtual
-async def test_a_long_request_needs_a_token(path: str, token: str) -> None:
+async def test_a_stream_with_a_large_partial_request_is_closed_unless_its_token_is_valid(
+    path: str, token: str
+) -> None:
     server = server_of()
     assert is_open(await call(server, path, token, *[UNFINISHED] * 90)) == (token == "valid")
     await server.stop(0)
@@ -99,7 +101,7 @@ async def test_a_long_request_needs_a_token(path: str, token: str) -> None:
         ("valid-{}", "10.0.0.1", 2 + 6),
     ],
 )
-def test_unfinished_requests_stay_within_the_budgets(
+def test_streams_whose_partial_requests_exceed_the_memory_budgets_are_closed(
     path: str, token: str, address: str, kept: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, calls in (("UNVERIFIED_BYTES_PER_ADDRESS", 2), ("UNVERIFIED_BYTES", 4)):
@@ -151,7 +153,7 @@ async def ping(clients: list[Client], seconds: int) -> int:
 
 @pytest.mark.slow
 @virtual
-async def test_the_connections_of_an_address_share_its_processor_time() -> None:
+async def test_unauthenticated_connections_from_one_ip_share_one_cpu_budget() -> None:
     server = server_of(CHUNK_S)
     answers = await ping([connect(server) for _ in range(20)], 10)
     assert (
@@ -176,7 +178,7 @@ async def test_a_ping_flood_closes_the_connection() -> None:
 
 @pytest.mark.slow
 @virtual
-async def test_an_authenticated_proxy_has_a_budget_of_its_own() -> None:
+async def test_an_authenticated_proxy_is_charged_to_its_own_cpu_budget_and_not_that_of_its_ip() -> None:
     server = server_of(CHUNK_S)
     clients = [await call(server, LOAD, "valid", load_request("web")) for _ in range(4)]
     await asyncio.sleep(0)
@@ -228,7 +230,7 @@ async def test_a_new_tls_connection_gets_a_small_temporary_cpu_allowance(
 
 
 @virtual
-async def test_a_client_gets_turns_although_a_flood_always_comes_after_it() -> None:
+async def test_a_flood_on_a_shared_cpu_budget_does_not_starve_another_client() -> None:
     budget = CpuBudget(share=0.1, burst_s=0.01)
     served: list[str] = []
 

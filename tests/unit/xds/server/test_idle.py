@@ -33,7 +33,7 @@ async def test_an_idle_callback_eventually_runs_even_if_the_process_stays_busy()
     assert await samples_until_called(itertools.repeat(0.3 * BUSY_CPU_S_MAX)) == 4
 
 
-async def test_callbacks_take_turns_however_often_they_are_submitted() -> None:
+async def test_a_repeatedly_submitted_idle_callback_does_not_starve_others() -> None:
     idle = IdleQueue(cpu_clock=float)
     calls: asyncio.Queue[str] = asyncio.Queue()
 

@@ -102,7 +102,7 @@ def test_a_dropped_job_does_not_run() -> None:
     assert jobs.ran == [0, 1, 3]
 
 
-def test_a_job_that_fails_keeps_nobody_waiting() -> None:
+def test_a_job_that_raises_does_not_block_the_queued_jobs() -> None:
     turns, jobs = paced(6)
 
     def fail() -> None:
@@ -189,7 +189,7 @@ async def test_a_stream_that_ended_while_it_waited_is_sent_nothing() -> None:
     assert wire.sent == []
 
 
-def test_by_default_a_change_for_a_few_is_sent_at_once() -> None:
+def test_default_pacing_runs_twenty_jobs_immediately() -> None:
     turns = Turns()
     jobs = Jobs(Pacer(lambda job: turns.next.append(job)), 20)
     jobs.submit(*range(20))

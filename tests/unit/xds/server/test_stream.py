@@ -49,7 +49,7 @@ async def test_nothing_is_sent_before_admission() -> None:
     stream.on_close()
 
 
-async def test_a_refusal_ends_the_stream_with_its_status() -> None:
+async def test_a_denied_admission_closes_the_stream_with_its_grpc_status_and_sends_nothing() -> None:
     wire, source, admission = Wire(), mesh(), ControlledAdmission()
     stream = open_stream(wire, source, admit_all(authenticator=admission))
     stream.on_message(first_request())
@@ -59,7 +59,7 @@ async def test_a_refusal_ends_the_stream_with_its_status() -> None:
     assert (wire.ends, wire.sent, source.handles) == ([("PERMISSION_DENIED", "not you")], [], [])
 
 
-async def test_an_observer_that_fails_leaves_no_stream_open_that_is_sent_nothing() -> None:
+async def test_an_observer_exception_closes_the_stream_with_status_internal() -> None:
     class Broken:
         def stream_opened(self, stream: Stream) -> None:
             raise ValueError
@@ -112,7 +112,7 @@ async def test_close_is_idempotent_and_unsubscribes_from_the_config_source() -> 
     assert len(wire.sent) == 1
 
 
-async def test_a_change_is_sent_when_it_happens() -> None:
+async def test_a_configuration_change_is_pushed_immediately_to_an_open_stream() -> None:
     source, wire = mesh(), Wire()
     stream = open_stream(wire, source)
     stream.on_message(first_request())
@@ -124,7 +124,7 @@ async def test_a_change_is_sent_when_it_happens() -> None:
     stream.on_close()
 
 
-async def test_a_broken_protocol_ends_the_stream() -> None:
+async def test_a_protocol_violation_closes_the_stream_with_invalid_argument() -> None:
     wire = Wire()
     stream = open_stream(wire, mesh())
     stream.on_message(first_request(node=""))

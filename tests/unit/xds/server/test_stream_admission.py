@@ -70,7 +70,7 @@ async def test_rate_zero_admits_all_streams_immediately() -> None:
     assert len(arrivals.entered) == 100
 
 
-async def test_a_loop_that_fell_behind_lets_in_a_few_in_each_turn() -> None:
+async def test_after_an_event_loop_stall_waiting_streams_are_admitted_in_order_in_bounded_batches() -> None:
     now = 0.0
     gate, entered = RateLimiter(rate=1000.0, burst=100, clock=lambda: now), []
 

@@ -27,7 +27,9 @@ def config(root: Path) -> StoreConfig:
 
 
 @pytest.mark.slow
-async def test_a_snapshot_is_made_when_due_and_the_log_is_cut(tmp_path: Path) -> None:
+async def test_automatic_and_manual_snapshots_truncate_the_log_and_records_survive_a_restart(
+    tmp_path: Path,
+) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     replica = store.replica
     for number in range(120):

@@ -35,7 +35,7 @@ POLICIES = st.lists(
 @pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(POLICIES)
-def test_causes_are_sufficient_and_each_is_needed(made: Any) -> None:
+def test_reported_causes_are_a_minimal_set_of_rules_that_reproduces_the_value(made: Any) -> None:
     policies = [timeout(f"p{n}", *to, targetRef=top) for n, (top, to) in enumerate(made)]
     view = world(*policies)
     trial = probe(view, CLUSTER, API, "connectTimeout")

@@ -33,13 +33,13 @@ def names(type_url: str, resource: str) -> set[tuple[str, str]]:
     return {(kind, name) for kind, _, name in found.keys}
 
 
-def test_endpoints_come_from_their_service_and_its_proxies() -> None:
+def test_a_load_assignment_lists_only_its_own_service_and_dataplanes_as_dependencies() -> None:
     found = names(ENDPOINT, "default_api___msvc_80")
     assert {("MeshService", "api"), ("Dataplane", "api-1")} <= found
     assert ("Dataplane", "db-1") not in found
 
 
-def test_a_cluster_comes_from_its_service_and_policies() -> None:
+def test_a_cluster_explanation_lists_its_meshservice_and_its_derivation_chain() -> None:
     explanation = SOURCE.explain("default", "web", CLUSTER, "default_api___msvc_80")
     assert explanation is not None
     assert ("MeshService", "default", "api") in explanation.keys

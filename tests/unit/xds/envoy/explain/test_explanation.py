@@ -28,7 +28,7 @@ def test_the_winning_policy_is_a_cause_even_if_another_sets_the_same_value() -> 
     assert reasons(found)["all to[0]"] == "is overridden by MeshTimeout 'slow'"
 
 
-def test_an_endpoint_is_from_its_dataplane_alone() -> None:
+def test_an_endpoint_address_is_attributed_only_to_the_dataplane_that_has_it() -> None:
     view = world()
     path = "endpoints[0].lbEndpoints[{}].endpoint.address.socketAddress.address"
     for position in (0, 1):
@@ -48,7 +48,7 @@ def test_a_route_is_not_listed_as_the_cause_of_a_cluster_that_exists_without_it(
     assert "moved" in causes(explained(view, LISTENER, "outbound:241.0.0.1:80"))
 
 
-def test_a_whole_resource_tells_what_each_cause_changes() -> None:
+def test_explaining_a_whole_resource_lists_the_fields_that_each_cause_changes() -> None:
     view = world(timeout("slow", (TO_API, "7s")))
     found = explained(view, CLUSTER, API)
     by_name = {cause.resource.name: cause for cause in found.causes}

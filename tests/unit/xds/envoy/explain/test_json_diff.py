@@ -31,7 +31,7 @@ def test_a_change_is_a_removal_and_an_addition() -> None:
     ]
 
 
-def test_elements_that_stay_are_not_touched() -> None:
+def test_inserting_one_list_element_yields_a_single_add_operation() -> None:
     assert diff({"l": ["x", "z"]}, {"l": ["x", "y", "z"]}) == [{"op": "add", "path": "/l/1", "value": "y"}]
 
 
@@ -48,7 +48,7 @@ def test_tested_mode_emits_a_test_op_before_each_removal() -> None:
     ]
 
 
-def test_long_lists_are_compared_from_both_ends() -> None:
+def test_an_insertion_into_a_very_long_list_yields_a_single_add_operation() -> None:
     before = list(range(600))
     after = [*before[:300], "new", *before[300:]]
     assert diff({"l": before}, {"l": after}) == [{"op": "add", "path": "/l/300", "value": "new"}]

@@ -18,7 +18,7 @@ def test_different_tag_values_give_different_hashed_cluster_names() -> None:
     assert len(one) == len("web-") + 16
 
 
-def test_a_gateway_has_clusters_of_its_own_as_kuma_names_them() -> None:
+def test_a_gateway_cluster_name_has_the_same_hash_suffix_as_in_kuma() -> None:
     service = {"kuma.io/service": "envoyconfig-builtingateway_echo-service__kuma-3_msvc_80"}
     client = {"kuma.io/zone": "kuma-3", "kuma.io/service": "gateway-proxy"}
     assert tagged_cluster_name(service, client).endswith("-3e607e0fbdf6b9a2")

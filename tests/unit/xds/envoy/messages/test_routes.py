@@ -57,12 +57,12 @@ def rules_match(text: str) -> str:
     return f"{first} {path.get('value', '')}".strip()
 
 
-def test_a_catch_all_of_a_policy_takes_the_place_of_the_default() -> None:
+def test_a_catch_all_policy_rule_replaces_the_default_route() -> None:
     catch_all = matched(path={"type": "PathPrefix", "value": "/"})
     assert len(routes_of([catch_all], Split("own"))) == 1
 
 
-def test_a_prefix_is_whole_path_elements() -> None:
+def test_a_path_prefix_matches_only_whole_path_segments() -> None:
     found = Sidecar(route("r", prefix("/v1"))).routes(HTTP_OUT)
     assert [r["match"] for r in found] == [{"path": "/v1"}, {"prefix": "/v1/"}, {"prefix": "/"}]
 
@@ -170,7 +170,7 @@ def test_replace_prefix_match_applies_only_to_prefix_matches() -> None:
     assert filtered(changed)[1]["route"]["prefixRewrite"] == "/new/"
 
 
-def test_all_requests_are_mirrored_unless_a_share_is_named() -> None:
+def test_a_mirror_filter_without_a_percentage_mirrors_all_requests() -> None:
     mirror = {"backendRef": REFS[1]}
     sidecar = Sidecar(route("r", prefix("/", filters=[{"type": "RequestMirror", "requestMirror": mirror}])))
     (found,) = sidecar.routes(HTTP_OUT)[0]["route"]["requestMirrorPolicies"]
@@ -223,7 +223,9 @@ def test_a_rule_without_usable_backends_is_omitted_from_the_routes(refs: list[di
 
 
 @pytest.mark.parametrize("refs", DEAD_ENDS)
-def test_a_destination_whose_only_route_leads_nowhere_fails_its_requests(refs: list[dict[str, Any]]) -> None:
+def test_a_destination_whose_only_route_has_no_usable_backend_responds_with_500(
+    refs: list[dict[str, Any]],
+) -> None:
     """Its requests must not go to the service that the route replaces, nor to the passthrough."""
     sidecar = Sidecar(route("r", prefix("/", backendRefs=refs)))
     (only_route,) = sidecar.routes(HTTP_OUT)
@@ -231,7 +233,7 @@ def test_a_destination_whose_only_route_leads_nowhere_fails_its_requests(refs: l
     assert "default_api___msvc_80" not in sidecar.config[CLUSTER]
 
 
-def test_servers_outside_the_mesh_get_their_own_host_name() -> None:
+def test_routes_to_external_services_use_auto_host_rewrite_unless_a_hostname_is_set() -> None:
     outside = {
         "type": "MeshExternalService",
         "mesh": "default",
@@ -256,7 +258,7 @@ def test_a_redirect_needs_no_backend() -> None:
     assert found["redirect"]["hostRedirect"] == "b.test"
 
 
-def test_a_tcp_route_that_leads_nowhere_closes_connections() -> None:
+def test_a_tcp_route_without_usable_backends_gets_an_empty_filter_chain() -> None:
     target = {"kind": "MeshService", "name": "db"}
     rules = [{"default": {"backendRefs": [LOST]}}]
     found = Sidecar(policy("MeshTCPRoute", "t", to=[{"targetRef": target, "rules": rules}]))
@@ -294,7 +296,7 @@ def test_a_tcp_route_splits_connections_between_weighted_clusters() -> None:
     assert "default_rpc___msvc_9000" in sidecar.config[CLUSTER]
 
 
-def test_an_http_route_goes_before_a_tcp_route() -> None:
+def test_a_meshhttproute_takes_precedence_over_a_meshtcproute() -> None:
     assert "weightedClusters" in Sidecar(tcp_route("api")).manager(HTTP_OUT)
     assert "routeConfig" in Sidecar(tcp_route("api"), route("r", prefix("/x"))).manager(HTTP_OUT)
 
@@ -316,7 +318,7 @@ def by_route(kind: str, default: dict[str, Any], name: str = "p") -> dict[str, A
     return policy(kind, name, targetRef=target, to=to)
 
 
-def test_a_policy_may_select_a_route_at_the_top() -> None:
+def test_a_timeout_with_a_route_as_top_level_targetref_overrides_only_that_route() -> None:
     common = {"http": {"requestTimeout": "9s", "streamIdleTimeout": "8s"}}
     whole = policy("MeshTimeout", "all", to=[{"targetRef": {"kind": "Mesh"}, "default": common}])
     own = by_route("MeshTimeout", {"http": {"requestTimeout": "1s"}})
@@ -329,7 +331,7 @@ def test_a_policy_may_select_a_route_at_the_top() -> None:
     assert timeouts["/"] == ("9s", "8s")
 
 
-def test_a_policy_may_select_a_route_of_a_service_known_by_tags() -> None:
+def test_a_retry_policy_targeting_a_route_of_a_tagged_service_applies_only_to_that_route() -> None:
     outbound = {"port": 9999, "tags": {"kuma.io/service": "api"}}
     client = dataplane("web", 8080, networking={"outbound": [outbound]})
     server = dataplane("api", 80, address="192.168.0.2", tags={"kuma.io/protocol": "http"})
@@ -345,7 +347,7 @@ def test_a_policy_may_select_a_route_of_a_service_known_by_tags() -> None:
 
 
 @pytest.mark.envoy
-def test_envoy_accepts_routes_that_lead_nowhere(tmp_path: Path) -> None:
+def test_envoy_accepts_routes_whose_backends_do_not_exist(tmp_path: Path) -> None:
     target = {"kind": "MeshService", "name": "db"}
     lost = policy(
         "MeshTCPRoute", "t", to=[{"targetRef": target, "rules": [{"default": {"backendRefs": [LOST]}}]}]

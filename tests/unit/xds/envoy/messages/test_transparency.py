@@ -37,7 +37,7 @@ def test_windows_are_within_the_range_of_http2(name: str) -> None:
     assert options["initial_connection_window_size"]["value"] < 2**31
 
 
-def test_no_stream_can_use_up_the_window_of_its_connection() -> None:
+def test_the_http2_connection_window_covers_the_windows_of_all_concurrent_streams() -> None:
     sidecar = Sidecar()
     ends = (
         sidecar.manager(HTTP_OUT),
@@ -54,7 +54,9 @@ def test_no_stream_can_use_up_the_window_of_its_connection() -> None:
 
 
 @pytest.mark.parametrize("listener", [HTTP_IN, HTTP_OUT])
-def test_valid_http_passes_and_ambiguous_http_does_not(listener: str) -> None:
+def test_listeners_allow_websockets_http10_and_trailers_but_not_chunked_with_content_length(
+    listener: str,
+) -> None:
     manager = Sidecar().manager(listener)
     assert manager["upgradeConfigs"] == [{"upgradeType": "websocket"}]  # without filters of its own
     http1 = manager["httpProtocolOptions"]
@@ -63,7 +65,7 @@ def test_valid_http_passes_and_ambiguous_http_does_not(listener: str) -> None:
 
 
 @pytest.mark.parametrize("cluster", [HTTP_APP, TCP_APP, HTTP_CLUSTER, TCP_CLUSTER, OUTBOUND_PASSTHROUGH])
-def test_a_cluster_has_keepalive_and_no_hidden_limit(cluster: str) -> None:
+def test_clusters_default_to_tcp_keepalive_and_unlimited_circuit_breakers(cluster: str) -> None:
     config = Sidecar().cluster(cluster)
     (limits,) = config["circuitBreakers"]["thresholds"]
     assert {
@@ -100,12 +102,12 @@ def test_a_proxy_gets_only_the_socket_options_that_it_can_set(
 
 
 @pytest.mark.parametrize(("written", "expected"), [("0s", "0.500s"), ("2h", "0.500s"), ("100ms", "0.100s")])
-def test_unused_connections_to_the_application_are_closed_before_it_does(written: str, expected: str) -> None:
+def test_the_idle_timeout_of_application_connections_is_capped_at_500ms(written: str, expected: str) -> None:
     sidecar = Sidecar(rules("MeshTimeout", {"idleTimeout": written}))
     assert pool(sidecar, HTTP_APP)["commonHttpProtocolOptions"]["idleTimeout"] == expected
 
 
-def test_an_application_cannot_mark_its_response_as_retriable() -> None:
+def test_inbounds_strip_the_retriable_header_from_application_responses() -> None:
     assert Sidecar().manager(HTTP_IN)["routeConfig"]["responseHeadersToRemove"] == ["x-raftmesh-retriable"]
 
 
@@ -130,7 +132,7 @@ def test_a_client_offers_tls_1_3_unless_a_policy_needs_less(
 
 
 @pytest.mark.envoy
-def test_a_patch_for_websocket_replaces_the_default(tmp_path: Path) -> None:
+def test_a_proxy_patch_can_disable_the_default_websocket_upgrade(tmp_path: Path) -> None:
     name = "envoy.filters.network.http_connection_manager"
     value = f"""
         name: {name}
@@ -144,7 +146,7 @@ def test_a_patch_for_websocket_replaces_the_default(tmp_path: Path) -> None:
     sidecar.validate(tmp_path)
 
 
-def test_a_caller_gives_up_a_dead_connection_in_about_ten_seconds() -> None:
+def test_keepalive_interval_and_timeout_add_up_to_at_most_eleven_seconds() -> None:
     keepalive = pool(Sidecar(), HTTP_CLUSTER)["explicitHttpConfig"]["http2ProtocolOptions"][
         "connectionKeepalive"
     ]

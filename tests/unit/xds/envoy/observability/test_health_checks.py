@@ -49,7 +49,7 @@ def test_probe_fields_override_check_defaults(probe: dict[str, Any], changed: di
     assert check["healthChecks"] == [defaults | changed]
 
 
-def test_without_a_probe_envoy_checks_only_itself() -> None:
+def test_without_a_service_probe_only_the_envoy_admin_socket_is_health_checked() -> None:
     (check,) = checks(None, **{"dataplane.admin.socket": "/run/admin.sock"})
     (endpoint,) = check["localityEndpoints"][0]["endpoints"]
     assert (check["clusterName"], endpoint["address"]) == (

@@ -67,12 +67,12 @@ def test_a_dataplane_overrides_the_mesh_scrape_port(
     assert scraped(config(conf, own)) == expected
 
 
-def test_metrics_cluster_points_to_the_runner_socket() -> None:
+def test_the_metrics_cluster_points_to_the_metrics_unix_socket_of_the_sidecar() -> None:
     source = config({})[CLUSTER]["kuma:metrics:hijacker"]["loadAssignment"]["endpoints"][0]["lbEndpoints"][0]
     assert source["endpoint"]["address"] == {"pipe": {"path": "/run/web/kuma-mh-web-default.sock"}}
 
 
-def test_with_mtls_only_members_and_the_own_host_may_scrape() -> None:
+def test_the_metrics_listener_has_an_mtls_filter_chain_unless_tls_is_disabled() -> None:
     def chains(conf: Json) -> list[bool]:
         found = config(conf, mtls=True)[LISTENER][NAME]["filterChains"]
         return ["transportSocket" in chain for chain in found]

@@ -78,7 +78,7 @@ def test_envoy_exports_directly_when_the_runner_pipe_does_not_apply(
     assert not [route for route in found.routes(DYNAMIC) if route["match"]["path"] == "/otel"]
 
 
-def test_the_runner_gets_the_env_of_the_backend() -> None:
+def test_the_sidecar_gets_the_otel_backend_env_policy() -> None:
     env = {"mode": "Required", "precedence": "ExplicitFirst", "allowSignalOverrides": False}
     proxy = sidecar({"shared": HEADERS}, "feature-otel-via-kuma-dp", env=env)
     assert document(proxy, "/otel")[0]["backends"][0]["envPolicy"] == env

@@ -48,7 +48,7 @@ def test_the_dynamic_config_listener_uses_the_socket_path_that_kuma_dp_reads() -
     assert address == {"pipe": {"path": "./kuma-mesh-metric-config.sock"}}
 
 
-def test_prometheus_scrapes_what_the_runner_merged() -> None:
+def test_the_prometheus_listener_forwards_scrapes_to_the_merged_metrics_unix_socket() -> None:
     sidecar = measured(PROMETHEUS)
     listener = sidecar.listener(PROMETHEUS_NAME)
     assert listener["address"]["socketAddress"] == {"address": "192.168.0.1", "portValue": 5670}
@@ -62,7 +62,7 @@ def test_prometheus_scrapes_what_the_runner_merged() -> None:
     assert scraped(measured(PROMETHEUS, metricsSocketPath="/mh")) == {"pipe": {"path": "/mh"}}
 
 
-def test_metrics_may_be_served_with_a_certificate() -> None:
+def test_provided_tls_metrics_use_the_sidecar_certificate_files_and_are_omitted_without_them() -> None:
     def transport(mode: str, **metadata: Any) -> Any:
         prometheus = {**PROMETHEUS["prometheus"], "tls": {"mode": mode}}  # type: ignore[dict-item]
         sidecar = measured({"type": "Prometheus", "prometheus": prometheus}, **metadata)
@@ -85,7 +85,7 @@ def test_runner_configuration_lists_the_metrics_backends() -> None:
     assert backends[1]["name"] == "otel.test-4317"
 
 
-def test_collectors_are_reached_through_a_socket() -> None:
+def test_an_otel_metrics_backend_gets_a_unix_socket_listener_and_a_collector_cluster() -> None:
     sidecar = measured(OTEL)
     name = "_kuma:metrics:opentelemetry:otel.test-4317"
     assert sidecar.listener(name)["address"] == {"pipe": {"path": "/run/web/kuma-otel-otel.test-4317.sock"}}

@@ -132,7 +132,7 @@ def test_an_external_service_of_another_zone_is_reached_through_the_ingress_ther
     assert addresses(found[ENDPOINT][cluster]) == [("far", "203.0.113.2", 30001)]
 
 
-def test_a_mesh_may_forbid_external_services() -> None:
+def test_egress_rbac_denies_all_when_the_mesh_forbids_external_service_access_by_default() -> None:
     routing = {"zoneEgress": True, "defaultForbidMeshExternalServiceAccess": True}
     found, _ = config(EXTERNAL, settings={"mtls": MTLS, "routing": routing})
     [chain] = found[LISTENER][NAME]["filterChains"]
@@ -155,7 +155,7 @@ def test_a_mesh_without_mtls_gets_no_egress_filter_chain_or_certificate() -> Non
     assert not asked and not names(found)
 
 
-def test_each_mesh_has_a_certificate_of_its_own() -> None:
+def test_the_egress_requests_a_separate_identity_certificate_for_each_mesh() -> None:
     other = mesh("other", **WANTED)
     _, asked = config(other)
     assert sorted(identity.mesh for identity in asked) == ["default", "other"]
@@ -175,7 +175,7 @@ def test_clients_send_remote_and_external_traffic_to_the_egress() -> None:
     assert socket["sni"] in names(egress)
 
 
-def test_the_instances_behind_several_egresses_count_once() -> None:
+def test_the_weight_of_remote_instances_is_divided_among_the_egress_endpoints() -> None:
     second = EGRESS | {"name": "ze-2", "networking": {"address": "10.0.0.10", "port": 10002}}
     near = dataplane("api-1", 80, service="api", address="10.0.0.1")
     found, _ = config(*FAR, second, near, of=node("web"))
@@ -235,7 +235,7 @@ def test_envoy_accepts_an_egress_with_remote_and_external_services(tmp_path: Pat
     validate(config(*FAR, EXTERNAL)[0], tmp_path)
 
 
-def test_a_stored_unix_socket_is_not_sent_to_the_egress() -> None:
+def test_an_external_service_with_a_unix_socket_address_is_omitted_from_the_egress_config() -> None:
     spec = EXTERNAL["spec"] | {"endpoints": [{"address": "unix:///run/planted.sock", "port": 1}]}
     stored: Any = decode(EXTERNAL | {"spec": spec})  # without validation, which refuses it
     resources, _ = config(stored)

@@ -76,7 +76,7 @@ def test_a_named_port_also_matches_the_sni_with_its_number() -> None:
     assert sorted(readable) == ["80", "81", "82", "http"]
 
 
-def test_a_new_service_is_one_more_chain() -> None:
+def test_a_new_service_updates_only_the_listener_and_its_own_cluster_and_endpoints() -> None:
     view = view_of(DOCUMENTS, "z1")
     source = DerivedConfigSource(view, zone="z1")
     deltas: list[Delta] = []

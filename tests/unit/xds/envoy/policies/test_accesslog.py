@@ -83,7 +83,7 @@ def test_the_default_log_format_differs_for_http_and_tcp() -> None:
 
 
 @pytest.mark.parametrize("format_", [HTTP_FORMAT, TCP_FORMAT])
-def test_every_placeholder_of_the_defaults_is_known(format_: str) -> None:
+def test_default_log_formats_contain_no_unexpandable_kuma_placeholder(format_: str) -> None:
     names = ["MESH", "SOURCE_SERVICE", "SOURCE_ADDRESS_WITHOUT_PORT", "DESTINATION_SERVICE"]
     assert "KUMA" not in fill_placeholders(format_, {f"%KUMA_{name}%": "" for name in names})
 
@@ -94,7 +94,7 @@ def test_a_json_format_becomes_envoy_json_format_with_placeholders_expanded() ->
     assert log["typedConfig"]["logFormat"] == {"jsonFormat": {"m": "default"}, "omitEmptyValues": True}
 
 
-def test_tcp_collectors_are_reached_through_the_runner() -> None:
+def test_a_tcp_log_backend_writes_address_and_message_to_the_sidecar_log_socket() -> None:
     conf = backends({"type": "Tcp", "tcp": {"address": "1.2.3.4:99", **plain("hi")}})
     (log,) = logs(Sidecar(rules(KIND, conf), workdir="/run/web", features=PIPED), HTTP_IN)
     assert log["typedConfig"]["path"] == "/run/web/kuma-al-web-default.sock"
@@ -109,7 +109,7 @@ def test_a_tcp_log_backend_is_omitted_if_the_runner_has_no_log_pipe() -> None:
     assert log["typedConfig"]["path"] == file()["file"]["path"]
 
 
-def test_json_for_a_tcp_collector_stays_json() -> None:
+def test_a_json_format_for_a_tcp_backend_is_nested_as_an_object_in_the_log_envelope() -> None:
     fields = {"type": "Json", "json": [{"key": "m", "value": "%KUMA_MESH%"}], "omitEmptyValues": True}
     conf = backends({"type": "Tcp", "tcp": {"address": "1.2.3.4:99", "format": fields}})
     (log,) = logs(Sidecar(rules(KIND, conf), features=PIPED), HTTP_IN)
@@ -117,7 +117,7 @@ def test_json_for_a_tcp_collector_stays_json() -> None:
     assert log["typedConfig"]["logFormat"] == {"jsonFormat": wrapped, "omitEmptyValues": True}
 
 
-def test_opentelemetry_needs_a_cluster() -> None:
+def test_an_otel_log_backend_gets_a_collector_cluster_and_expanded_attributes_and_body() -> None:
     sidecar = Sidecar(to(KIND, backends(OTEL)))
     name = "meshaccesslog:opentelemetry:0"
     assert sidecar.config[CLUSTER][name]["type"] == "STRICT_DNS"
@@ -171,7 +171,7 @@ def test_a_route_with_its_own_access_log_is_excluded_from_the_listener_wide_log(
     assert [bool(found) for found in metadata] == [True, True, False]
 
 
-def test_an_empty_list_switches_logging_off() -> None:
+def test_an_empty_backend_list_disables_logging_for_that_destination_only() -> None:
     off = to(KIND, {"backends": []}, {"kind": "MeshService", "name": "db"}, name="off")
     sidecar = Sidecar(to(KIND, backends(file())), off)
     assert logs(sidecar, TCP_OUT) == []

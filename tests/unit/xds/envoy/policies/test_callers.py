@@ -43,7 +43,7 @@ TIMEOUTS = ruled(
 )
 
 
-def test_requests_of_a_caller_take_a_route_with_its_timeouts() -> None:
+def test_each_per_caller_timeout_rule_gets_its_own_inbound_route_before_the_default() -> None:
     routes = Sidecar(TIMEOUTS).routes(HTTP_IN)
     found = [(route["match"].get("dynamicMetadata"), route["route"]["timeout"]) for route in routes]
     assert [timeout for _, timeout in found] == ["1s", "2s", "7s"]
@@ -88,7 +88,7 @@ def conditions(found: dict[str, Any]) -> list[dict[str, Any]]:
     return [each["predicate"] for each in matchers]
 
 
-def test_each_rule_has_a_bucket_which_only_its_callers_empty() -> None:
+def test_each_per_caller_rate_limit_rule_gets_its_own_token_bucket_behind_a_matcher() -> None:
     policies = ruled("MeshRateLimit", (None, limit(9)), (WEB, limit(1)))
     filters = Sidecar(policies).manager(HTTP_IN)["httpFilters"]
     of_web, others = [found for found in filters if found["name"].startswith("kri_mrl_")]
@@ -121,7 +121,7 @@ LOGS = ruled(
 )
 
 
-def test_a_request_is_logged_by_its_rule_alone() -> None:
+def test_http_access_logs_are_filtered_so_that_only_the_matching_caller_rule_logs() -> None:
     logs = Sidecar(LOGS).manager(HTTP_IN)["accessLog"]
     found = {each["typedConfig"]["path"]: each["filter"]["metadataFilter"] for each in logs}
     assert found["/dev/stdout"]["matcher"]["value"] == {"stringMatch": {"exact": "0"}}
@@ -130,7 +130,7 @@ def test_a_request_is_logged_by_its_rule_alone() -> None:
     assert found["/dev/null"]["matchIfKeyNotFound"]
 
 
-def test_a_connection_is_logged_by_its_rule_alone() -> None:
+def test_tcp_access_logs_are_filtered_so_that_only_the_first_matching_caller_rule_logs() -> None:
     proxy = Sidecar(LOGS).listener(TCP_IN)["filterChains"][0]["filters"][-1]["typedConfig"]
     found = {each["typedConfig"]["path"]: expression(each) for each in proxy["accessLog"]}
     is_web = 'connection.uri_san_peer_certificate == "spiffe://default/web"'
@@ -152,7 +152,7 @@ def test_plain_text_chains_ignore_per_caller_rules() -> None:
         assert (logged["typedConfig"]["path"], "filter" in logged) == ("/dev/null", False)
 
 
-def test_collectors_of_some_callers_have_clusters() -> None:
+def test_an_otel_backend_in_a_per_caller_log_rule_gets_a_collector_cluster() -> None:
     otel = {"backends": [{"type": "OpenTelemetry", "openTelemetry": {"endpoint": "otel.test:4317"}}]}
     sidecar = Sidecar(ruled("MeshAccessLog", (WEB, otel)))
     assert not sidecar.failures
@@ -170,7 +170,9 @@ def test_collectors_of_some_callers_have_clusters() -> None:
         ({"spiffeID": {"type": "Prefix", "value": "spiffe://default/a"}}, ANY, True),
     ],
 )
-def test_only_rules_that_share_callers_exclude_each_other(first: Any, second: Any, both: bool) -> None:
+def test_a_rule_excludes_an_earlier_rule_only_if_their_caller_matches_overlap(
+    first: Any, second: Any, both: bool
+) -> None:
     texts = (("K", f'{{"rules":[{one(first)},{one(second)}]}}'),)
     rules = callers.rules_of("K", texts)
     assert [len(rule.earlier) for rule in rules] == [0, int(both)]
@@ -233,7 +235,7 @@ def test_zone_egress_rate_limits_tcp_connections() -> None:
     assert filters["LocalRateLimit"]["tokenBucket"]["maxTokens"] == 5
 
 
-def test_faults_are_injected_on_the_way_out() -> None:
+def test_zone_egress_injects_http_aborts_into_external_service_traffic() -> None:
     fault = {"http": [{"abort": {"httpStatus": 503, "percentage": 100}}]}
     manager = leaving(ruled("MeshFaultInjection", (TO_PAYPAL, fault)))["http_connection_manager"]
     (found,) = [each for each in manager["httpFilters"] if each["name"].startswith("kri_mfi")]
@@ -250,7 +252,7 @@ def test_zone_egress_logs_external_traffic(protocol: str, name: str) -> None:
     assert "filter" not in logged
 
 
-def test_connections_that_come_in_are_limited_logged_and_timed_by_server_name() -> None:
+def test_zone_ingress_applies_rate_limits_access_logs_and_idle_timeouts_per_sni() -> None:
     name = {"sni": {"type": "Exact", "value": f"sni.msvc.default.{ZONE}.web.8080"}}
     text = {"type": "Plain", "plain": "%KUMA_DESTINATION_SERVICE% %KUMA_TRAFFIC_DIRECTION%"}
     logged = {"backends": [{"type": "File", "file": {"path": "/dev/stdout", "format": text}}]}

@@ -20,7 +20,7 @@ DETECTION = {
 }
 
 
-def test_limits_are_added_to_the_thresholds() -> None:
+def test_outbound_connection_limits_set_circuit_breaker_thresholds_on_outbound_clusters_only() -> None:
     sidecar = Sidecar(to("MeshCircuitBreaker", {"connectionLimits": LIMITS}))
     (found,) = sidecar.cluster(HTTP_CLUSTER)["circuitBreakers"]["thresholds"]
     assert found == {"trackRemaining": True, **LIMITS}
@@ -47,7 +47,7 @@ def test_unconfigured_outlier_detectors_are_not_enforced() -> None:
     assert cluster["commonLbConfig"]["healthyPanicThreshold"] == {"value": 12.5}
 
 
-def test_a_detector_without_a_number_is_not_enforced() -> None:
+def test_an_outlier_detector_without_a_consecutive_failure_count_is_not_enforced() -> None:
     conf = {"outlierDetection": {"detectors": {"gatewayFailures": {}}}}
     found = Sidecar(to("MeshCircuitBreaker", conf)).cluster(HTTP_CLUSTER)["outlierDetection"]
     assert found["enforcingConsecutiveGatewayFailure"] == 0

@@ -78,7 +78,7 @@ def test_no_tags_header_is_sent_without_fault_policies() -> None:
     assert "requestHeadersToAdd" not in Sidecar().manager(HTTP_OUT)["routeConfig"]
 
 
-def test_values_of_one_tag_are_joined() -> None:
+def test_the_tags_header_joins_multiple_values_of_a_tag_with_commas() -> None:
     assert tags_header((("a", "1"), ("a", "2"), ("b", "3"))) == "&a=1,2&&b=3&"
 
 
@@ -100,7 +100,7 @@ def test_an_abort_with_a_1xx_status_is_omitted() -> None:
     assert "abort" not in injected and "delay" in injected
 
 
-def test_the_faults_of_a_namespace_change_only_the_calls_to_it() -> None:
+def test_a_namespaced_fault_policy_adds_the_tags_header_only_to_outbounds_to_that_namespace() -> None:
     documents: list[Any] = [
         mesh(),
         dataplane("client", networking=TRANSPARENT),

@@ -42,7 +42,7 @@ def checked(conf: dict[str, Any], cluster: str) -> dict[str, Any]:
     return result
 
 
-def test_each_protocol_has_its_probe() -> None:
+def test_http_grpc_and_tcp_clusters_get_the_health_check_of_their_protocol() -> None:
     http = checked(CONF, HTTP_CLUSTER)["httpHealthCheck"]
     assert http["path"] == "/health"
     assert http["expectedStatuses"] == [{"start": "200", "end": "201"}, {"start": "204", "end": "205"}]
@@ -67,7 +67,7 @@ def test_http_checks_send_the_tags_header_and_configured_headers() -> None:
     ]
 
 
-def test_events_go_to_a_file() -> None:
+def test_event_log_path_configures_a_file_logger_for_health_check_events() -> None:
     (logger,) = checked({"http": {}, "eventLogPath": "/tmp/log"}, HTTP_CLUSTER)["eventLogger"]
     assert logger["typedConfig"]["eventLogPath"] == "/tmp/log"
 
@@ -82,7 +82,7 @@ def test_unset_interval_timeout_and_thresholds_get_their_defaults() -> None:
     }
 
 
-def test_a_tcp_probe_takes_the_place_of_a_disabled_one() -> None:
+def test_a_disabled_http_check_falls_back_to_the_tcp_check_if_one_is_configured() -> None:
     assert "tcpHealthCheck" in checked({"http": {"disabled": True}, "tcp": {}}, HTTP_CLUSTER)
     assert checked({"http": {"disabled": True}}, HTTP_CLUSTER) == {}
 
@@ -105,7 +105,7 @@ def test_envoy_accepts_the_generated_health_checks(tmp_path: Path) -> None:
     Sidecar(to("MeshHealthCheck", CONF)).validate(tmp_path)
 
 
-def test_endpoints_of_other_zones_are_dropped_at_once_when_they_are_removed() -> None:
+def test_health_checked_multi_zone_clusters_ignore_health_on_host_removal() -> None:
     """Envoy would use them while they are healthy, though their zone is disabled."""
     everywhere = {
         "type": "MeshMultiZoneService",
@@ -122,7 +122,7 @@ def test_endpoints_of_other_zones_are_dropped_at_once_when_they_are_removed() ->
     assert world.cluster("default_api___mzsvc_80")["commonLbConfig"]["updateMergeWindow"] == "0s"
 
 
-def test_a_host_header_is_the_host_of_the_probe() -> None:
+def test_a_configured_host_header_sets_the_host_field_of_the_http_health_check() -> None:
     conf = {"http": {"requestHeadersToAdd": {"set": [{"name": "host", "value": "shop.test"}]}}}
     http = checked(conf, HTTP_CLUSTER)["httpHealthCheck"]
     assert http["host"] == "shop.test"

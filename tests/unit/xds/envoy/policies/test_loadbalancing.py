@@ -91,7 +91,7 @@ def test_deprecated_hash_policies_under_the_load_balancer_still_apply() -> None:
     assert "header" in sidecar.routes(HTTP_OUT)[0]["route"]["hashPolicy"][0]
 
 
-def test_weights_of_localities_are_switched_on_with_affinity() -> None:
+def test_affinity_tags_enable_locality_weighted_load_balancing() -> None:
     conf = {"localityAwareness": {"localZone": {"affinityTags": [{"key": "rack"}]}}}
     assert Sidecar(to(KIND, conf)).cluster(HTTP_CLUSTER)["commonLbConfig"] == {"localityWeightedLbConfig": {}}
 
@@ -102,7 +102,7 @@ def test_envoy_accepts_ring_hash_with_hash_policies(tmp_path: Path) -> None:
     Sidecar(to(KIND, {"loadBalancer": balancer, "hashPolicies": HASHES})).validate(tmp_path)
 
 
-def test_the_smallest_ring_is_at_most_the_largest() -> None:
+def test_minimum_ring_size_is_clamped_to_the_maximum_ring_size() -> None:
     rings = [{"minRingSize": 2048}, {"maxRingSize": 1024}]
     policies = [
         to(KIND, {"loadBalancer": {"type": "RingHash", "ringHash": ring}}, name=name)

@@ -32,14 +32,16 @@ def test_strict_is_the_default() -> None:
     "sidecar",
     [Sidecar(rules("MeshTLS", {"mode": "Permissive"})), Sidecar(settings=PERMISSIVE_MESH)],
 )
-def test_permissive_takes_plain_tls_and_mesh_traffic(sidecar: Sidecar) -> None:
+def test_permissive_mode_has_filter_chains_for_plaintext_application_tls_and_mesh_mtls(
+    sidecar: Sidecar,
+) -> None:
     assert chains(sidecar, HTTP_IN) == chains(sidecar, TCP_IN) == MIXED
     secured = [chain for chain in sidecar.listener(HTTP_IN)["filterChains"] if "transportSocket" in chain]
     assert len(secured) == 1
     assert secured[0]["filters"][0]["typedConfig"]["httpFilters"][0]["name"] == "envoy.filters.http.rbac"
 
 
-def test_a_policy_is_stricter_than_its_mesh() -> None:
+def test_a_strict_meshtls_policy_overrides_a_permissive_mesh() -> None:
     sidecar = Sidecar(rules("MeshTLS", {"mode": "Strict"}), settings=PERMISSIVE_MESH)
     assert chains(sidecar, HTTP_IN) == [None]
 
@@ -52,7 +54,7 @@ def test_permissive_mode_with_a_section_name_applies_to_that_inbound_only() -> N
     assert chains(sidecar, TCP_IN) == [None]
 
 
-def test_undeclared_ports_are_open_while_plain_traffic_is() -> None:
+def test_inbound_passthrough_accepts_undeclared_ports_only_in_permissive_mode() -> None:
     strict = {"features": ["feature-strict-inbound-ports"]}
     name = "inbound:passthrough:ipv4"
     assert chains(Sidecar(**strict), name) == [{"destinationPort": 5432}, {"destinationPort": 8080}]
@@ -91,7 +93,7 @@ def mode(name: str, section: str = "") -> dict[str, Any]:
         ([mode("Permissive"), mode("Strict", "8080")], {22, 5432}),
     ],
 )
-def test_passthrough_reaches_no_strict_port(
+def test_plaintext_cannot_reach_a_strict_mtls_port_through_inbound_passthrough(
     policies: list[dict[str, Any]], reached: set[int], issuer: str, family: str
 ) -> None:
     features = ["feature-strict-inbound-ports"]
@@ -107,7 +109,7 @@ def test_only_the_undeclared_ports_left_open_by_the_runner_accept_plain_text() -
     assert reached_in_plain_text(Sidecar(), "ipv4") == {22}
 
 
-def test_versions_and_ciphers_hold_for_both_directions() -> None:
+def test_tls_versions_and_ciphers_apply_to_inbound_listeners_and_outbound_clusters() -> None:
     ciphers = ["ECDHE-RSA-AES256-GCM-SHA384"]
     conf = {"tlsVersion": {"min": "TLS12", "max": "TLS13"}, "tlsCiphers": ciphers}
     sidecar = Sidecar(rules("MeshTLS", conf))

@@ -71,7 +71,7 @@ def test_a_denied_mesh_subset_gives_a_not_id_principal() -> None:
     assert principals(sidecar) == [{"notId": exact("kuma://team/a")}]
 
 
-def test_shadow_denial_allows_and_counts() -> None:
+def test_allow_with_shadow_deny_allows_the_caller_and_adds_a_shadow_deny_rule() -> None:
     sidecar = Sidecar(permissions(({"kind": "Mesh"}, "AllowWithShadowDeny")))
     assert principals(sidecar) == [{"any": True}]
     assert rbac(sidecar)["shadowRules"]["action"] == "DENY"

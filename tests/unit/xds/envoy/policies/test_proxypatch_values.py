@@ -64,7 +64,7 @@ def test_an_invalid_patch_value_is_rejected_with_field_and_reason(
     assert words in fault.reason
 
 
-def test_unknown_fields_have_no_effect() -> None:
+def test_an_unknown_field_in_a_patch_value_gives_a_warning_and_no_error() -> None:
     """As with Kuma. They must not keep the rest of the patch from being applied."""
     spec = patch("cluster", "Patch", "connectTimeuot: 5s\nconnectTimeout: 5s")
     assert list(proxypatch_values.validation_errors(spec)) == []
@@ -73,7 +73,7 @@ def test_unknown_fields_have_no_effect() -> None:
 
 
 @pytest.mark.slow
-def test_large_patches_are_refused_in_little_time() -> None:
+def test_a_patch_with_too_many_values_is_rejected_with_only_a_few_errors() -> None:
     check = "{timeout: 1s, interval: 1s, unhealthyThreshold: 1, healthyThreshold: 1, tcpHealthCheck: {}}"
     value = f"name: a\nhealthChecks: [{', '.join([check] * 100)}]"
     change = {"cluster": {"operation": "Add", "value": value}}

@@ -38,7 +38,7 @@ def test_connection_limit_adds_the_network_local_rate_limit() -> None:
     assert network.count("envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit") == 1
 
 
-def test_envoy_chooses_the_status_unless_the_policy_does() -> None:
+def test_rate_limit_status_and_response_headers_are_unset_by_default() -> None:
     conf = {"local": {"http": {"requestRate": HTTP["requestRate"]}}}
     found = Sidecar(rules("MeshRateLimit", conf)).routes(HTTP_IN)[0]["typedPerFilterConfig"][FILTER]
     assert not {"status", "responseHeadersToAdd"} & found.keys()
@@ -57,14 +57,16 @@ def test_envoy_accepts_the_generated_local_rate_limits(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("status", "expected"), [(423, {"code": "Locked"}), (430, None), (99, None)])
-def test_a_status_that_envoy_does_not_know_is_429(status: int, expected: dict[str, str] | None) -> None:
+def test_a_rate_limit_status_unknown_to_envoy_is_omitted_so_that_the_default_applies(
+    status: int, expected: dict[str, str] | None
+) -> None:
     limits = {"requestRate": {"num": 5, "interval": "1s"}, "onRateLimit": {"status": status}}
     (route,) = Sidecar(rules("MeshRateLimit", {"local": {"http": limits}})).routes(HTTP_IN)
     (found,) = route["typedPerFilterConfig"].values()
     assert found.get("status") == expected
 
 
-def test_the_header_host_is_left_out() -> None:
+def test_a_host_header_is_omitted_from_rate_limited_response_headers() -> None:
     headers = {"set": [{"name": "host", "value": "a"}, {"name": "x-limited", "value": "b"}]}
     http = {"requestRate": {"num": 1, "interval": "1s"}, "onRateLimit": {"headers": headers}}
     route = Sidecar(rules("MeshRateLimit", {"local": {"http": http}})).routes(HTTP_IN)[0]

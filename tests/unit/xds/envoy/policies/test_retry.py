@@ -49,14 +49,14 @@ def test_grpc_retries_set_the_retry_policy_and_tcp_retries_max_connect_attempts(
     assert sidecar.manager(TCP_OUT)["maxConnectAttempts"] == 6
 
 
-def test_conditions_have_defaults() -> None:
+def test_http_and_grpc_retries_get_default_retry_on_conditions() -> None:
     sidecar = Sidecar(to("MeshRetry", {"http": {"numRetries": 1}, "grpc": {"numRetries": 1}}))
     http, grpc = (sidecar.routes(name)[0]["route"]["retryPolicy"]["retryOn"] for name in (HTTP_OUT, GRPC_OUT))
     assert http == "gateway-error,connect-failure,refused-stream"
     assert grpc.startswith("cancelled,connect-failure")
 
 
-def test_status_codes_alone_are_added_to_the_defaults() -> None:
+def test_retry_on_with_only_status_codes_keeps_the_default_conditions_too() -> None:
     found = Sidecar(to("MeshRetry", {"http": {"retryOn": ["503"]}})).routes(HTTP_OUT)[0]["route"]
     conditions = "gateway-error,connect-failure,refused-stream,retriable-status-codes"
     assert found["retryPolicy"] == {"retryOn": conditions, "retriableStatusCodes": [503]}
@@ -78,7 +78,7 @@ def test_envoy_accepts_the_generated_retry_policies(tmp_path: Path) -> None:
     Sidecar(to("MeshRetry", CONF)).validate(tmp_path)
 
 
-def test_the_base_of_the_back_off_is_at_most_its_limit() -> None:
+def test_the_backoff_base_interval_is_clamped_to_the_max_interval() -> None:
     base = to("MeshRetry", {"http": {"backOff": {"baseInterval": "2s"}}}, name="a")
     limit = to("MeshRetry", {"http": {"backOff": {"maxInterval": "1s"}}}, name="b")
     (route,) = Sidecar(base, limit).routes(HTTP_OUT)

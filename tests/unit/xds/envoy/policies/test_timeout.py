@@ -92,7 +92,7 @@ def test_a_route_inherits_unset_timeouts_from_its_destination_before_the_mesh() 
     assert found == [("9s", "7s"), ("9s", "7s"), ("8s", "7s")]
 
 
-def test_one_destination_leaves_the_others_alone() -> None:
+def test_a_timeout_for_one_meshservice_does_not_affect_other_clusters() -> None:
     sidecar = Sidecar(to("MeshTimeout", CONF, {"kind": "MeshService", "name": "api"}))
     assert sidecar.cluster(HTTP_CLUSTER)["connectTimeout"] == "7s"
     assert sidecar.cluster(TCP_CLUSTER)["connectTimeout"] == "5s"

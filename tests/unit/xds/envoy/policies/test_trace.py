@@ -56,7 +56,9 @@ def test_datadog_can_split_services_by_direction() -> None:
 
 
 @pytest.mark.parametrize(("host", "names"), [("zipkin.test", {"sni": "zipkin.test"}), ("10.0.0.9", {})])
-def test_a_collector_behind_https(host: str, names: dict[str, str]) -> None:
+def test_an_https_zipkin_collector_gets_upstream_tls_with_sni_only_for_a_hostname(
+    host: str, names: dict[str, str]
+) -> None:
     sidecar = traced({"type": "Zipkin", "zipkin": {"url": f"https://{host}/api/v2/spans"}})
     assert provider(sidecar, HTTP_OUT)["collectorHostname"] == host
     (match,) = sidecar.cluster("meshtrace:zipkin")["transportSocketMatches"]
@@ -73,7 +75,7 @@ def test_an_opentelemetry_backend_exports_spans_to_a_grpc_cluster() -> None:
     assert "http2ProtocolOptions" in str(sidecar.cluster(name))
 
 
-def test_no_backend_no_spans() -> None:
+def test_an_empty_backend_list_disables_tracing() -> None:
     assert "tracing" not in Sidecar(policy("MeshTrace", "t", default={"backends": []})).manager(HTTP_OUT)
 
 

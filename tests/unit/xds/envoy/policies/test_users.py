@@ -85,13 +85,15 @@ def keys(*given: Json) -> Json:
         (rules(LIMIT, {"http": {"onRateLimit": {"status": 200}}}), "status", "400"),
     ],
 )
-def test_invalid_policies_are_rejected_without_echoing_secrets(document: Json, field: str, says: str) -> None:
+def test_invalid_policies_are_rejected_with_field_and_reason_but_without_echoing_secrets(
+    document: Json, field: str, says: str
+) -> None:
     (fault,) = admit_document(document, ControlPlane(mode="zone")).faults
     assert fault.field.endswith(field) and says in fault.reason
     assert "c2VjcmV0" not in fault.reason
 
 
-def test_keys_for_encryption_are_left_out() -> None:
+def test_encryption_keys_are_filtered_out_of_a_jwks() -> None:
     published = {"keys": [{"kty": "RSA", "use": "enc", "alg": "RSA-OAEP"}, KEY | {"x5c": ["a"]}]}
     assert json.loads(signing_keys(json.dumps(published))) == {"keys": [KEY]}
 
@@ -111,7 +113,7 @@ OPA = policy("MeshOPA", "opa", default={"appendPolicies": [{"rego": {"inlineStri
     ("document", "closed"),
     [(tokens(providers=[provider()]), [5432, 8080]), (tokens(disabled=True), []), (OPA, [8080])],
 )
-def test_redirected_traffic_cannot_go_around_a_checked_inbound(
+def test_inbound_passthrough_blocks_the_ports_of_a_jwt_protected_inbound(
     settings: Json, document: Json, closed: list[int]
 ) -> None:
     """It would arrive at another address of the host, or at the application's own port."""
@@ -130,7 +132,7 @@ def test_a_meshjwt_that_selects_a_tcp_inbound_is_reported_as_needing_http() -> N
     assert not list(check_protocols(resource(one_port), context_of(view)))
 
 
-def test_a_policy_that_is_quarantined_allows_nothing() -> None:
+def test_a_quarantined_invalid_meshjwt_is_replaced_by_a_deny_all_policy() -> None:
     substitute = next(substitutes(resource(tokens(providers=[provider()])), ())).resource
     assert substitute is not None and substitute.spec.rules[0].default.allow == ()
 
@@ -163,7 +165,7 @@ def test_resource_versions_distinguish_a_new_rate_limit_share_from_a_new_limit(i
     assert list(map(change_of, shared, doubled)).count("replaced") > 1
 
 
-def test_only_ready_instances_with_the_same_limit_share_it() -> None:
+def test_a_global_rate_limit_is_divided_among_the_ready_instances_that_have_it() -> None:
     """A third of 10 per second is 4 in 1.2 seconds."""
     own_limit = rules(LIMIT, {"mode": "Shadow"}, name="own", targetRef={"kind": "Dataplane", "name": "ccc"})
     others = [

@@ -10,7 +10,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER
 
 
-def test_incremental_configuration_equals_a_full_build() -> None:
+def test_audit_finds_no_differences_in_an_up_to_date_proxy_configuration() -> None:
     view = world()
     source = DerivedConfigSource(view)
     stream = source.connect(node("web"), lambda deltas: None)
@@ -37,5 +37,5 @@ def test_audit_reports_stale_leftover_and_missing_resources() -> None:
     ]
 
 
-def test_a_proxy_whose_dataplane_is_gone_is_not_judged() -> None:
+def test_audit_returns_none_for_a_proxy_without_a_dataplane() -> None:
     assert audit(view_of([mesh()]), node("web"), "", {}) is None

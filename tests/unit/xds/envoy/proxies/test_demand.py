@@ -53,7 +53,7 @@ def test_a_running_proxy_switches_loading_mode_one_stage_at_a_time(
     assert stage_at(state_in(stage), SWITCH_S, desired) == at_deadline
 
 
-def test_a_new_proxy_starts_in_its_final_stage() -> None:
+def test_a_new_proxy_starts_directly_in_its_configured_loading_mode() -> None:
     assert stage_at(state_in(Stage.ALL, is_new=True), 0) == Stage.ON_DEMAND
     assert stage_at(state_in(is_new=True), 0, None) == Stage.ALL
 
@@ -65,7 +65,7 @@ def test_the_holding_stage_timer_starts_only_once_traffic_has_been_observed() ->
     assert stage_at(state, 500 + SWITCH_S) == Stage.DRAINING
 
 
-def test_a_request_expires_and_repeating_it_does_not_renew_it() -> None:
+def test_an_on_demand_destination_request_expires_even_if_it_is_repeated() -> None:
     state = state_in()
     state.record([request(1)], 100)
     state.record([request(1)], 200)
@@ -102,7 +102,9 @@ def test_on_demand_requests_are_ignored_while_all_destinations_are_loaded() -> N
     assert not state.may_be_scanning(limits.RANGE_ASKED_MAX + 1)
 
 
-def test_a_proxy_that_requests_too_many_names_gets_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_proxy_that_requests_too_many_dns_names_gets_all_dns_records(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "NAMES_ASKED_MAX", 2)
     state = state_in()
     state.record([OnDemandRequest(NAME, "", name) for name in "ab"], 0)
@@ -111,7 +113,7 @@ def test_a_proxy_that_requests_too_many_names_gets_all(monkeypatch: pytest.Monke
     assert state.demand().names is None
 
 
-def test_a_dropped_request_keeps_all_destinations_until_envoy_can_repeat_it(
+def test_overflowing_on_demand_requests_temporarily_keep_all_destinations_loaded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "ADDRESSES_ASKED_MAX", 1)
@@ -127,7 +129,7 @@ def test_a_dropped_request_keeps_all_destinations_until_envoy_can_repeat_it(
     assert stage_at(state, overflow_ends_at + SWITCH_S) == Stage.DRAINING
 
 
-def test_a_proxy_leaves_on_demand_loading_before_its_stream_would_be_refused(
+def test_a_proxy_leaves_on_demand_loading_before_reaching_the_subscription_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "ON_DEMAND_REQUESTS_MAX", 2)

@@ -158,7 +158,7 @@ def test_a_timeout_policy_updates_the_targeted_cluster() -> None:
     assert web.json(CLUSTER)["backend"]["connectTimeout"] == "7s"
 
 
-def test_a_route_moves_traffic_to_a_version() -> None:
+def test_a_route_to_a_version_subset_adds_a_cluster_with_only_that_versions_endpoints() -> None:
     world = World(mesh(), WEB, BACKEND_1, BACKEND_2)
     web = Follower(world.source, "web")
     subset = {"kind": "MeshServiceSubset", "name": "backend", "tags": {"version": "v2"}, "weight": 100}
@@ -185,7 +185,7 @@ def test_a_route_moves_traffic_to_a_version() -> None:
 
 
 @pytest.mark.slow
-def test_the_own_change_of_a_proxy_comes_before_a_change_of_the_mesh() -> None:
+def test_a_proxy_whose_dataplane_changed_is_updated_first_during_a_mesh_wide_change() -> None:
     turns: list[Callable[[], None]] = []
     clients = [
         dataplane(
@@ -259,7 +259,7 @@ def test_cached_results_are_freed_after_the_last_stream_closes() -> None:
     assert len(world.source.engine) == 0
 
 
-def test_a_proxy_that_comes_back_soon_costs_nothing() -> None:
+def test_a_quickly_reconnecting_proxy_is_served_from_cache_without_recomputation() -> None:
     timers: list[Callable[[], object]] = []
     world = World(mesh(), WEB, BACKEND_1, linger=timers.append)
     Follower(world.source, "web").stream.close()
@@ -334,7 +334,7 @@ class RotatingSecrets:
             on_change()
 
 
-def test_secrets_come_from_the_provider_and_rotate_alone() -> None:
+def test_a_certificate_rotation_updates_only_the_identity_secret() -> None:
     provider = RotatingSecrets()
     world = World(mesh(mtls=MTLS), WEB, BACKEND_1, identities=provider)
     web = Follower(world.source, "web")
@@ -348,7 +348,7 @@ def test_secrets_come_from_the_provider_and_rotate_alone() -> None:
 
 
 @pytest.mark.slow
-def test_incremental_equals_full_after_any_of_these_events() -> None:
+def test_incrementally_updated_configuration_equals_a_full_build_after_each_change() -> None:
     tproxy = dataplane("tp", 7000, tags={"kuma.io/protocol": "http"}, networking=TRANSPARENT)
     service = mesh_service("backend", 9001, vip="241.0.0.1")
     world = World(mesh(), WEB, BACKEND_1, tproxy)

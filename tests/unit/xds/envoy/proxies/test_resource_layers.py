@@ -25,7 +25,7 @@ def test_the_first_of_two_items_with_the_same_name_wins() -> None:
     assert came == {(CLUSTER, "a"): Item(CLUSTER, "a", ONE)}
 
 
-def test_equal_content_is_no_change() -> None:
+def test_putting_identical_content_or_dropping_a_missing_resource_reports_no_change() -> None:
     layer = Layer()
     assert layer.put((CLUSTER, "a"), encode(CLUSTER, "a", b""))
     assert not layer.put((CLUSTER, "a"), encode(CLUSTER, "a", b""))
@@ -33,7 +33,7 @@ def test_equal_content_is_no_change() -> None:
     assert not layer.drop((CLUSTER, "a"))
 
 
-def test_the_upper_layer_hides_the_lower_and_lets_it_show_again() -> None:
+def test_an_upper_layer_resource_shadows_the_lower_one_until_it_is_dropped() -> None:
     upper, lower = Layer(), Layer()
     mine, theirs = encode(CLUSTER, "a", b"\x0a\x01x"), encode(CLUSTER, "a", b"\x0a\x01y")
     lower.put((CLUSTER, "a"), theirs)
@@ -57,7 +57,7 @@ def test_a_snapshot_reflects_later_layer_changes() -> None:
     assert set(SEND_ORDER) - {FILTER} <= set(snapshot)
 
 
-def test_deltas_are_in_the_order_of_sending() -> None:
+def test_deltas_list_clusters_before_listeners() -> None:
     change = Change()
     change.upserts[LISTENER, "l"] = encode(LISTENER, "l", b"")
     change.upserts[CLUSTER, "c"] = encode(CLUSTER, "c", b"")

@@ -85,7 +85,7 @@ def outbounds(found: dict[str, Any], port: int = 8080) -> list[str]:
     return [name for name in found[LISTENER] if name.startswith("outbound:") and name.endswith(f":{port}")]
 
 
-def test_a_member_reaches_the_gateway_of_another_mesh() -> None:
+def test_a_cross_mesh_client_gets_the_gateway_endpoint_and_verifies_its_ca_and_san() -> None:
     found = client(world())
     (name,) = outbounds(found)
     manager = found[LISTENER][name]["filterChains"][0]["filters"][0]["typedConfig"]
@@ -144,7 +144,7 @@ def test_a_listener_that_is_not_cross_mesh_gets_no_outbound(change: dict[str, An
 
 
 @pytest.mark.parametrize("without", [0, 1])
-def test_both_meshes_need_mtls(without: int) -> None:
+def test_no_cross_mesh_outbound_is_generated_if_either_mesh_has_no_mtls(without: int) -> None:
     found = world()
     del found[without]["mtls"]
     assert not outbounds(client(found))
@@ -155,7 +155,7 @@ def test_a_proxy_gets_no_outbound_to_the_gateway_of_its_own_mesh() -> None:
     assert not outbounds(config(found, "inside", "default"))
 
 
-def test_the_gateway_lets_in_members_of_any_mesh_only() -> None:
+def test_a_cross_mesh_listener_requires_a_client_certificate_and_trusts_the_cas_of_all_meshes() -> None:
     found = config(world(), "edge-1", "default")
     (chain,) = found[LISTENER]["edge:HTTP:8080"]["filterChains"]
     ca, sans = names(chain["transportSocket"])
@@ -188,7 +188,7 @@ def test_envoy_accepts_cross_mesh_client_and_gateway_configuration(tmp_path: Pat
         validate(config(world(), name, of_mesh), tmp_path / name)
 
 
-def test_a_route_applies_to_the_gateway_of_another_mesh() -> None:
+def test_a_client_side_meshhttproute_applies_to_its_cross_mesh_gateway_outbound() -> None:
     redirect = {"type": "RequestRedirect", "requestRedirect": {"hostname": "elsewhere.test"}}
     rule = {"matches": [{"path": {"type": "Exact", "value": "/old"}}], "default": {"filters": [redirect]}}
     spec = {"to": [{"targetRef": {"kind": "MeshService", "name": "edge"}, "rules": [rule]}]}
@@ -204,7 +204,9 @@ def test_a_route_applies_to_the_gateway_of_another_mesh() -> None:
     ("of_mesh", "author", "drains"),
     [("other", ":owner", False), ("other", "", True), ("default", ":owner", True)],
 )
-def test_the_owner_of_another_mesh_cannot_drain_the_gateway(of_mesh: str, author: str, drains: bool) -> None:
+def test_a_revocation_by_the_owner_of_another_mesh_reaches_the_gateway_without_draining_it(
+    of_mesh: str, author: str, drains: bool
+) -> None:
     def listener_with(entry: str) -> Any:
         data = base64.b64encode(entry.encode()).decode()
         secret = {"type": "Secret", "mesh": of_mesh, "name": revocation_list_name(of_mesh), "data": data}

@@ -102,7 +102,9 @@ def test_listener_and_cluster_use_the_inbound_and_application_addresses(
 
 
 @pytest.mark.parametrize("port", [0, 8080])
-def test_envoy_never_connects_to_itself(port: int) -> None:
+def test_an_application_on_the_inbound_port_is_dialed_on_loopback_unless_traffic_is_redirected(
+    port: int,
+) -> None:
     """An application on the same port as the inbound is at the loopback address, unless traffic to it is redirected."""
 
     def application(networking: Json | None = None) -> str:
@@ -122,7 +124,7 @@ def test_envoy_never_connects_to_itself(port: int) -> None:
         ({"spiffeID": {"type": "Exact", "value": "spiffe://a/b"}}, False),
     ],
 )
-def test_a_rule_for_a_server_name_needs_the_tls_inspector(match: Json, expected: bool) -> None:
+def test_the_tls_inspector_is_added_only_if_a_rule_matches_on_sni(match: Json, expected: bool) -> None:
     permission = policy("MeshTrafficPermission", "p", rules=[{"default": {"allow": [match]}}])
     source = DerivedConfigSource(view_of([mesh(mtls=MTLS), dataplane("web", 8080), permission]))
     found = rendered(source.connect(node("web"), lambda deltas: None).snapshot())
@@ -132,14 +134,14 @@ def test_a_rule_for_a_server_name_needs_the_tls_inspector(match: Json, expected:
     )
 
 
-def test_streams_of_grpc_are_not_limited() -> None:
+def test_a_grpc_inbound_has_no_maximum_stream_or_connection_duration() -> None:
     cluster = config({"protocol": "grpc"})[CLUSTER]["localhost:80"]
     common = cluster["typedExtensionProtocolOptions"][HTTP2_OPTIONS]["commonHttpProtocolOptions"]
     assert common["idleTimeout"] == "7200s"
     assert not {"maxStreamDuration", "maxConnectionDuration"} & common.keys()
 
 
-def test_redirected_traffic_reaches_the_application_from_an_address_of_its_own() -> None:
+def test_transparent_proxy_clusters_bind_a_special_source_address_for_non_loopback_applications() -> None:
     plain = config({})[CLUSTER]["localhost:80"]
     assert "upstreamBindConfig" not in plain
     found = config({}, networking=TRANSPARENT)
@@ -185,7 +187,9 @@ def test_inbound_tags_are_copied_to_the_listener_metadata() -> None:
 
 
 @pytest.mark.parametrize(("features", "expected"), [([], False), (["feature-reuse-port"], True)])
-def test_ports_are_reused_where_the_runner_says_so(features: list[str], expected: bool) -> None:
+def test_reuse_port_is_enabled_only_if_the_proxy_advertises_the_feature(
+    features: list[str], expected: bool
+) -> None:
     assert listener({}, features=features)["enableReusePort"] is expected
 
 

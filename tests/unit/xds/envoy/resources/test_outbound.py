@@ -166,7 +166,7 @@ def test_upstream_tls_sets_the_sni_and_verifies_the_server_san(kind: str, sni: s
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_without_mtls_there_is_no_tls(kind: str) -> None:
+def test_outbound_clusters_have_no_transport_socket_without_mesh_mtls(kind: str) -> None:
     _, name, *_ = KINDS[kind]
     assert "transportSocket" not in world("http", mtls=False)[CLUSTER][name]
 
@@ -203,7 +203,7 @@ def test_endpoints_are_in_the_locality_of_their_zone(kind: str, address: tuple[s
         ({}, False, set()),
     ],
 )
-def test_external_services_are_reached_through_an_egress_if_there_is_one(
+def test_external_service_clusters_in_an_mtls_mesh_have_only_egress_endpoints(
     routing: Json, egress: bool, exits: set[tuple[str, int]]
 ) -> None:
     """Nothing leaves a mesh with mTLS because its egress is gone."""
@@ -238,7 +238,7 @@ def test_external_services_are_reached_through_an_egress_if_there_is_one(
         ({"routing": {"defaultForbidMeshExternalServiceAccess": True}}, "", False, False),
     ],
 )
-def test_only_named_clients_connect_directly_and_get_the_key(
+def test_only_clients_allowed_by_label_bypass_the_egress_and_get_the_external_client_key(
     settings: Json, label: str, has_key: bool, is_direct: bool
 ) -> None:
     service = external("http") | {"labels": {label: "true"} if label else {}}
@@ -259,7 +259,7 @@ def test_only_named_clients_connect_directly_and_get_the_key(
     ("zone", "reachable", "is_reached"),
     [("z", [], True), ("z", ["my_bank"], True), ("z", ["other"], False), ("far", ["my_bank"], False)],
 )
-def test_an_external_service_has_the_names_and_ports_of_its_tag(
+def test_a_reachable_legacy_external_service_gets_listeners_and_hostnames_from_its_service_tag(
     zone: str, reachable: list[str], is_reached: bool
 ) -> None:
     labels = {"raftmesh.io/service": "my_bank", "kuma.io/zone": zone}

@@ -37,7 +37,7 @@ def test_a_sidecars_outbound_uses_tls_even_before_its_mesh_identity_is_ready() -
     assert "transportSocket" in found[CLUSTER][f"default_web__{ZONE}_msvc_8080"]
 
 
-def test_clients_ask_for_the_ids_that_a_service_declares() -> None:
+def test_clients_verify_the_spiffe_ids_of_the_meshservice() -> None:
     ids = [{"type": "SpiffeID", "value": f"spiffe://{DOMAIN}/workload/web"}]
     service = mesh_service("web", 8080, "tcp", vip="241.0.0.1", identities=ids)
     found = config("web", service, *IDENTITY)
@@ -63,7 +63,7 @@ def test_an_inbound_accepts_client_certificates_from_every_trusted_domain() -> N
 # --- ingress -------------------------------------------------------------------------------------
 
 
-def test_an_ingress_passes_bytes_by_server_name_to_its_own_zone() -> None:
+def test_zone_ingress_forwards_to_local_services_by_sni_without_terminating_tls() -> None:
     elsewhere = mesh_service("far", 80) | {"labels": {"kuma.io/origin": "global", "kuma.io/zone": "z2"}}
     found = config("ingress", INGRESS, mesh_service("web", 8080), elsewhere)
     listener = found[LISTENER]["self_zoneingress_dp_ingress"]
@@ -116,7 +116,9 @@ def test_policies_for_an_external_service_reach_its_cluster_at_the_egress() -> N
 
 
 @pytest.mark.parametrize("field", ["caCert", "clientKey"])
-def test_a_service_whose_secret_is_missing_is_left_out(field: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_external_service_with_a_missing_tls_secret_gets_no_cluster_and_is_logged(
+    field: str, caplog: pytest.LogCaptureFixture
+) -> None:
     verification: dict[str, Any] = {field: {"secret": "lost"}}
     if field == "clientKey":
         verification["clientCert"] = {"inlineString": "-"}
@@ -125,7 +127,7 @@ def test_a_service_whose_secret_is_missing_is_left_out(field: str, caplog: pytes
     assert "paypal" in caplog.text and "lost" in caplog.text
 
 
-def test_a_service_whose_ca_is_empty_is_left_out() -> None:
+def test_an_external_service_with_an_empty_ca_gets_no_cluster() -> None:
     verification = {"mode": "SkipSAN", "caCert": {"inlineString": root().key.decode()}}
     service = external(tls={"enabled": True, "verification": verification})
     assert f"default_paypal__{ZONE}_extsvc_443" not in config("web", service)[CLUSTER]
@@ -150,7 +152,7 @@ def outside(**tls: Any) -> dict[str, Any]:
     return context
 
 
-def test_tls_checks_the_server_by_default() -> None:
+def test_external_tls_verifies_the_hostname_against_the_system_cas_by_default() -> None:
     context = outside()
     assert context["sni"] == "paypal.test"
     validation = context["commonTlsContext"]["validationContext"]
@@ -208,7 +210,7 @@ def test_envoy_accepts_configuration_with_zone_proxies_and_mesh_identities(name:
     validate(config(name, *documents), tmp_path)
 
 
-def test_spans_of_a_zone_proxy_name_a_service() -> None:
+def test_a_zone_proxy_uses_its_own_name_as_the_tracing_service_name() -> None:
     """It has no inbound, and so no service of its own; collectors drop spans without a name."""
     datadog = {"backends": [{"type": "Datadog", "datadog": {"url": "http://datadog.test:8126"}}]}
     found = config("egress", EGRESS, external(), *IDENTITY, policy("MeshTrace", "t", default=datadog))

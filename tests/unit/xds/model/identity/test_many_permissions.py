@@ -126,7 +126,7 @@ def test_envoy_accepts_thousands_of_per_caller_rules(tmp_path: Path) -> None:
     Sidecar(*(each for shape, count in counts.items() for each in SHAPES[shape](count))).validate(tmp_path)
 
 
-def test_a_chain_of_an_egress_has_the_rules_for_its_own_name_and_for_any() -> None:
+def test_an_egress_filter_chain_gets_only_rules_for_its_own_sni_and_rules_without_an_sni() -> None:
     everywhere = {"deny": [{"spiffeID": {"type": "Exact", "value": "spiffe://default/guest"}}]}
     own = [{"allow": [{"sni": {"type": "Exact", "value": f"name{n}"}}]} for n in range(100)]
     document = policy(KIND, "p", rules=[{"default": each} for each in (*own, everywhere)])

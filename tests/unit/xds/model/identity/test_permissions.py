@@ -31,7 +31,9 @@ GUEST = dataplane("guest", address="192.168.0.9")
 @pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.tuples(TAGS, st.sampled_from(["Allow", "Deny"])), min_size=1, max_size=5))
-def test_the_last_element_that_matches_a_client_decides(entries: list[tuple[dict[str, str], str]]) -> None:
+def test_the_last_matching_from_entry_decides_whether_a_client_is_allowed(
+    entries: list[tuple[dict[str, str], str]],
+) -> None:
     document = by_tags(*((subset(**tags) if tags else MESH, action) for tags, action in entries))
     sidecar = identified(document, mtls=True)
     verdicts = []
@@ -42,7 +44,7 @@ def test_the_last_element_that_matches_a_client_decides(entries: list[tuple[dict
     assert all(verdicts) or not admits(sidecar, NEW_OTHER), "it may be one of the denied clients"
 
 
-def test_two_denials_do_not_cancel_each_other() -> None:
+def test_denying_two_services_blocks_both_and_still_allows_a_third() -> None:
     sidecar = Sidecar(by_tags((MESH, "Allow"), (subset(service="a"), "Deny"), (subset(service="b"), "Deny")))
     assert [admits(sidecar, old(name)) for name in "abc"] == [False, False, True]
 

@@ -23,7 +23,7 @@ def of_web(derivation: Any, *documents: Document) -> Any:
     return Engine(view_of([WEB, *documents], "east")).get(derivation, "default", "web", "east")
 
 
-def test_until_an_identity_is_ready_the_former_issuer_stays() -> None:
+def test_a_proxy_keeps_its_previous_issuer_until_the_new_meshidentity_is_ready() -> None:
     coming = identity("coming", only="web")
     assert of_web(spiffe_of, mesh(**MTLS), coming) is None
     assert of_web(spiffe_of, mesh(), coming, identity() | IN_USE).spiffe_id == "spiffe://corp/workload/web"
@@ -38,7 +38,7 @@ def test_a_meshidentity_without_a_provider_publishes_its_id_but_issues_no_certif
     assert of_web(spiffe_of, mesh(), announcer, record).spiffe_id == "", "half a step is not plain text"
 
 
-def test_the_bundle_has_each_domain_with_its_own_authorities() -> None:
+def test_the_trust_bundle_groups_ca_certificates_by_trust_domain() -> None:
     own, one, two = (root().certificate for _ in range(3))
     empty = b"-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
     given = [trust("corp", pem, f"t{n}") for n, pem in enumerate((one, empty, two + one))]
@@ -46,7 +46,7 @@ def test_the_bundle_has_each_domain_with_its_own_authorities() -> None:
     assert Engine(view).get(trusts, "default") == (("corp", one + two), ("default", own))
 
 
-def test_envoy_asks_the_spire_agent() -> None:
+def test_envoy_gets_its_secrets_from_the_spire_agent_socket() -> None:
     spire = identity(provider={"type": "Spire", "spire": {"agent": {"timeout": "3s"}}}) | IN_USE
     node = NodeInfo(id="default.web", cluster="web", metadata={"spireAgent.socketPath": "/run/agent.sock"})
     stream = DerivedConfigSource(view_of([mesh(), WEB, spire])).connect(node, lambda _: None)

@@ -79,7 +79,9 @@ def answer(config: dict[str, Any], request: Request) -> str | int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-def test_requests_take_their_route(case: Case, derived: dict[str, Any]) -> None:
+def test_generated_gateway_routes_give_each_sample_request_its_expected_destination(
+    case: Case, derived: dict[str, Any]
+) -> None:
     config = derived[f"edge:HTTP:{PORTS[case.name]}:*"]
     found = {str(request): answer(config, request) for request, _ in case.answers}
     assert found == {str(request): expected for request, expected in case.answers}

@@ -77,7 +77,7 @@ def test_http_listeners_of_a_port_share_one_set_of_routes() -> None:
     assert found[RUNTIME]["gateway.listeners"] == {"name": "gateway.listeners", "layer": {}}
 
 
-def test_the_most_specific_route_is_first_and_one_that_leads_nowhere_says_so() -> None:
+def test_exact_matches_come_first_and_a_missing_backend_maps_to_the_unresolved_cluster() -> None:
     found = config(documents({"port": 80, "protocol": "HTTP"}, routes=[route("MeshHTTPRoute", HTTP_RULES)]))
     (routes,) = found[ROUTE].values()
     exact, prefix = routes["virtualHosts"][0]["routes"]
@@ -89,7 +89,7 @@ def test_the_most_specific_route_is_first_and_one_that_leads_nowhere_says_so() -
     assert share["requestHeadersToAdd"][0]["header"]["value"] == "&kuma.io/service=edge&"
 
 
-def test_routes_with_other_hosts_are_not_served() -> None:
+def test_a_route_whose_hostnames_do_not_match_the_listener_gets_no_virtual_host() -> None:
     elsewhere = route("MeshHTTPRoute", HTTP_RULES, hostnames=["c.test"])
     listener = {"port": 80, "protocol": "HTTP", "hostname": "a.test"}
     (routes,) = config(documents(listener, routes=[elsewhere]))[ROUTE].values()
@@ -107,7 +107,7 @@ def https(directory: Path) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("field", ["inline", "inlineString"])
-def test_a_certificate_may_be_in_the_gateway_itself(tmp_path: Path, field: str) -> None:
+def test_an_inline_meshgateway_certificate_is_served_over_sds(tmp_path: Path, field: str) -> None:
     documents = https(tmp_path)
     data = documents.pop()["data"]
     text = data if field == "inline" else base64.b64decode(data).decode()
@@ -123,7 +123,7 @@ def test_a_certificate_may_be_in_the_gateway_itself(tmp_path: Path, field: str) 
 
 
 @pytest.mark.slow
-def test_a_certificate_is_named_by_its_kind_of_key() -> None:
+def test_the_sds_secret_name_of_a_certificate_includes_its_key_algorithm() -> None:
     key = rsa.generate_private_key(65537, 2048)
     forms = (serialization.PrivateFormat.PKCS8, serialization.PrivateFormat.TraditionalOpenSSL)
     for form in forms:
@@ -147,7 +147,7 @@ def test_tcp_and_tls_listeners_use_tcp_proxy() -> None:
     assert "filterChainMatch" not in found["edge:TCP:99"]["filterChains"][0]
 
 
-def test_tls_may_end_at_the_gateway(tmp_path: Path) -> None:
+def test_a_tls_terminating_listener_gets_its_certificate_over_sds(tmp_path: Path) -> None:
     found = https(tmp_path)
     found[2]["conf"]["listeners"][0]["protocol"] = "TLS"
     found[5] = route("MeshTCPRoute", [{"default": REFS}])
@@ -159,7 +159,7 @@ def test_tls_may_end_at_the_gateway(tmp_path: Path) -> None:
     assert certificate["name"] in served[SECRET]
 
 
-def test_connections_are_limited_by_listener() -> None:
+def test_a_listener_connection_limit_becomes_an_envoy_runtime_key() -> None:
     listener = {"port": 80, "protocol": "HTTP", "resources": {"connectionLimit": 7}}
     found = config(documents(listener, routes=[route("MeshHTTPRoute", HTTP_RULES)]))
     layer = found[RUNTIME]["gateway.listeners"]["layer"]
@@ -204,7 +204,7 @@ def test_faults_are_injected_at_a_gateway() -> None:
     assert "headers" not in injected["typedConfig"]
 
 
-def test_a_gateway_logs_what_it_sends_into_the_mesh() -> None:
+def test_a_gateway_access_log_has_the_gateway_as_source_and_a_wildcard_destination() -> None:
     text = {"type": "Plain", "plain": "%KUMA_SOURCE_SERVICE% to %KUMA_DESTINATION_SERVICE%"}
     backend = {"type": "File", "file": {"path": "/dev/stdout", "format": text}}
     (log,) = manager(policed(of_gateway("MeshAccessLog", {"backends": [backend]})))["accessLog"]
@@ -227,7 +227,9 @@ def test_a_gateway_that_no_meshgateway_selects_has_no_listeners() -> None:
     assert LISTENER not in config(found)
 
 
-def test_https_shows_the_certificate_of_its_host(tmp_path: Path) -> None:
+def test_an_https_listener_matches_its_hostname_by_sni_and_serves_its_certificate_over_sds(
+    tmp_path: Path,
+) -> None:
     found = config(https(tmp_path))
     (chain,) = found[LISTENER]["edge:HTTPS:443"]["filterChains"]
     assert chain["filterChainMatch"]["serverNames"] == ["a.test"]
@@ -268,7 +270,7 @@ def timeouts(config: dict[str, Any]) -> dict[str, set[str]]:
     }
 
 
-def test_policies_of_a_listener_are_for_its_routes_alone() -> None:
+def test_a_timeout_policy_targeting_a_listener_applies_only_to_its_routes() -> None:
     listeners = [
         {"port": 80, "protocol": "HTTP", "hostname": "a.test", "tags": {"part": "a"}},
         {"port": 80, "protocol": "HTTP", "hostname": "b.test", "tags": {"part": "b"}},
@@ -304,7 +306,7 @@ def listener_cluster(**tags: str) -> str:
     return tagged_cluster_name({"kuma.io/service": "default_web___msvc_80"}, {**TAGS, **tags})
 
 
-def test_policies_of_a_listener_are_for_its_clusters_alone() -> None:
+def test_a_circuit_breaker_targeting_a_listener_applies_only_to_its_clusters() -> None:
     listeners = [
         {"port": 80, "protocol": "HTTP", "hostname": "a.test", "tags": {"part": "a"}},
         {"port": 80, "protocol": "HTTP", "hostname": "b.test", "tags": {"part": "b"}},
@@ -345,7 +347,7 @@ def test_a_policy_for_more_tags_of_a_listener_takes_precedence() -> None:
 @pytest.mark.parametrize(
     "target", [{"kind": "MeshHTTPRoute", "name": "r"}, {"kind": "MeshGateway", "name": "edge"}]
 )
-def test_policies_of_a_route_go_before_those_of_the_gateway(target: dict[str, Any]) -> None:
+def test_route_level_policies_override_gateway_level_policies(target: dict[str, Any]) -> None:
     routes = [
         route("MeshHTTPRoute", HTTP_RULES),
         at({"kind": "MeshGateway", "name": "edge"}, "MeshTimeout", request_timeout("9s"), "all"),
@@ -367,7 +369,7 @@ def test_policies_of_a_route_go_before_those_of_the_gateway(target: dict[str, An
     )
 
 
-def test_policies_of_another_route_are_not_for_this_one() -> None:
+def test_a_timeout_targeting_one_route_does_not_apply_to_other_routes() -> None:
     other = [{"matches": [{"path": {"type": "Exact", "value": "/o"}}], "default": REFS}]
     routes = [
         route("MeshHTTPRoute", HTTP_RULES),
@@ -406,13 +408,13 @@ def sent_to(*refs: dict[str, Any], mode: str = "Exclusive") -> dict[str, Any]:
 WEB = REFS["backendRefs"][0]
 
 
-def test_a_missing_destination_keeps_its_share() -> None:
+def test_the_weight_of_a_missing_backend_goes_to_the_unresolved_backend_cluster() -> None:
     found = sent_to({**WEB, "weight": 3}, {**WEB, "name": "gone", "weight": 1})
     assert shares(found) == {"kuma.io/unresolved-backend": 1, cluster_name(): 3}
     assert "kuma.io/unresolved-backend" not in found[CLUSTER]
 
 
-def test_destinations_without_weight_get_no_requests() -> None:
+def test_zero_weight_backends_get_no_traffic_and_all_zero_weights_respond_with_500() -> None:
     assert shares(sent_to({**WEB, "weight": 3}, {**WEB, "name": "gone", "weight": 0})) == {
         "kuma.io/unresolved-backend": 0,
         cluster_name(): 3,
@@ -422,7 +424,7 @@ def test_destinations_without_weight_get_no_requests() -> None:
 
 
 @pytest.mark.parametrize("mode", ["Disabled", "Everywhere", "Exclusive"])
-def test_a_service_without_a_port_is_known_by_its_tag(mode: str) -> None:
+def test_a_backend_ref_without_a_port_resolves_by_service_tag_in_every_meshservices_mode(mode: str) -> None:
     found = sent_to({"kind": "MeshService", "name": "web"}, mode=mode)
     cluster = tagged_cluster_name({"kuma.io/service": "web"}, TAGS)
     assert shares(found) == {cluster: 1}
@@ -433,14 +435,14 @@ def test_a_service_without_a_port_is_known_by_its_tag(mode: str) -> None:
     assert len(endpoints["lbEndpoints"]) == 1
 
 
-def test_a_service_known_by_its_tag_keeps_its_cluster_without_proxies() -> None:
+def test_a_tagged_backend_without_dataplanes_has_a_cluster_with_no_endpoints() -> None:
     found = sent_to({"kind": "MeshService", "name": "later"}, mode="Disabled")
     cluster = tagged_cluster_name({"kuma.io/service": "later"}, TAGS)
     assert shares(found) == {cluster: 1}
     assert "endpoints" not in found[ENDPOINT][cluster]
 
 
-def test_http2_is_only_for_services_that_support_it() -> None:
+def test_the_gateway_cluster_of_an_http2_capable_backend_gets_http2_options() -> None:
     found = documents({"port": 80, "protocol": "HTTP"}, routes=[route("MeshHTTPRoute", HTTP_RULES)])
     found[4] = mesh_service("web", 80, "grpc")
     options = next(iter(config(found)[CLUSTER][cluster_name()]["typedExtensionProtocolOptions"].values()))
@@ -461,7 +463,7 @@ def test_routes_matching_no_listener_hostname_get_no_clusters() -> None:
     assert CLUSTER not in config(documents(listener, routes=[elsewhere]))
 
 
-def test_tls_settings_of_the_mesh_are_for_a_gateway_too() -> None:
+def test_the_meshtls_minimum_version_applies_to_gateway_clusters() -> None:
     default = {"tlsVersion": {"min": "TLS13", "max": "TLS13"}}
     spec = {"from": [{"targetRef": {"kind": "Mesh"}, "default": default}]}
     strict = {"type": "MeshTLS", "mesh": "default", "name": "strict", "spec": spec}
@@ -482,7 +484,7 @@ def test_patches_select_the_clusters_of_a_gateway_by_their_origin() -> None:
 # --- connections -----------------------------------------------------------------------------------
 
 
-def test_https_insists_on_tls_and_tells_browsers_so(tmp_path: Path) -> None:
+def test_an_https_virtual_host_requires_tls_and_adds_the_hsts_header(tmp_path: Path) -> None:
     (host,) = config(https(tmp_path))[ROUTE]["edge:HTTPS:443:a.test"]["virtualHosts"]
     assert host["requireTls"] == "ALL"
     (header,) = host["responseHeadersToAdd"]
@@ -507,20 +509,20 @@ def test_idle_connections_are_closed_after_five_minutes() -> None:
         assert chain["filters"][0]["typedConfig"]["idleTimeout"] == "300s"
 
 
-def test_a_gateway_tries_to_connect_again() -> None:
+def test_meshretry_sets_max_connect_attempts_on_a_gateway_tcp_listener() -> None:
     target = {"kind": "MeshGateway", "name": "edge"}
     found = config([*tcp(), at(target, "MeshRetry", {"tcp": {"maxConnectAttempt": 4}}, "retry")])
     (chain,) = found[LISTENER]["edge:TCP:99"]["filterChains"]
     assert chain["filters"][0]["typedConfig"]["maxConnectAttempts"] == 4
 
 
-def test_connections_without_tls_have_one_destination_for_all_host_names() -> None:
+def test_tcp_listeners_on_one_port_with_different_hostnames_share_one_filter_chain() -> None:
     listeners = [{"port": 99, "protocol": "TCP", "hostname": name} for name in ("a.test", "b.test")]
     found = config(documents(*listeners, routes=[route("MeshTCPRoute", [{"default": REFS}])]))
     assert len(found[LISTENER]["edge:TCP:99"]["filterChains"]) == 1
 
 
-def test_a_trace_has_a_span_for_the_request_into_the_mesh() -> None:
+def test_gateway_tracing_spawns_a_separate_upstream_span() -> None:
     backend = {"type": "Zipkin", "zipkin": {"url": "http://zipkin:9411/api/v2/spans"}}
     spec = {"default": {"backends": [backend]}}
     trace = {"type": "MeshTrace", "mesh": "default", "name": "t", "spec": spec}
@@ -530,7 +532,7 @@ def test_a_trace_has_a_span_for_the_request_into_the_mesh() -> None:
     assert tracing["provider"]["typedConfig"]["splitSpansForRequest"] is True
 
 
-def test_a_tcp_listener_does_not_wait_for_the_client_to_speak() -> None:
+def test_a_tcp_listener_has_no_listener_filters() -> None:
     routes = [route("MeshTCPRoute", [{"default": REFS}])]
     (found,) = config(documents({"port": 3306, "protocol": "TCP"}, routes=routes))[LISTENER].values()
     assert "listenerFilters" not in found
@@ -544,7 +546,7 @@ def test_a_tcp_listener_hashes_the_address_of_the_client() -> None:
     assert found["filterChains"][0]["filters"][0]["typedConfig"]["hashPolicy"] == [{"sourceIp": {}}]
 
 
-def test_a_gateway_sends_its_tags_if_faults_depend_on_them() -> None:
+def test_a_gateway_adds_the_tags_header_if_a_fault_injection_policy_matches_caller_tags() -> None:
     fault = {"http": [{"abort": {"httpStatus": 500, "percentage": 100}}]}
     entry = {"targetRef": {"kind": "MeshSubset", "tags": TAGS}, "default": fault}
     faults = policy("MeshFaultInjection", "f", targetRef={"kind": "Dataplane"}, from_=[entry])
@@ -553,7 +555,7 @@ def test_a_gateway_sends_its_tags_if_faults_depend_on_them() -> None:
     assert "&kuma.io/service=edge&" in found["requestHeadersToAdd"][0]["header"]["value"]
 
 
-def test_routes_do_not_change_with_the_filters_of_a_host_name() -> None:
+def test_a_meshjwt_for_one_hostname_changes_the_listener_but_not_the_route_configuration() -> None:
     """Envoy updates them separately, so the MeshJWT of one host name would briefly apply to the others."""
     listeners = [
         {"port": 80, "protocol": "HTTP", "hostname": name, "tags": {"host": name}} for name in ("a", "b")

@@ -23,7 +23,7 @@ from xds.envoy.resources.gateway.hostnames import covers, intersection, normaliz
         ("*.a.test", "*.b.test", None),
     ],
 )
-def test_two_host_names_have_the_more_specific_one_in_common(
+def test_the_intersection_of_overlapping_hostnames_is_the_more_specific_one(
     one: str, other: str, common: str | None
 ) -> None:
     assert intersection(one, other) == intersection(other, one) == common

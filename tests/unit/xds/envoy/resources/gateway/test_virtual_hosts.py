@@ -26,7 +26,7 @@ def test_virtual_hosts_are_the_intersection_of_listener_and_route_hostnames() ->
     assert hosts({"*.a.test": routes}) == {"*.a.test": ("wide",), "x.a.test": ("narrow", "wide")}
 
 
-def test_a_less_specific_listener_leaves_requests_to_the_others() -> None:
+def test_a_wildcard_listener_serves_no_routes_for_hosts_of_a_more_specific_listener() -> None:
     wide, narrow = {"*": "wide", "x.a.test": "taken"}, {"y.a.test": "narrow"}
     expected = {"*.test": ("wide",), "*.a.test": (), "y.a.test": ("narrow",)}
     assert hosts({"*.test": wide, "*.a.test": narrow}) == expected
@@ -36,6 +36,6 @@ def test_a_listener_without_routes_or_overlap_gets_no_virtual_host() -> None:
     assert hosts({"a.test": {"*": "a"}, "b.test": {}}) == {"a.test": ("a",)}
 
 
-def test_requests_for_other_listeners_are_recognized() -> None:
+def test_foreign_hosts_lists_the_hostnames_that_belong_to_other_listeners() -> None:
     own = virtual_hosts([ListenerRoutes("*", [("*", "all")])])
     assert [host.hostname for host in foreign_hosts(["a.test", "*"], own)] == ["a.test"]

@@ -50,13 +50,13 @@ def identities(found: Json) -> dict[str, str]:
     return required
 
 
-def test_a_caller_knows_only_the_addresses_in_its_networks() -> None:
+def test_a_proxy_gets_only_the_container_addresses_of_its_own_networks() -> None:
     found = config("web", *WEB, *API)
     assert identities(found) == {"10.0.0.3": "spiffe://default/api"}
     assert "10.1.0.3" not in json.dumps(found)
 
 
-def test_one_listener_with_mtls_and_permissions_takes_all_other_ports() -> None:
+def test_the_catch_all_inbound_listener_requires_mtls_and_enforces_rbac() -> None:
     listeners = config("api", *API)[LISTENER].values()
     address = {"socketAddress": {"address": "0.0.0.0", "portValue": 15006}}
     (catch_all,) = (listener for listener in listeners if listener["address"] == address)
@@ -71,7 +71,7 @@ def test_container_addresses_are_not_sent_to_proxies_outside_container_networks(
     assert "10.0.0.3" not in json.dumps(config("shop", ordinary, *API)[LISTENER])
 
 
-def test_a_kubernetes_pod_cannot_claim_an_address() -> None:
+def test_a_kubernetes_pod_that_claims_a_container_address_does_not_affect_callers() -> None:
     pod, its_service = service("tenant", front="10.0.0.3")
     pod["labels"][POD_UID] = "1"
     assert config("web", *WEB, *API, pod, its_service) == config("web", *WEB, *API)

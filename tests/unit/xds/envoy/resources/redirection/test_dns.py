@@ -53,7 +53,7 @@ def names(found: Json) -> dict[str, list[str]]:
     }
 
 
-def test_envoy_resolves_names_for_a_runner_that_does_not() -> None:
+def test_envoy_gets_a_dns_listener_with_mesh_hostnames_if_the_sidecar_has_no_embedded_dns() -> None:
     found = config({})
     listener = found[LISTENER]["kuma:dns"]
     address = {"address": "127.0.0.1", "portValue": 15054, "protocol": "UDP"}
@@ -83,7 +83,7 @@ def test_dns_listener_is_omitted_when_envoy_does_not_serve_dns() -> None:
         ),
     ],
 )
-def test_a_proxy_knows_the_names_for_which_it_has_listeners(
+def test_dns_records_cover_exactly_the_destinations_that_have_outbound_listeners(
     proxying: Json, mode: str, expected: set[str]
 ) -> None:
     found = config(proxying, mode)
@@ -98,7 +98,7 @@ def test_a_proxy_knows_the_names_for_which_it_has_listeners(
     assert {name for name in EVERYTHING if f'\\"{name}\\"' in embedded} == expected
 
 
-def test_a_declared_outbound_at_a_virtual_address_has_its_name() -> None:
+def test_an_explicit_outbound_on_a_virtual_ip_gets_a_dns_record() -> None:
     """Whatever else the proxy reaches."""
     outbound = {
         "address": "241.0.1.240",
@@ -109,7 +109,7 @@ def test_a_declared_outbound_at_a_virtual_address_has_its_name() -> None:
     assert set(names(found)) == {"web.mesh", "old.mesh", "db.svc.mesh.local"}
 
 
-def test_bound_outbounds_have_no_names() -> None:
+def test_a_proxy_that_binds_its_outbounds_gets_no_dns_configuration() -> None:
     found = config({}, features=["feature-embedded-dns", "feature-bind-outbounds"])
     assert "_kuma:dynamicconfig" not in found[LISTENER]
 

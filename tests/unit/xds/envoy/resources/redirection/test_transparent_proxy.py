@@ -91,7 +91,7 @@ def test_disabling_passthrough_removes_only_the_outbound_passthrough_clusters() 
     }
 
 
-def test_in_strict_mode_nothing_passes_to_an_application() -> None:
+def test_strict_mode_routes_inbound_passthrough_traffic_to_a_blackhole_cluster() -> None:
     found = config(TRANSPARENT["transparentProxying"], {"mtls": MTLS}, **STRICT)
     (chain,) = found[LISTENER]["inbound:passthrough:ipv4"]["filterChains"]
     assert chain["filterChainMatch"] == {"destinationPort": 8080}
@@ -99,7 +99,7 @@ def test_in_strict_mode_nothing_passes_to_an_application() -> None:
     assert found[CLUSTER][NOWHERE]["type"] == "STATIC"
 
 
-def test_strict_ports_do_not_hold_where_plain_traffic_may_come_in() -> None:
+def test_inbound_passthrough_is_not_restricted_by_port_when_plaintext_is_allowed() -> None:
     backend = MTLS["backends"][0] | {"mode": "PERMISSIVE"}
     found = config(TRANSPARENT["transparentProxying"], {"mtls": MTLS | {"backends": [backend]}}, **STRICT)
     (chain,) = found[LISTENER]["inbound:passthrough:ipv4"]["filterChains"]
