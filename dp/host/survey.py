@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import pwd
+import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from itertools import islice
@@ -17,6 +18,8 @@ from dp.transparent_proxy.installation import DEFAULT_USER
 from dp.transparent_proxy.settings import Settings
 
 WATCH_S: Final = 3.0
+PROBE_S: Final = 2.0
+_RESPONSE_BYTES_MAX: Final = 2048
 _WATCHED_MAX: Final = 100_000
 _CALLERS_SHOWN: Final = 5
 
@@ -28,7 +31,6 @@ class DeclaredPort(NamedTuple):
     port: int
     app_port: int
     is_permissive: bool | None
-    protocol: str
 
 
 class Finding(NamedTuple):
@@ -83,16 +85,35 @@ def find_callers(ignored_ports: Collection[int]) -> dict[int, set[str]]:
     return callers
 
 
+def probe_http(address: str, port: int) -> Finding | None:
+    """Send one request to an application that is declared as HTTP. Return a finding unless it responds in HTTP."""
+    remedy = "add /tcp to its --port, or /grpc or /http2"
+    try:
+        with socket.create_connection((address, port), PROBE_S) as connection:
+            connection.sendall(b"OPTIONS / HTTP/1.0\r\n\r\n")
+            response = connection.recv(_RESPONSE_BYTES_MAX)
+    except (ConnectionResetError, BrokenPipeError):
+        response = b""
+    except OSError as error:
+        # A busy HTTP server is silent, too.
+        return Finding(
+            f"port {port}: did not respond to an HTTP request ({error}); if it has another protocol, {remedy}"
+        )
+    # At a TLS port, some servers explain the mistake in plain HTTP.
+    wants_tls = b" 400 " in response.partition(b"\n")[0] and b"HTTPS" in response
+    if response.startswith(b"HTTP/") and not wants_tls:
+        return None
+    return Finding(
+        f"port {port}: does not speak plain HTTP as declared, so its calls would fail; {remedy}", True
+    )
+
+
 def findings(
     declared: Sequence[DeclaredPort], callers: Mapping[int, set[str]], mesh: str
 ) -> Iterator[Finding]:
     """Yield the effect of the installation on each declared port, and on each other port in `callers`."""
     for port in declared:
         yield _describe_declared(port, callers.get(port.app_port), mesh)
-        if port.protocol == "http" and port.app_port in callers:
-            yield Finding(
-                f"port {port.port}: is proxied as plain HTTP; TLS and other protocols need /tcp after the port"
-            )
     for number in sorted(callers.keys() - {port.app_port for port in declared}):
         remedy = f"protect it with --port {number}/tcp, or keep it open with --exclude-inbound-ports {number}"
         if callers[number]:

@@ -229,7 +229,7 @@ def _check_callers(
 ) -> None:
     """Print the effect on each listening port. Raises HarmfulWrite if current callers would fail, unless --yes."""
     from dp.host.service import installed_ports
-    from dp.host.survey import DeclaredPort, Finding, find_callers, findings
+    from dp.host.survey import DeclaredPort, Finding, find_callers, findings, probe_http
 
     applications = (bootstrap.networking or {}).get("applications", ())
     modes = {entry["inboundPort"]: entry.get("permissive") for entry in applications}
@@ -238,10 +238,7 @@ def _check_callers(
     unaffected = set(installed_ports()) & {port.app_port for port in ports}
     unaffected.update(installation.redirection.redirect.inbound.exclude_ports)
     ports = [port for port in ports if port.app_port not in unaffected]
-    declared = [
-        DeclaredPort(port.service, port.port, port.app_port, modes.get(port.port), port.protocol)
-        for port in ports
-    ]
+    declared = [DeclaredPort(port.service, port.port, port.app_port, modes.get(port.port)) for port in ports]
     try:
         callers = find_callers(unaffected)
     except OSError as error:
@@ -250,8 +247,14 @@ def _check_callers(
         ]
     else:
         found = list(findings(declared, callers, flags.mesh))
-        running = [port for port in ports if port.app_port in callers]
-        found += [Finding(warning, True) for warning in protocol_warnings(running)]
+        address = installation.dataplane["networking"]["address"]
+        for port in ports:
+            if port.protocol != "http" or port.app_port not in callers:
+                continue
+            if warnings := protocol_warnings([port]):
+                found.append(Finding(warnings[0], True))
+            elif mismatch := probe_http(address, port.app_port):
+                found.append(mismatch)
     harmful = [finding.text for finding in found if finding.locks_out and not flags.yes]
     for finding in found:
         if finding.text not in harmful:

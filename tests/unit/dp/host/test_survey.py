@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dp.errors import BadInput
-from dp.host.survey import DeclaredPort, check_redirected, findings
+from dp.host.survey import check_redirected
 from dp.transparent_proxy.settings import merge_settings
 
 
@@ -18,9 +18,3 @@ def test_a_port_cannot_be_both_declared_and_excluded() -> None:
     check("9100")
     with pytest.raises(BadInput, match="--port 80: cannot be protected"):
         check("9100,80")
-
-
-@pytest.mark.parametrize("protocol", ["http", "tcp"])
-def test_a_running_port_that_is_proxied_as_http_is_named(protocol: str) -> None:
-    found = findings([DeclaredPort("db", 7000, 7000, True, protocol)], {7000: set()}, "default")
-    assert any("need /tcp" in finding.text for finding in found) == (protocol == "http")
