@@ -38,7 +38,8 @@ _REMEDIES: dict[Need, str] = {
     "control plane from another address than its own, or an upgrade of the cluster is unfinished",
     "redirection": "a path through its proxy: it calls from a container, an excluded port, or another address than "
     "that of the server's Dataplane",
-    "reconnection": "nothing: strict mode closes its open connection when it is idle, and the next one has mTLS",
+    "reconnection": "to reconnect, and then has mTLS: strict mode closes its connection in a pause, "
+    "but interrupts a stream or a blocking request",
 }
 
 
