@@ -44,6 +44,14 @@ def leave_mesh() -> None:
         # Nothing else has changed yet, so the host stays in the mesh.
         status.LEAVING.unlink()
         raise
+    except RunnerError:
+        # The callers without a proxy need no control plane, and would be refused for as long as Envoy drains.
+        _bypass_proxy()
+        raise
+    _bypass_proxy()
+
+
+def _bypass_proxy() -> None:
     # The reconciler's own table would drop the connections that no longer pass the proxy.
     call([systemctl_path(), "stop", units.RULES])
     ports = reconciler.stop_redirecting()

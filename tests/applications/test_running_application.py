@@ -327,3 +327,15 @@ async def test_an_application_joins_and_leaves_without_a_failed_request(
         await site.follow("The way back", order)
         assert await site.readable_hosts() == {"api", "db", "jobs"}
     assert await site.fingerprints() == fingerprints
+
+
+async def test_outside_clients_are_served_while_a_host_leaves_without_a_control_plane(
+    harness: MeshHarness, tmp_path: Path
+) -> None:
+    site = await start_site(harness, tmp_path)
+    await site.follow("1.")
+    await site.follow("2.", ["web"])
+    await site.cluster.kill()
+    async with site.browsing():
+        assert "the proxy was removed" in await site.hosts["web"].shell("raftmesh dp uninstall --yes")
+    assert site.served
