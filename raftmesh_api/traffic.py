@@ -244,6 +244,7 @@ class PlaintextCaller(Model, frozen=True):
         caller: The service of the installed host at that address, if there is one.
         predates_proxy: Whether it has an open connection from before the installation of the server's proxy.
         need: Its requirement for strict mTLS, which `remedy` explains. Only "reconnection" is met automatically.
+        rejected: Whether the port is strict, and has just rejected this installed host.
     """
 
     mesh: str
@@ -255,6 +256,7 @@ class PlaintextCaller(Model, frozen=True):
     predates_proxy: bool
     need: Need
     remedy: str
+    rejected: bool = False
 
     @property
     def client(self) -> str:

@@ -103,22 +103,24 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
     for call, seen in sorted(summary.plaintext.items()):
         is_open = seen.active > open_since
         # Connections outlast the switch to strict for a moment.
-        if seen.active <= summary.since or not servers(*call[:2]) or not (is_open or accepting(*call[:3])):
+        is_served = seen.active > summary.since and (is_open or accepting(*call[:3]))
+        if not servers(*call[:2]) or not (is_served or seen.rejected > open_since):
             continue
         host = host_at(view, call.mesh, call.address)
         need = _need(view, call, seen.unredirected > summary.since, host, servers(*call[:2]))
         if need != "reconnection" or is_open:
-            yield _caller(call, seen, caller_name(host) if host else "", need, seen.bypassing > open_since)
+            yield _caller(call, seen, caller_name(host) if host else "", need, open_since)
 
 
 def _caller(
-    call: PlaintextCall, seen: Sighting, caller: str, need: Need, is_bypassing: bool
+    call: PlaintextCall, seen: Sighting, caller: str, need: Need, open_since: float
 ) -> PlaintextCaller:
     return PlaintextCaller(
         **call._asdict(),
         caller=caller,
-        last_seen=timestamp(seen.active),
-        predates_proxy=is_bypassing,
+        last_seen=timestamp(max(seen.active, seen.rejected)),
+        predates_proxy=seen.bypassing > open_since,
+        rejected=seen.rejected > max(open_since, seen.active),
         need=need,
         remedy=_REMEDIES[need].format(port=call.port, service=call.service, caller=caller),
     )

@@ -118,6 +118,8 @@ def _lines(state: Plaintext) -> Iterator[str]:
     yield table(("SERVICE", "PORT", "MODE", "STATE"), rows).rstrip()
     for caller in state.callers:
         how = ", on a connection from before the installation" if caller.predates_proxy else ""
+        if caller.rejected:
+            how = ", and is rejected"
         yield ""
         yield f"{caller.client} calls {caller.service}:{caller.port} in plaintext{how} (last seen {caller.last_seen})"
         yield f"  It needs {caller.remedy}."
@@ -130,7 +132,7 @@ def _verdict(port: PortMode, state: Plaintext) -> str:
             f"not protected; `dp install` or `dp uninstall` is unfinished on {', '.join(port.in_transition)}"
         )
     if port.mode == "Strict":
-        is_closing = any(caller.port == port.port for caller in callers)
+        is_closing = any(caller.port == port.port and not caller.rejected for caller in callers)
         return "closing its last plaintext connections" if is_closing else "protected"
     if any(caller.need != "reconnection" for caller in callers):
         return "not protected; has plaintext callers"

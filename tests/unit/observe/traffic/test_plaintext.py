@@ -223,3 +223,15 @@ def test_mesh_status_lists_permissive_meshtls_policies_but_not_strict_ones() -> 
     hosts = Hosts()
     assert list(permissive_policies(hosts.view, "default")) == ["tls"]
     assert list(permissive_policies(hosts.changed(tls("Strict")), "default")) == []
+
+
+def test_a_known_caller_is_listed_while_a_strict_port_rejects_it() -> None:
+    hosts = Hosts()
+    hosts.call(JOB, to=FLOATING_IP)
+    hosts.view = hosts.changed(tls("Strict"))
+    hosts.now += 600
+    assert hosts.needs() == {}
+    server = required(hosts.view.get("Dataplane", "default", "db"))
+    hosts.collector.table.plaintext.note_rejection(hosts.view, server, 80, JOB, hosts.now)
+    (caller,) = plaintext_callers(hosts.summary(), hosts.view)
+    assert (caller.need, caller.rejected) == ("redirection", True)
