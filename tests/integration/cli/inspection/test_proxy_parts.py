@@ -46,7 +46,7 @@ def kri(layout: str, way: str) -> str:
 async def test_layout_identifiers_can_be_used_to_inspect_policies_and_routes(api: Api, cli: Cli) -> None:
     await with_mesh(api)
     layout = (await inspected(api, cli, "--type", "layout")).out
-    assert layout.splitlines()[0].split() == ["DIRECTION", "PORT", "PROTOCOL", "KRI", "ENVOY", "NAME"]
+    assert layout.splitlines()[0].split() == ["DIRECTION", "PORT", "PROTOCOL", "KRI", "UNIFIED", "NAME"]
     inbound, outbound = kri(layout, "INBOUND"), kri(layout, "OUTBOUND")
     assert "self_inbound_dp_main" in layout
     ran = await inspected(api, cli, "--type", "policies", "--inbound", inbound)
