@@ -20,6 +20,14 @@ from raftmesh.demo.processes import Process
 
 CONNECT_S = 1.0
 PROXY_UID = 5678
+PRIORITY = 10
+"""The number of nice levels by which a prioritized process is raised. It then has nine times the CPU share."""
+
+
+def prioritize_session(pid: int) -> None:
+    """Raise the CPU share of a process's session. With autogroups, `nice` only counts within a session."""
+    with contextlib.suppress(OSError):
+        Path(f"/proc/{pid}/autogroup").write_text(str(-PRIORITY))
 
 
 def as_user(uid: int, *, net_admin: bool = False) -> list[str]:

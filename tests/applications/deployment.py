@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from chaos.harness.clusters import Cluster
-from chaos.harness.machines import Machine
+from chaos.harness.machines import Machine, prioritize_session
 from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
 from chaos.harness.proxies import REDIRECTION, Proxy
 from chaos.waiting import eventually
@@ -215,7 +215,17 @@ class Deployment:
             proxy.options.append(f"--cache-dir={proxy.directory / 'cache'}")
         if OPA and not self.kuma_dp:
             proxy.options.append(f"--opa-path={OPA}")
+        await self._start_prioritized(proxy)
+
+    async def _start_prioritized(self, proxy: Proxy) -> None:
+        """Start a proxy with the CPU share of the many applications that it serves.
+
+        Each server and background client has a session of its own. With the share of one of them, a proxy that
+        carries the traffic of all would stall for longer than its peers wait for a ping.
+        """
         await proxy.start()
+        for pid in proxy.pids("envoy"):
+            prioritize_session(pid)
 
     def _own(self, machine: M) -> M:
         self._machines.append(machine)
@@ -257,7 +267,7 @@ class Deployment:
     async def _start_zone_proxy(self, cluster: Cluster, kind: str) -> None:
         proxy = self._own(await self.harness.proxy(cluster, f"{kind}-{self._prefix}", start=False))
         proxy.options.append(f"--work-dir={proxy.work_dir}")
-        await proxy.start()
+        await self._start_prioritized(proxy)
 
     async def _start_client(self) -> Machine:
         if self.path in GATEWAYS:

@@ -14,7 +14,7 @@ import msgspec
 
 from chaos.harness.clusters import START_S, Cluster
 from chaos.harness.isolation import use_absent_resolver
-from chaos.harness.machines import Machine
+from chaos.harness.machines import PRIORITY, Machine, prioritize_session
 from chaos.harness.mesh import MESH, MeshHarness
 from chaos.harness.namespaces import Network
 from chaos.waiting import eventually
@@ -28,7 +28,6 @@ PROXYLESS_MESH = "grpc"
 POLL_S = 3.0
 _STARTS_MAX = 8
 _SETUPS_MAX = 5
-_PRIORITY = 10
 
 
 class Site:
@@ -89,12 +88,6 @@ async def until_exists(cluster: Cluster, path: str) -> None:
     await eventually(exists, f"{cluster.name} has {path}", START_S, poll_s=0.5)
 
 
-def _prioritize_session(pid: int) -> None:
-    """Raise the CPU share of a process's session. With autogroups, `nice` only counts within a session."""
-    with contextlib.suppress(OSError):
-        Path(f"/proc/{pid}/autogroup").write_text(str(-_PRIORITY))
-
-
 @contextlib.asynccontextmanager
 async def running(
     directory: Path,
@@ -111,10 +104,10 @@ async def running(
     lowered = build
     if os.getsid(0) != os.getpid():
         os.setsid()
-    _prioritize_session(os.getpid())
+    prioritize_session(os.getpid())
     with contextlib.suppress(PermissionError):
-        os.nice(-_PRIORITY)
-        lowered = ["nice", f"--adjustment={_PRIORITY}", *build]
+        os.nice(-PRIORITY)
+        lowered = ["nice", f"--adjustment={PRIORITY}", *build]
     async with Network(0) as network, contextlib.AsyncExitStack() as exits:
         await use_absent_resolver(directory, network)
         harness = MeshHarness(directory, network, environ, build)
@@ -125,7 +118,7 @@ async def running(
             else:
                 home = await harness.cluster("home", replicas)
             for cluster in (home, home.issuer):
-                _prioritize_session(cluster.replicas[0].process.pid)
+                prioritize_session(cluster.replicas[0].process.pid)
             harness.build = lowered
             harness.environ = {}  # with a broken build, each runner would import the whole control plane
             site = Site(harness, home, await harness.machine(Machine, "internet"))
