@@ -39,7 +39,7 @@ from mesh.kinds.proxies import pods
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.others import Workload
-from mesh.kinds.services.slots import assign_slots, slot_table_in, with_slot_table
+from mesh.kinds.services.slots import assign_slots, slot_table_in, split_slots, with_slots
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.unreachable import LAST_RESORT, with_unreachable_label
 from mesh.resource import (
@@ -310,8 +310,9 @@ class Generators:
             resource = replace(resource, spec=observe_service(resource.spec, status.proxies))
         if key.kind == "MeshService" and is_local:
             labels = with_unreachable_label(resource, LAST_RESORT if status.proxies.unreachable else "")
-            if status.slotted is not None:
-                labels = with_slot_table(labels, assign_slots(slot_table_in(stored.labels), status.slotted))
+            if (slotted := status.slotted) is not None:
+                table = assign_slots(slot_table_in(stored.labels), slotted.dataplanes)
+                labels = with_slots(labels, table, split_slots(table, slotted.share, slotted.new))
             resource = replace(resource, labels=labels)
         return replace(resource, status=status_of(stored, status, address, local=is_local))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -24,14 +24,27 @@ from mesh.kinds.services.meshservice import (
     MeshServiceStatus,
     Tls,
 )
+from mesh.kinds.services.slots import SLOTS_MAX, instance_hash
 from mesh.records import SERVICE_DETAILS
 from mesh.resource import Resource
 from xds.engine import Context, derivation
 from xds.model.identity.server_identities import certified_behind
-from xds.model.inputs.endpoints import Selector, multi_zone_members, service_selector
+from xds.model.inputs.endpoints import Selector, dataplane_endpoints, multi_zone_members, service_selector
 from xds.model.inputs.facts import mesh_facts
 from xds.model.inputs.slots import slot_table
-from xds.model.inputs.versions import version_split
+from xds.model.inputs.versions import in_subsets, version_split
+
+
+class Slotted(NamedTuple):
+    """The Dataplanes that get instance slots (ADR 271).
+
+    Attributes:
+        share: The percentage of the traffic that a canary gives to the Dataplanes in `new`.
+    """
+
+    dataplanes: tuple[str, ...]
+    share: int = 0
+    new: tuple[str, ...] = ()
 
 
 class Found(msgspec.Struct, frozen=True):
@@ -50,7 +63,7 @@ class Found(msgspec.Struct, frozen=True):
     members: tuple[MatchedMeshService, ...] = ()
     has_mtls: bool = False
     certified: bool = False
-    slotted: tuple[str, ...] | None = None
+    slotted: Slotted | None = None
 
 
 @derivation
@@ -72,7 +85,7 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
             proxies,
             has_mtls=has_mtls,
             certified=certified,
-            slotted=_slotted(ctx, mesh, name, proxies),
+            slotted=_slotted(ctx, mesh, name, selector, proxies),
         )
     if kind == "MeshMultiZoneService":
         members = [member(ctx, mesh, service) for service in multi_zone_members(ctx, mesh, name)]
@@ -81,11 +94,26 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
     return Found(names.addresses, names.generators)
 
 
-def _slotted(ctx: Context, mesh: str, name: str, proxies: Behind) -> tuple[str, ...] | None:
+def _slotted(ctx: Context, mesh: str, name: str, selector: Selector, proxies: Behind) -> Slotted | None:
     if not slot_table(ctx, mesh, name) and not _has_ingress(ctx, mesh):
         return None
-    # Callers give all slots equal shares, whereas the ingress knows the weights of versions.
-    return proxies.preferred if version_split(ctx, mesh, name) is None else ()
+    split = version_split(ctx, mesh, name)
+    if split is None:
+        return Slotted(proxies.preferred)
+    subsets = {
+        (dataplane, endpoint.subset)
+        for dataplane in proxies.preferred
+        for endpoint in in_subsets(dataplane_endpoints(ctx, mesh, dataplane, selector), split)
+    }
+    active = {(dataplane, subset) for dataplane, subset in subsets if subset and subset.percent}
+    if not active:
+        return Slotted(proxies.preferred)  # the instances on standby are all that the service has
+    dataplanes = tuple(sorted({dataplane for dataplane, _ in active}))
+    new = tuple(sorted(dataplane for dataplane, subset in active if subset.is_new))
+    # Without slots, the ingress divides the connections. That is better than a slot with both versions.
+    if new and len(active) > min(len(set(map(instance_hash, dataplanes))), SLOTS_MAX):
+        return Slotted(())
+    return Slotted(dataplanes, split.share, new)
 
 
 @derivation

@@ -16,7 +16,7 @@ from kds.link_status import permissions_of
 from kds.rules.receiver import Withheld
 from mesh.confinement.uses import NotConfined
 from mesh.documents.plain_values import plain
-from mesh.kinds.services.slots import with_slot_table
+from mesh.kinds.services.slots import without_slots
 from mesh.policy import producers
 from mesh.policy.matching.destination import resolve
 from mesh.policy.metadata import Meta
@@ -88,7 +88,7 @@ def _as_target(resource: Resource | None) -> object:
     """Return a resource's labels and ports. References to it must be resolved again when these change."""
     if resource is None:
         return None
-    return with_slot_table(resource.labels, ()), getattr(resource.spec, "ports", ())
+    return without_slots(resource.labels), getattr(resource.spec, "ports", ())
 
 
 def _of_zone(reader: Reader, zone: str) -> Iterator[Resource]:

@@ -25,7 +25,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS
-from mesh.kinds.services.slots import slot_table_in, with_slot_table
+from mesh.kinds.services.slots import slot_split_in, slot_table_in, with_slots
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
@@ -163,10 +163,11 @@ def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[Fi
 def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
     """Return a resource with the stored labels that tell other zones which proxies serve.
 
-    These are a MeshService's slot table, and SERVING of a ZoneIngress or of a MeshZoneAddress that has not changed.
+    These are a MeshService's instance slots, and SERVING of a ZoneIngress or of a MeshZoneAddress that has not changed.
     """
     if resource.kind == "MeshService":
-        return replace(resource, labels=with_slot_table(resource.labels, slot_table_in(stored.labels)))
+        labels = with_slots(resource.labels, slot_table_in(stored.labels), slot_split_in(stored.labels))
+        return replace(resource, labels=labels)
     keeps = ZONE_INGRESS.owns(resource) or (MESH_ZONE_ADDRESS.owns(resource) and resource.spec == stored.spec)
     if not keeps or SERVING not in stored.labels:
         return resource

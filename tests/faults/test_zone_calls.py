@@ -7,12 +7,13 @@ import socket
 import time
 from collections import Counter
 from collections.abc import Mapping
+from functools import partial
 
 import pytest
 import yaml
 
 from chaos.harness.faulty_applications import MISSING_PATH
-from chaos.harness.mesh import MeshHarness
+from chaos.harness.mesh import MeshHarness, Style
 from chaos.harness.placement import (
     CASES,
     CELLS,
@@ -25,7 +26,8 @@ from chaos.harness.placement import (
     TwoZones,
     harmed_percent,
 )
-from chaos.harness.proxies import STREAM_PATH, get
+from chaos.harness.proxies import FIRST_OUTBOUND_PORT, STREAM_PATH, Proxy, get
+from chaos.harness.traffic import request
 from chaos.waiting import eventually
 from mesh.resource import ORIGIN
 from tests.support.howto.pages import yaml_in
@@ -195,3 +197,62 @@ async def test_requests_balanced_across_zones_keep_succeeding_after_one_zone_los
     )
     await traffic.stop()
     assert not traffic.failures(), traffic.summary()
+
+
+async def _count_responses(caller: Proxy, count: int) -> Counter[str]:
+    """Send requests to the first outbound at 20 per second, and count them by instance; the failed ones under ""."""
+    served: Counter[str] = Counter()
+    for _ in range(count):
+        served[(await request(caller, FIRST_OUTBOUND_PORT)).served_by] += 1
+        await asyncio.sleep(0.05)
+    return served
+
+
+async def test_a_canary_in_another_zone_gets_its_share_and_a_bad_instance_is_still_avoided(
+    harness: MeshHarness,
+) -> None:
+    _, east, west = await harness.two_zones(skipCreatingInitialPolicies=[])
+    versions = {"backend-a": "v1", "backend-b": "v1", "backend-c": "v1", "backend-new": "v2"}
+    web, _, *instances = await asyncio.gather(
+        harness.proxy(east, "web-1", calls=["backend"]),
+        harness.proxy(west, "ingress-west"),
+        *(harness.proxy(west, name, tags={"version": version}) for name, version in versions.items()),
+    )
+    await (await harness.traffic(web, "backend", *instances, ports=[FIRST_OUTBOUND_PORT])).stop()
+    await west.raftmesh("canary", "backend", "--to=version=v2", "--steps=10", "--interval=10m", "--no-wait")
+
+    async def has_shares(percentages: Mapping[str, int]) -> bool:
+        served = await _count_responses(web, 100)
+        return all(abs(served[name] - percentages.get(name, 0)) <= 2 for name in ("", *versions))
+
+    stable = ("backend-a", "backend-b", "backend-c")
+    await eventually(partial(has_shares, dict.fromkeys(stable, 30) | {"backend-new": 10}), "v2 gets 10%")
+    instances[0].status = 503
+    served = await _count_responses(web, 600)
+    # Without ejections, 180 would fail.
+    assert served[""] <= 45, served
+    instances[0].status = 200
+    await west.raftmesh("canary", "backend", "--abort")
+    await eventually(partial(has_shares, dict.fromkeys(stable, 33)), "v2 gets no requests", 60)
+
+
+@pytest.mark.parametrize("bad", ["backend-home", "backend-a"])
+async def test_a_bad_instance_of_a_tagged_service_in_two_zones_is_avoided(
+    harness: MeshHarness, bad: str
+) -> None:
+    harness.style = Style.KUMA_2
+    _, east, west = await harness.two_zones(skipCreatingInitialPolicies=[])
+    web, _, *instances = await asyncio.gather(
+        harness.proxy(east, "web-1", calls=["backend"]),
+        harness.proxy(west, "ingress-west"),
+        harness.proxy(east, "backend-home"),
+        *(harness.proxy(west, f"backend-{letter}") for letter in "abc"),
+    )
+    by_name = {instance.name: instance for instance in instances}
+    await (await harness.traffic(web, "backend", *instances, ports=[FIRST_OUTBOUND_PORT])).stop()
+    by_name[bad].status = 503
+    served = await _count_responses(web, 600)
+    print(served)
+    # Without ejections, at least 150 would fail.
+    assert served[""] <= 45, served
+    assert served.total() - served[""] - served["backend-home"] >= 250, "the healthy part of west serves"

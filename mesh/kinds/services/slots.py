@@ -1,7 +1,8 @@
 """Instance slots, by which callers in other zones tell the instances behind a zone ingress apart (ADR 271).
 
 The zone that owns a MeshService stores its slot table in the label SLOTS_LABEL. Each slot has three characters: the
-hash of a ready instance's name, or VACANT.
+hash of a ready instance's name, or VACANT. While a canary divides the traffic, SLOT_SPLIT_LABEL has the new version's
+percentage and a hexadecimal bit mask of its slots, for example "10-4".
 """
 
 from __future__ import annotations
@@ -9,9 +10,12 @@ from __future__ import annotations
 import base64
 import hashlib
 import ipaddress
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
 
 SLOTS_LABEL = "raftmesh.io/slots"
+SLOT_SPLIT_LABEL = "raftmesh.io/slot-split"
 SLOT_TAG = "raftmesh.io/slot"
 """The key of an endpoint's slot number in its Envoy metadata."""
 SLOTS_MAX = 16
@@ -22,6 +26,18 @@ SlotTable = tuple[str, ...]
 
 _WIDTH = len(VACANT)
 _MULTICAST_OCTET = 239
+_SPLIT = re.compile("([1-9][0-9]?)-([0-9a-f]{1,4})")
+
+
+class SlotSplit(NamedTuple):
+    """A version split as callers in other zones see it: the slots in `mask` together get `share` percent."""
+
+    share: int
+    mask: int
+
+    def is_new(self, slot: int) -> bool:
+        """Return whether a slot's instance runs the new version."""
+        return bool(self.mask >> slot & 1)
 
 
 def instance_hash(dataplane: str) -> str:
@@ -38,10 +54,32 @@ def slot_table_in(labels: Mapping[str, str]) -> SlotTable:
     return tuple(value[start : start + _WIDTH] for start in range(0, len(value), _WIDTH))
 
 
-def with_slot_table(labels: Mapping[str, str], table: SlotTable) -> dict[str, str]:
-    """Return the labels with this slot table, or without the label if the table is empty."""
-    others = {key: value for key, value in labels.items() if key != SLOTS_LABEL}
-    return {**others, SLOTS_LABEL: "".join(table)} if table else others
+def slot_split_in(labels: Mapping[str, str]) -> SlotSplit | None:
+    """Return the version split in a MeshService's labels; None if it has none, or a malformed one."""
+    match = _SPLIT.fullmatch(labels.get(SLOT_SPLIT_LABEL, ""))
+    return None if match is None else SlotSplit(int(match[1]), int(match[2], 16))
+
+
+def without_slots(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels without those that change with the readiness and the versions of instances."""
+    return {key: value for key, value in labels.items() if key not in (SLOTS_LABEL, SLOT_SPLIT_LABEL)}
+
+
+def with_slots(labels: Mapping[str, str], table: SlotTable, split: SlotSplit | None) -> dict[str, str]:
+    """Return the labels with this slot table and version split. An empty one removes its label."""
+    updated = without_slots(labels)
+    if table:
+        updated[SLOTS_LABEL] = "".join(table)
+    if split is not None:
+        updated[SLOT_SPLIT_LABEL] = f"{split.share}-{split.mask:x}"
+    return updated
+
+
+def split_slots(table: SlotTable, share: int, new_dataplanes: Collection[str]) -> SlotSplit | None:
+    """Return the split that gives these instances `share` percent; None if there are none."""
+    entries = set(map(instance_hash, new_dataplanes))
+    mask = sum(1 << slot for slot, entry in enumerate(table) if entry in entries)
+    return SlotSplit(share, mask) if mask else None
 
 
 def assign_slots(table: SlotTable, dataplanes: Iterable[str]) -> SlotTable:

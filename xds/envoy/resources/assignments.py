@@ -61,7 +61,9 @@ def outside_assignment(ctx: Context, cluster: str, record: str, place: ClientLoc
 @derivation
 def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place: ClientLocality) -> Encoded:
     """Return the load assignment for the inbounds that match a service tag and optional subset tags."""
-    endpoints = service_endpoints_for_zone(ctx, mesh, tags, place.zone, place.cross_zone)
+    endpoints = service_endpoints_for_zone(
+        ctx, mesh, tags, place.zone, place.cross_zone, place.ejects_by_default
+    )
     for service in place.unmeshed:
         split = tagged_split(ctx, mesh, dict(tags)[SERVICE_TAG])
         endpoints += in_subsets(unmeshed_endpoints(ctx, service), split)

@@ -326,8 +326,8 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     place = replace(locality_of(profile, policies), zone_first=True, networks=profile.networks)
     if backend.remote and not external and not profile.proxyless:
         backend, place = remote_instances.with_slots(ctx, backend, place, facts, port_number)
-    may_eject = not external and remote_instances.may_eject(backend)
-    backend, place = _with_fallbacks(profile, backend, place, may_eject=may_eject)
+    if not external and remote_instances.may_eject(backend):
+        backend, place = _with_fallbacks(profile, backend, place)
     if kind == "MeshMultiZoneService":
         backend, place = zone_failover.with_failover(backend, place)
     backend, place = with_split(backend, place, local_split(ctx, kind, profile.mesh, name, profile.zone))
@@ -380,11 +380,9 @@ def _backend(
 
 
 def _with_fallbacks(
-    profile: Profile, backend: Backend, place: ClientLocality, *, may_eject: bool
+    profile: Profile, backend: Backend, place: ClientLocality
 ) -> tuple[Backend, ClientLocality]:
-    """Enable default outlier detection and load balancing, if the destination's endpoints may be ejected."""
-    if not may_eject:
-        return backend, place  # one failing instance must not eject a zone proxy that serves many
+    """Enable default outlier detection and load balancing for a destination whose endpoints may be ejected."""
     if profile.proxyless:
         return backend, place  # gRPC has neither these detectors nor a panic mode
     configs, kinds = activate_fallbacks(backend.configs, backend.protocol)
@@ -539,7 +537,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     )
     place = replace(locality_of(profile, policies), networks=profile.networks)
     is_remote = is_in_other_zones(ctx, profile.mesh, service, profile.zone)
-    backend, place = _with_fallbacks(profile, backend, place, may_eject=not is_remote)
+    backend, place = _with_fallbacks(profile, backend, place)
     spans_zones = is_remote and global_split(ctx, profile.mesh, service) is not None
     split = tagged_split(ctx, profile.mesh, service)
     backend, place = with_split(backend, place, split, spans_zones=spans_zones)

@@ -16,7 +16,7 @@ from xds.envoy.draft import Draft, Fields, copy_draft, seconds
 from xds.envoy.messages import cluster, sockets
 from xds.model.inputs.facts import Destination, is_http, mesh_facts
 from xds.model.inputs.localities import ClientLocality, SlotUse, priority_of, spreads_over_zones
-from xds.model.inputs.other_zones import remote_slot_counts
+from xds.model.inputs.other_zones import has_remote_split, remote_slot_counts
 from xds.model.outbound import Backend
 
 RECONNECT_S = 120
@@ -31,12 +31,14 @@ def with_slots(
     ctx: Context, backend: Backend, place: ClientLocality, facts: Destination, port: int
 ) -> tuple[Backend, ClientLocality]:
     """Return a backend and its client's locality for a destination that may have instances in other zones."""
-    counts = remote_slot_counts(ctx, facts.kind, facts.mesh, facts.name, port, place.zone)
+    key = (facts.kind, facts.mesh, facts.name, port, place.zone)
+    counts = remote_slot_counts(ctx, *key)
     is_multi_zone = facts.kind == "MeshMultiZoneService"
     settings = mesh_facts(ctx, facts.mesh)
     backend = msgspec.structs.replace(
         backend,
         slot_counts=counts,
+        needs_weights=has_remote_split(ctx, *key),
         # Its server name does not tell an egress which zone the caller has chosen.
         selects_zones=is_multi_zone and settings is not None and settings.zone_egress,
         spreads_over_zones=is_multi_zone and bool(counts) and spreads_over_zones(place),

@@ -28,7 +28,7 @@ def with_split(
     """
     if split is None:
         return backend, place
-    backend = msgspec.structs.replace(backend, needs_weights=split.is_partial)
+    backend = msgspec.structs.replace(backend, needs_weights=backend.needs_weights or split.is_partial)
     if spans_zones and is_http(backend.protocol):
         reconnect_s = RECONNECT_PARTIAL_S if split.is_partial else RECONNECT_STANDBY_S
         backend = msgspec.structs.replace(backend, reconnect_s=reconnect_s)

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from mesh.kinds.mesh import MESH, restricts_outbound
 from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.kinds.services.meshservice import MESH_SERVICE
-from mesh.kinds.services.slots import with_slot_table
+from mesh.kinds.services.slots import without_slots
 from mesh.naming import Kri, envoy_zone_in, identifier_of, short_name
 from mesh.proxies import mtls_rollout
 from mesh.proxies.unreachable import with_unreachable_label
@@ -204,7 +204,7 @@ def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | 
         zone=identifier.zone,
         namespace=identifier.namespace,
         kri=str(identifier),
-        labels=pairs(with_slot_table(with_unreachable_label(resource, ""), ())),
+        labels=pairs(without_slots(with_unreachable_label(resource, ""))),
         ports=tuple(_ports(resource)),
         vips=vips_of(resource),
         hostnames=_hostnames(resource),

@@ -41,7 +41,14 @@ from xds.model.inputs.endpoints import (
 )
 from xds.model.inputs.facts import Pairs, destination, mesh_facts, protocol_of
 from xds.model.inputs.localities import SlotUse
-from xds.model.inputs.slots import slot_endpoints, slot_table, with_slot_tags
+from xds.model.inputs.slots import (
+    in_slot_subsets,
+    pooled_endpoints,
+    slot_endpoints,
+    slot_split,
+    slot_table,
+    with_slot_tags,
+)
 from xds.model.inputs.versions import global_split, in_subsets, tagged_split, version_split
 
 T = TypeVar("T")
@@ -54,6 +61,8 @@ REMOTE_WEIGHTS_MAX = 1 << 30
 # Caps one service's endpoints from one zone's ZoneServices. Their number is tag sets times addresses, and that zone
 # controls both.
 APART_ENDPOINTS_MAX = 10_000
+# With more, one zone proxy is a small part of a service, and may be ejected like an instance.
+POOLED_OFFERS_MAX = 64
 
 
 @derivation
@@ -324,17 +333,30 @@ def _by_slot(
         tables = [slot_table(ctx, mesh, service) for service in services]
         addresses = [(proxy.address, proxy.port) for proxy in proxies if not proxy.unreachable]
         has_slots = bool(tables) and all(set(table) - {VACANT} for table in tables)
+        splits = [split for service in services if (split := slot_split(ctx, mesh, service))]
+        # The instances of several services share the slots, so no slot stands for one version.
+        mixes_versions = bool(splits) and len(services) > 1
         # If most proxies are unreachable, the caller must check each of them (ADR 65).
-        if not has_slots or 2 * len(addresses) < len(proxies):
+        if not has_slots or mixes_versions or 2 * len(addresses) < len(proxies):
             yield from (proxy.endpoint() for proxy in proxies)
-        elif use is SlotUse.PER_PATH:
-            for address in addresses:
-                yield from slot_endpoints(zone, tables, [address])
+            continue
+        if use is SlotUse.PER_PATH:
+            endpoints = [
+                endpoint for address in addresses for endpoint in slot_endpoints(zone, tables, [address])
+            ]
         else:
             # Slots seldom divide evenly among the proxies, so each service begins with another one.
             first = zlib.crc32(services[0].encode()) % len(addresses)
             backups = [(proxy.address, proxy.port) for proxy in candidates if proxy.zone != zone]
-            yield from slot_endpoints(zone, tables, addresses[first:] + addresses[:first], backups)
+            endpoints = list(slot_endpoints(zone, tables, addresses[first:] + addresses[:first], backups))
+        yield from in_slot_subsets(endpoints, services[0], splits[0]) if splits else endpoints
+
+
+@derivation
+def has_remote_split(ctx: Context, kind: str, mesh: str, name: str, port: int, own: str) -> bool:
+    """Return whether a canary in another zone divides the traffic of a destination's port."""
+    members = _remote_members(ctx, kind, mesh, name, port, own)
+    return any(slot_split(ctx, mesh, member) for _, member in members)
 
 
 @derivation
@@ -469,12 +491,15 @@ def _is_available(ctx: Context, mesh: str, name: str) -> bool:
 
 @derivation
 def service_endpoints_for_zone(
-    ctx: Context, mesh: str, tags: Pairs, zone: str, cross_zone: bool
+    ctx: Context, mesh: str, tags: Pairs, zone: str, cross_zone: bool, ejects: bool
 ) -> tuple[Endpoint, ...]:
     """Return the endpoints of the inbounds with the given tags for clients in a zone.
 
     All instances get the same share of the traffic. Those of another zone may be behind several addresses, among which
     their weight is divided; so that it remains an integer, all weights are multiplied.
+
+    Args:
+        ejects: Whether the clients have the fallback outlier detection, which must not eject a zone as a whole.
     """
     service = dict(tags).get(SERVICE_TAG, "")
     split = tagged_split(ctx, mesh, service)
@@ -485,12 +510,16 @@ def service_endpoints_for_zone(
     factor = min(math.lcm(*addresses.values()), WEIGHT_FACTOR_MAX)
     local = selected_endpoints(ctx, mesh, Selector(tags=tags, weight=factor))
     weight_max = REMOTE_WEIGHTS_MAX // max(len(remote), 1)
-    weighted = (
-        offer._replace(
-            weight=min(max(offer.weight * factor // addresses[offer.zone], 1), weight_max)
-        ).endpoint()
-        for offer in remote
-    )
+    # Other zones choose their instance counts, and must not multiply the size of the assignment without limit.
+    pools = ejects and len(remote) <= POOLED_OFFERS_MAX
+    weighted: list[Endpoint] = []
+    for offer in remote:
+        weight = min(max(offer.weight * factor // addresses[offer.zone], 1), weight_max)
+        endpoint = offer._replace(weight=weight).endpoint()
+        if pools:
+            weighted += pooled_endpoints(endpoint, offer.weight, weight)
+        else:
+            weighted.append(endpoint)
     return in_subsets(local, split) + in_subsets(tuple(weighted), global_split(ctx, mesh, service))
 
 

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.slots import (
     SLOT_TAG,
     SLOTS_MAX,
     VACANT,
+    SlotSplit,
     SlotTable,
     instance_hash,
     placeholder_address,
+    slot_split_in,
     slot_table_in,
 )
+from mesh.records.version_splits import Subset
 from mesh.resource import ZONE_TAG
 from mesh.work import spend
 from xds.encode import endpoint_rest, forwarded_frame, socket_endpoint_frame, tagged_frame
@@ -35,6 +38,21 @@ def slot_table(ctx: Context, mesh: str, service: str) -> SlotTable:
     return () if resource is None else slot_table_in(resource.labels)
 
 
+@derivation
+def slot_split(ctx: Context, mesh: str, service: str) -> SlotSplit | None:
+    """Return the version split that the zone of a MeshService publishes."""
+    resource = MESH_SERVICE.get(ctx, mesh, service)
+    return None if resource is None else slot_split_in(resource.labels)
+
+
+def in_slot_subsets(endpoints: Iterable[Endpoint], service: str, split: SlotSplit) -> Iterator[Endpoint]:
+    """Yield the results of `slot_endpoints`, each with the subset of its version."""
+    for endpoint in endpoints:
+        is_new = split.is_new(int(dict(endpoint.tags)[SLOT_TAG]))
+        percent = split.share if is_new else 100 - split.share
+        yield endpoint._replace(subset=Subset(service, percent, is_new))
+
+
 def with_slot_tags(endpoints: tuple[Endpoint, ...], table: SlotTable) -> Iterator[Endpoint]:
     """Yield a MeshService's local endpoints, with the metadata by which an ingress selects them."""
     spend(_WORK_PER_ENDPOINT * len(endpoints))
@@ -47,7 +65,7 @@ def with_slot_tags(endpoints: tuple[Endpoint, ...], table: SlotTable) -> Iterato
         if slot is None and is_full:
             slot = next(shared)
         # Without an endpoint in its slot, a connection is balanced over all, by their weights and priorities.
-        if slot is None or endpoint.unreachable or endpoint.subset:
+        if slot is None or endpoint.unreachable:
             yield endpoint
         else:
             yield endpoint._replace(frame=tagged_frame(endpoint.frame, SLOT_TAG, str(slot)))
@@ -85,6 +103,23 @@ def slot_endpoints(
         frame = socket_endpoint_frame(address, port, endpoint_rest(tags, ()))
         frame = forwarded_frame(frame, addresses)
         yield Endpoint(zone, frame, tags, address, port)
+
+
+def pooled_endpoints(proxy: Endpoint, instances: int, weight: int) -> Iterator[Endpoint]:
+    """Yield an endpoint for each instance behind a zone proxy that has no slots for them.
+
+    Each has connections of its own, which the proxy spreads over the instances. So a bad instance ejects only some.
+
+    Args:
+        weight: The sum of their weights.
+    """
+    count = min(instances, SLOTS_MAX)
+    spend(_WORK_PER_ENDPOINT * count)
+    rest = endpoint_rest(proxy.tags, (), max(weight // count, 1))
+    for number in range(count):
+        address, port = placeholder_address(repr((proxy.zone, proxy.tags, proxy.address, proxy.port, number)))
+        frame = forwarded_frame(socket_endpoint_frame(address, port, rest), [(proxy.address, proxy.port)])
+        yield proxy._replace(frame=frame, address=address, port=port)
 
 
 def _rotated(addresses: Sequence[tuple[str, int]], steps: int) -> list[tuple[str, int]]:

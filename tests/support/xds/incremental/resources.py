@@ -11,7 +11,7 @@ from typing import Any
 
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.kinds.proxies.pods import HEADLESS, INSTANCE_TAG, MANAGER, POD_UID
-from mesh.kinds.services.slots import assign_slots, with_slot_table
+from mesh.kinds.services.slots import SlotSplit, assign_slots, with_slots
 from mesh.proxies.container_networks import CATCH_ALL_PORT, NETWORK_TAG
 from mesh.records import CLUSTER_IP, DIRECT_ACCESS, OUTSIDE_BACKEND, SERVICE_DETAILS
 from mesh.records.kubernetes import ServiceDetails, UnmeshedGroup, UnmeshedPort
@@ -147,12 +147,14 @@ def service(name: str, port: int, protocol: str, vip: str) -> Variants:
     strict["status"]["tls"] = {"status": "NotReady"}
     anonymous = mesh_service(name, port, protocol, vip=vip, identities=[])
     slots = assign_slots((), (f"{name}-1", f"{name}-2"))
-    named["labels"] = with_slot_table(named.get("labels", {}), slots)
+    named["labels"] = with_slots(named.get("labels", {}), slots, None)
     return (named, two, strict, anonymous)
 
 
 FAR_API = mesh_service("far-api-x7", 80, "http", vip="241.0.0.9") | {
-    "labels": with_slot_table(FAR | {"kuma.io/display-name": "far-api", "env": "prod"}, ("abc", "def"))
+    "labels": with_slots(
+        FAR | {"kuma.io/display-name": "far-api", "env": "prod"}, ("abc", "def"), SlotSplit(10, 2)
+    )
 }
 EVERYWHERE = of_mesh(
     "MeshMultiZoneService",

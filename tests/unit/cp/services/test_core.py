@@ -21,8 +21,18 @@ from kds.rules.receiver import Receiver
 from kds.rules.sent import all_copies
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode_value, to_document
+from mesh.kinds.services.slots import (
+    SLOTS_MAX,
+    VACANT,
+    SlotSplit,
+    instance_hash,
+    slot_split_in,
+    slot_table_in,
+)
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.proxies.unreachable import LAST_RESORT, STANDBY, UNREACHABLE_LABEL
+from mesh.records import VERSION_SPLIT
+from mesh.records.version_splits import VersionSplit, split_suffix
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
@@ -662,3 +672,40 @@ def test_an_oversized_ingress_service_list_is_sharded_without_affecting_other_me
 
     world.delete(("Dataplane", "default", "d"), ("Dataplane", "default", "new"))
     assert [each.mesh for each in settled_offers(world)] == ["small"]
+
+
+def _slots_of_a_canary(versions: str, split: VersionSplit) -> tuple[set[str], SlotSplit | None, set[str]]:
+    """Return the versions that have a slot, the published split, and the versions in its new slots."""
+    names = {f"web-{number}": f"v{version}" for number, version in enumerate(versions)}
+    ingress = {"type": "ZoneIngress", "name": "in", "networking": {"address": "10.0.0.9", "port": 10001}}
+    world = World(MESH, ingress)
+    for name, version in names.items():
+        world.put(dataplane(name, 8080, labels={"version": version}), insight(name, online=True))
+    world.move(VERSION_SPLIT.resource(split, split_suffix("default", "web")))
+    world.settle()
+    labels = world.document("MeshService", "web")["labels"]
+    by_entry = {instance_hash(name): version for name, version in names.items()}
+    slots = {slot: by_entry[entry] for slot, entry in enumerate(slot_table_in(labels)) if entry != VACANT}
+    published = slot_split_in(labels)
+    new = {version for slot, version in slots.items() if published and published.is_new(slot)}
+    return set(slots.values()), published, new
+
+
+CANARY = VersionSplit(
+    mesh="default", service="web", key="version", value="v2", share=10, standby=(("version", "v0"),)
+)
+
+
+def test_a_canary_publishes_the_share_and_the_slots_of_its_new_version() -> None:
+    slotted, published, new = _slots_of_a_canary("0112", CANARY)
+    assert slotted == {"v1", "v2"}
+    assert published is not None and published.share == 10
+    assert new == {"v2"}
+
+
+def test_instances_on_standby_get_slots_if_the_service_has_no_others() -> None:
+    assert _slots_of_a_canary("00", CANARY) == ({"v0"}, None, set())
+
+
+def test_a_canary_vacates_the_slots_if_its_versions_would_have_to_share_one() -> None:
+    assert _slots_of_a_canary("1" * SLOTS_MAX + "2", CANARY) == (set(), None, set())

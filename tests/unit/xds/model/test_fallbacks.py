@@ -66,14 +66,18 @@ def test_max_ejection_time_is_raised_to_a_longer_base_ejection_time() -> None:
     assert Sidecar(edited).cluster(HTTP_CLUSTER)["outlierDetection"]["maxEjectionTime"] == "60s"
 
 
-def test_default_policies_do_not_apply_to_a_tagged_service_with_instances_in_another_zone() -> None:
+def test_a_tagged_service_has_an_ejectable_endpoint_for_each_instance_in_another_zone() -> None:
     offer = {"mesh": "default", "instances": 2, "tags": {"kuma.io/service": "api", **HTTP}}
     documents = [*INSTANCES, ingress("in") | {"availableServices": [offer]}]
+
+    def weights(rendered: Json) -> list[list[int]]:
+        localities = rendered[ENDPOINT]["api"]["endpoints"]
+        return sorted([entry["loadBalancingWeight"] for entry in zone["lbEndpoints"]] for zone in localities)
+
     with_fallbacks = config(*documents, *FALLBACKS)
-    without = config(*documents)
-    assert len(without[ENDPOINT]["api"]["endpoints"]) == 2
-    assert with_fallbacks[ENDPOINT]["api"] == without[ENDPOINT]["api"]
-    assert with_fallbacks[CLUSTER]["api"] == without[CLUSTER]["api"]
+    assert "outlierDetection" in with_fallbacks[CLUSTER]["api"]
+    assert weights(with_fallbacks) == [[1, 1], [1, 1, 1]]
+    assert weights(config(*documents)) == [[1, 1, 1], [2]]
 
 
 def test_remote_services_get_outlier_detection_and_external_ones_do_not() -> None:

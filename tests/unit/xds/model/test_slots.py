@@ -9,6 +9,7 @@ import pytest
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, policy
 from mesh.formats.dns_names import label_value_errors
 from mesh.kinds.services.slots import (
+    SLOT_SPLIT_LABEL,
     SLOT_TAG,
     SLOTS_LABEL,
     SLOTS_MAX,
@@ -29,18 +30,20 @@ SERVICE = "default_api__far_msvc_80"
 INGRESSES = ["203.0.113.2", "203.0.113.3"]
 
 
-def caller_config(table: str, *documents: Any) -> tuple[Any, list[Any]]:
-    """Return the cluster and the endpoints for a remote service behind two ingresses."""
+def caller_config(table: str, *documents: Any, split: str = "") -> tuple[Any, list[Any]]:
+    """Return the cluster and the endpoints, with their weights, for a remote service behind two ingresses."""
     second = ingress("second")
     second["networking"]["advertisedAddress"] = INGRESSES[1]
-    service = far_service() | {"labels": FAR | {SLOTS_LABEL: table}}
+    service = far_service() | {"labels": FAR | {SLOTS_LABEL: table, SLOT_SPLIT_LABEL: split}}
     caller = dataplane("web", 8080, networking=TRANSPARENT)
     view = view_of([mesh(mtls=MTLS), caller, service, ingress("first"), second, *documents], "near")
     config = rendered(
         DerivedConfigSource(view, zone="near").connect(node("web"), lambda deltas: None).snapshot()
     )
     (locality,) = config[ENDPOINT][SERVICE]["endpoints"]
-    return config[CLUSTER][SERVICE], [entry["endpoint"] for entry in locality["lbEndpoints"]]
+    return config[CLUSTER][SERVICE], [
+        entry["endpoint"] | {"weight": entry["loadBalancingWeight"]} for entry in locality["lbEndpoints"]
+    ]
 
 
 def address_of(entry: Any) -> str:
@@ -90,3 +93,11 @@ def test_health_checks_probe_each_instance_through_each_ingress() -> None:
     assert sorted(address_of(endpoint["healthCheckConfig"]) for endpoint in endpoints) == sorted(
         2 * INGRESSES
     )
+
+
+@pytest.mark.parametrize(
+    ("split", "percentages"), [("10-4", [45, 45, 10]), ("50-3", [25, 25, 50]), ("100-1", [33, 33, 33])]
+)
+def test_a_canary_in_another_zone_sets_the_weights_of_its_slots(split: str, percentages: list[int]) -> None:
+    weights = [endpoint["weight"] for endpoint in caller_config("aaabbbccc", split=split)[1]]
+    assert [round(100 * weight / sum(weights)) for weight in weights] == percentages
