@@ -7,15 +7,20 @@ While a MeshMultiZoneService has local instances, no proxy connects to the other
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
+import ssl
 import struct
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import NamedTuple
 
+import msgspec
+
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, Writes
+from mesh.kinds.services.slots import slot_table_in
 from mesh.proxies.host_addresses import ips_of
-from mesh.proxies.ingress_addresses import advertised_addresses
+from mesh.proxies.ingress_addresses import PROBE_SNI, advertised_addresses, members_by_zone
 from mesh.records import UNREACHABLE_ZONES
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
@@ -32,7 +37,25 @@ ADDRESSES_MAX = 8
 CAUSE = "reachability of zone ingresses"
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
+_RESPONSE_BYTES_MAX = 1024
+
 Address = tuple[str, int]
+
+
+class _Ingresses(NamedTuple):
+    """The addresses that a zone advertises.
+
+    Attributes:
+        identify: Whether its ingresses respond to PROBE_SNI. Those of Kuma and of release 0.4.0 do not.
+    """
+
+    zone: str
+    addresses: list[Address]
+    identify: bool
+
+
+class _Response(msgspec.Struct):
+    zone: str
 
 
 class _Round(NamedTuple):
@@ -68,43 +91,68 @@ class IngressProbes:
             return _write_for(view, mesh, last.unreachable) or last.expires_at
         return self._probe(mesh, _remote_ingresses(view, mesh, self._context.config.multizone.zone.name))
 
-    async def _probe(self, mesh: str, ingresses: dict[str, list[Address]]) -> float:
-        results = await asyncio.gather(*map(_any_accepts, ingresses.values()))
-        failed = {zone for zone, accepts in zip(ingresses, results, strict=True) if not accepts}
+    async def _probe(self, mesh: str, zones: Sequence[_Ingresses]) -> float:
+        results = await asyncio.gather(*map(_any_responds, zones))
+        failed = {ingresses.zone for ingresses, responds in zip(zones, results, strict=True) if not responds}
         unreachable = sorted(failed & self._rounds[mesh].failed)
         now = asyncio.get_running_loop().time()
         self._rounds[mesh] = _Round(failed, unreachable, now + (RETRY_S if failed else INTERVAL_S))
         return now
 
 
-def _remote_ingresses(view: View, mesh: str, own_zone: str) -> dict[str, list[Address]]:
-    ingresses = {}
+def _remote_ingresses(view: View, mesh: str, own_zone: str) -> list[_Ingresses]:
+    zones_with_slots = {
+        zone
+        for service in view.list("MeshMultiZoneService", mesh)
+        for zone, members in members_by_zone(view, service).items()
+        if any(slot_table_in(member.labels) for member in members)
+    }
+    zones = []
     for zone, advertised in advertised_addresses(view, mesh).items():
         resolved = sorted((ip, port) for host, port in advertised for ip in ips_of(view, host))
         if resolved and zone not in ("", own_zone):
-            ingresses[zone] = resolved[:ADDRESSES_MAX]
-    return ingresses
+            zones.append(_Ingresses(zone, resolved[:ADDRESSES_MAX], identify=zone in zones_with_slots))
+    return zones
 
 
-async def _any_accepts(addresses: Sequence[Address]) -> bool:
-    for address in addresses:
-        if await _accepts(address):
-            return True
+async def _any_responds(ingresses: _Ingresses) -> bool:
+    for address in ingresses.addresses:
+        with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeDecodeError):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                with await _connect(address) as probe:
+                    if not ingresses.identify or await _zone_behind(probe) == ingresses.zone:
+                        return True
     return False
 
 
-async def _accepts(address: Address) -> bool:
+async def _connect(address: Address) -> socket.socket:
+    probe = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
     try:
-        with socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET) as probe:
-            probe.setblocking(False)
-            # With a delayed ACK, the reset comes first, so the ingress does not count a failed connection.
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-            probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                await asyncio.get_running_loop().sock_connect(probe, address)
-    except OSError:
-        return False
-    return True
+        probe.setblocking(False)
+        # With a delayed ACK, the reset comes first, so the ingress does not count an empty connection as failed.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+        probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+        await asyncio.get_running_loop().sock_connect(probe, address)
+    except BaseException:
+        probe.close()
+        raise
+    return probe
+
+
+async def _zone_behind(probe: socket.socket) -> str:
+    """Return the zone whose ingress a socket is connected to. Raises msgspec.DecodeError if the peer is no ingress."""
+    loop = asyncio.get_running_loop()
+    await loop.sock_sendall(probe, _client_hello())
+    return msgspec.json.decode(await loop.sock_recv(probe, _RESPONSE_BYTES_MAX), type=_Response).zone
+
+
+def _client_hello() -> bytes:
+    outgoing = ssl.MemoryBIO()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client = context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname=PROBE_SNI)
+    with contextlib.suppress(ssl.SSLWantReadError):
+        client.do_handshake()
+    return outgoing.read()
 
 
 def _write_for(view: View, mesh: str, zones: list[str]) -> Writes | None:

@@ -10,7 +10,28 @@ from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.proxies.host_addresses import ip_of, is_ip
 from mesh.proxies.identity import zone_of_proxy
 from mesh.reader import Reader
+from mesh.resource import Resource
 from mesh.wording import some_of
+
+PROBE_SNI = "ingress-probe.raftmesh.io"
+"""To a TLS ClientHello with this server name, an ingress responds with `{"proxy": NAME, "zone": ZONE}` in plaintext.
+
+It does so if it has instance slots for a MeshMultiZoneService (ADR 274).
+"""
+
+
+def members_by_zone(reader: Reader, service: Resource) -> dict[str, list[Resource]]:
+    """Return the MeshServices that a MeshMultiZoneService selects, by their zone."""
+    labels = service.spec.selector.mesh_service.match_labels or {}
+    selections = [
+        set(reader.lookup("by_label", "MeshService", service.mesh, *pair)) for pair in labels.items()
+    ]
+    members = defaultdict(list)
+    for key in sorted(set.intersection(*selections)) if selections else ():
+        member = reader.get(*key)
+        if member is not None and member.zone:
+            members[member.zone].append(member)
+    return members
 
 
 def advertised_addresses(reader: Reader, mesh: str) -> dict[str, set[tuple[str, int]]]:

@@ -12,7 +12,9 @@ from functools import partial
 import pytest
 import yaml
 
+from chaos.harness.clusters import Cluster
 from chaos.harness.faulty_applications import MISSING_PATH
+from chaos.harness.machines import LoadBalancer
 from chaos.harness.mesh import MeshHarness, Style
 from chaos.harness.placement import (
     CASES,
@@ -26,7 +28,7 @@ from chaos.harness.placement import (
     TwoZones,
     harmed_percent,
 )
-from chaos.harness.proxies import FIRST_OUTBOUND_PORT, STREAM_PATH, Proxy, get
+from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, STREAM_PATH, Proxy, get
 from chaos.harness.traffic import request
 from chaos.waiting import eventually
 from mesh.resource import ORIGIN
@@ -256,3 +258,42 @@ async def test_a_bad_instance_of_a_tagged_service_in_two_zones_is_avoided(
     # Without ejections, at least 150 would fail.
     assert served[""] <= 45, served
     assert served.total() - served[""] - served["backend-home"] >= 250, "the healthy part of west serves"
+
+
+async def test_an_advertised_address_that_leads_elsewhere_is_reported_before_a_failover(
+    harness: MeshHarness,
+) -> None:
+    _, east, west = await harness.two_zones()
+    ingress, stranger = await asyncio.gather(
+        harness.proxy(west, "ingress-west", start=False), harness.proxy(east, "ingress-east")
+    )
+    # The relay stands for a load balancer whose backend is another zone's ingress.
+    relay = LoadBalancer(harness.network.client_address, BORDER_PORT, [stranger])
+    await relay.open()
+    ingress.document["networking"]["advertisedAddress"] = relay.address
+    await asyncio.gather(
+        ingress.start(),
+        harness.proxy(east, "web-1", calls=["backend"]),
+        harness.proxy(east, "backend-1"),
+        harness.proxy(west, "backend-2"),
+    )
+
+    async def problems(zone: Cluster) -> str:
+        return str((await zone.call("GET", "/problems"))["items"])
+
+    async def is_reported() -> bool:
+        return "something else answers there" in await problems(east)
+
+    await eventually(is_reported, "east reports west's address", 120, poll_s=1)
+    await relay.close()
+    relay = LoadBalancer(relay.address, BORDER_PORT, [ingress])
+    await relay.open()
+
+    async def is_repaired() -> bool:
+        return not await is_reported()
+
+    await eventually(is_repaired, "east reaches west's ingress", 60, poll_s=1)
+    await relay.close()
+    for zone in (east, west):
+        assert "ingress" not in await problems(zone)
+        assert not (await zone.call("GET", "/traffic"))["edges"], "a probe is no call"

@@ -16,6 +16,7 @@ class Chain:
     """The filter chain for one server name.
 
     Attributes:
+        cluster: Its destination; "" if it only responds with the names of the proxy and its zone.
         security: The mTLS settings, if the chain terminates TLS.
         configs, permissions: The policy configs and the permissions for this server name.
         rules: The client-specific policy configs.

@@ -7,7 +7,6 @@ stopped ingresses and conflicting addresses affect all services of a zone, and h
 from __future__ import annotations
 
 import shlex
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -25,7 +24,7 @@ from mesh.policy.matching.targetref import matched
 from mesh.policy.values import Item
 from mesh.proxies.coverage import has_mtls, intended_identity
 from mesh.proxies.identity import caller_name, services_of, valid_id
-from mesh.proxies.ingress_addresses import advertised_addresses, resolved_hosts
+from mesh.proxies.ingress_addresses import advertised_addresses, members_by_zone, resolved_hosts
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.records import UNREACHABLE_ZONES
@@ -62,7 +61,7 @@ class _Caller(NamedTuple):
 @analyzer("failover-broken", inputs=["MeshMultiZoneService"], needs=Needs.PROXIES)
 def check_failover(service: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report a zone that cannot serve a MeshMultiZoneService, because of a port, protocol, ingress or permission."""
-    members = _members_by_zone(context.view, service)
+    members = members_by_zone(context.view, service)
     if not members.keys() - {context.zone}:
         return
     callers = sorted(set(_callers(service, context)))
@@ -81,19 +80,6 @@ def check_failover(service: Resource, context: AnalysisContext) -> Iterator[Diag
             message = f"cannot fail over to zone {zone}: {some_of([reason for reason, _ in obstacles])}"
             problem = diagnostic("failover-broken", (service.kind, service.mesh, service.name, zone), message)
             yield replace(problem, remedy="; ".join(remedy for _, remedy in obstacles[:NAMED_MAX]))
-
-
-def _members_by_zone(reader: Reader, service: Resource) -> dict[str, list[Resource]]:
-    labels = service.spec.selector.mesh_service.match_labels or {}
-    selections = [
-        set(reader.lookup("by_label", "MeshService", service.mesh, *pair)) for pair in labels.items()
-    ]
-    members = defaultdict(list)
-    for key in sorted(set.intersection(*selections)) if selections else ():
-        member = reader.get(*key)
-        if member is not None and member.zone:
-            members[member.zone].append(member)
-    return members
 
 
 def _population(context: AnalysisContext, mesh: str) -> tuple[Population, list[Group]]:
@@ -169,7 +155,8 @@ def _path_obstacles(context: AnalysisContext, mesh: str, zone: str) -> Iterator[
     elif zone in (UNREACHABLE_ZONES.get(context.view, mesh) or ()):
         host, port = min(advertised_addresses(context.view, mesh)[zone])
         yield _Obstacle(
-            f"this zone's control plane cannot connect to its ingress at port {port} of {host}",
+            f"this zone's control plane cannot connect to its ingress at port {port} of {host}, "
+            "or something else answers there",
             "open the ingress's port for this zone's proxies and replicas, or run "
             f"`{_RUN_INGRESS} --advertise HOST:PORT` in zone {zone}",
         )

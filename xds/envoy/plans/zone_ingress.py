@@ -22,7 +22,7 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.plans.sidecar import ProxyPlan, admin_items
 from xds.envoy.resources import assignments
 from xds.envoy.resources.backends import Item, shared_cluster_name
-from xds.envoy.resources.zone_proxy import local_instances, passed_items, zone_listener
+from xds.envoy.resources.zone_proxy import local_instances, passed_items, probe_chains, zone_listener
 from xds.model.identity import tls
 from xds.model.inputs.client import Client
 from xds.model.inputs.facts import Destination, Pairs, destination, destinations, mesh_facts, pairs
@@ -99,6 +99,7 @@ def mesh_chains(
         facts = destination(ctx, kind, mesh, stored)
         if facts is None or not _is_reached_here(facts, zone):
             continue
+        chains += probe_chains(ctx, facts, zone)
         for port in facts.ports:
             name = shared_cluster_name(facts, port, unified=unified)
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))

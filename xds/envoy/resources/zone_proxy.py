@@ -14,6 +14,7 @@ from itertools import groupby
 from mesh import naming
 from mesh.kinds.services.slots import SLOT_TAG, alpn_selector
 from mesh.policy.metadata import with_section
+from mesh.proxies.ingress_addresses import PROBE_SNI
 from mesh.work import spend
 from xds.ecds.split import encode_listener
 from xds.encode import LB_METADATA, encode
@@ -87,6 +88,8 @@ def _placeholder_chain(value: ZoneListener) -> Draft:
 def _chain(value: ZoneListener, chain: Chain) -> Draft:
     match = {"transport_protocol": "tls", "server_names": [chain.sni]}
     draft: Draft = {"filter_chain_match": match}
+    if not chain.cluster:
+        return draft | _placeholder_chain(value)
     if chain.security is None:
         draft["filters"] = [hcm.tcp_proxy(chain.cluster, chain.cluster)]
         hooks.INGRESS_CHAIN.apply(draft, chain, value)
@@ -152,6 +155,14 @@ def local_instances(
         return assignments.assignment.query(name, *key, port, ClientLocality(zone)), ()
     subsets = tuple((SLOT_TAG, str(slot)) for slot in range(count))
     return assignments.slot_assignment.query(name, *key, port, zone), subsets
+
+
+def probe_chains(ctx: Context, target: Destination, zone: str) -> list[Chain]:
+    """Return the chain by which other zones verify this ingress's address, if they may fail over to a destination."""
+    is_multi_zone = target.kind == "MeshMultiZoneService"
+    if is_multi_zone and local_slot_count(ctx, target.kind, target.mesh, target.name, zone):
+        return [Chain(PROBE_SNI, "")]
+    return []
 
 
 # --- resources of a zone proxy --------------------------------------------------------------------
@@ -230,6 +241,7 @@ def _ingress(
             )
             for server_name in known
         ]
+        chains += probe_chains(ctx, target, facts.zone)
         items += passed_items(ctx, name, query, client.caps_rto, subsets)
     return chains, items
 
