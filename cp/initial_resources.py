@@ -14,6 +14,7 @@ from typing import Any
 
 from cp.auth import tokens
 from cp.auth.issued.records import record_of, with_signing_key
+from cp.auth.token_claims import user_claims
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.pki.certificates.provisioned_cas import (
     admin_ca,
@@ -192,7 +193,7 @@ def _cluster_id(reader: Reader, now_s: float) -> list[dict[str, Any]]:
 
 
 def _admin_token(valid_s: int, reader: Reader, now_s: float) -> list[dict[str, Any]]:
-    claims = tokens.user_claims(ADMIN.name, [ADMIN_GROUP])
+    claims = user_claims(ADMIN.name, [ADMIN_GROUP])
     token = tokens.issue(reader, tokens.USER, claims, int(now_s), valid_s)
     record = with_signing_key(reader, record_of(tokens.unverified_claims(token), (ACTOR,)), token)
     secret = {"type": "GlobalSecret", "name": ADMIN_TOKEN, "data": base64.b64encode(token.encode()).decode()}

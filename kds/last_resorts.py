@@ -31,9 +31,9 @@ from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.kinds.zone import ZONE
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
-from mesh.proxies.unreachable import LAST_RESORT, UNREACHABLE_LABEL, Pair
+from mesh.proxies.unreachable import LAST_RESORT, Pair
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import UNREACHABLE_LABEL, Resource, ResourceKey
 from mesh.view import Changes, View
 
 _READ = ROUTE_KINDS | {"Zone", "ZoneIngress", "ZoneServices", "MeshZoneAddress", "Dataplane"}

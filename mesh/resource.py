@@ -40,6 +40,14 @@ BINDING = "raftmesh.io/binding"
 """Is "true" on a security policy that other policies cannot weaken (ADR 159)."""
 ALLOW_UNENFORCED = "raftmesh.io/allow-unenforced"
 """Is "true" on a security policy whose author knows that proxies cannot enforce all of it (ADR 162)."""
+DIRECT = "raftmesh.io/direct"
+"""With the value "true" on a MeshExternalService: all proxies of its mesh connect to it; with "false", not even in a
+mesh without mTLS."""
+DIRECT_FROM = "direct.raftmesh.io/"
+"""The same as DIRECT for the proxies of one service, whose name follows."""
+# The key is stored, and read by other zones, so it keeps the former term.
+UNREACHABLE_LABEL = "raftmesh.io/silent"
+"""The control plane sets it on an unreachable ZoneIngress, and on a MeshService that only unreachable proxies serve."""
 SERVING = (
     "raftmesh.io/serving"  # "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic
 )

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 
-from cp.auth import builtin_roles, roles
+from cp.auth import builtin_roles, role_rules, roles
 from cp.auth.proxy_binding import is_foreign_name
 from cp.auth.rights import Right
 from cp.auth.roles import ROLE_KINDS, Edit, Rules
@@ -342,7 +342,7 @@ class Access:
             if len(self._rules) >= ACCESS_USERS_MAX:
                 self._rules.clear()
             if builtin_roles.is_limited(user):
-                user_rules = builtin_roles.rules_of(user, reaches_pods=self._reaches_pods)
+                user_rules = role_rules.rules_of(user, reaches_pods=self._reaches_pods)
             else:
                 user_rules = roles.rules_of(self._live.view, user)
             self._rules[user] = user_rules

@@ -22,7 +22,8 @@ from typing import Any, NamedTuple
 
 import jwt
 
-from cp.auth.tokens import SKEW_S, InvalidToken, unverified_claims
+from cp.auth.token_claims import InvalidToken
+from cp.auth.tokens import SKEW_S, unverified_claims
 from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.pods import POD_UID, SERVICE_ACCOUNT
 from mesh.proxies.credential import Credential, credential_in

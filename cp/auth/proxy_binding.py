@@ -18,8 +18,8 @@ from typing import Any, cast, get_args
 
 import msgspec
 
-from cp.auth.proxy_claims import GATEWAY, Claims, check_dataplane, check_workload, types_of
-from cp.auth.tokens import InvalidToken, dataplane_claims
+from cp.auth.proxy_claims import Claims, check_dataplane, check_workload, types_of
+from cp.auth.token_claims import GATEWAY, InvalidToken, dataplane_claims
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies import identity

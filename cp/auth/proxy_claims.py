@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from cp.auth.tokens import InvalidToken
+from cp.auth.token_claims import GATEWAY, IN_ZONE, InvalidToken
 from mesh.admission.zone_naming import replace_zone
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.pods import is_pod, workload_service
@@ -27,8 +27,6 @@ from mesh.records import ZONE_NAME
 from mesh.resource import ORIGIN, SERVICE_TAG, UNNAMED_ZONE, WORKLOAD, Resource
 
 Claims = Mapping[str, Any]
-IN_ZONE = "InZone"  # the claim `Zone` marks a zone token
-GATEWAY = "gateway"  # a type that Kuma's tokens do not have
 # A replica that lags, or whose clock is ahead, issues tokens for the former name a little longer.
 NAMING_MARGIN_S = 60
 

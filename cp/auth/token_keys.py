@@ -13,8 +13,8 @@ from typing import Any
 
 import jwt
 
+from cp.auth.token_claims import InvalidToken
 from cp.auth.tokens import (
-    InvalidToken,
     Keys,
     candidate_keys,
     claims_if_signed,

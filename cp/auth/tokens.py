@@ -28,6 +28,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cp.auth.private_keys import load_private_key
 from cp.auth.revocations import Revocations, generation_entry, name_in, parse
+from cp.auth.token_claims import InvalidToken
 from mesh.kinds.security.revoked_instances import revocation_list_name, zone_list_name
 from mesh.kinds.security.secrets import SecretSpec
 from mesh.reader import Reader
@@ -42,14 +43,9 @@ ALGORITHM = "RS256"
 # Clocks differ: a token is valid shortly before it was issued and after it expired, as in Kuma.
 SKEW_S = 5
 TEN_YEARS_S = 10 * 365 * 24 * 3600
-CLAIMS_BYTES_MAX = 8_192  # so that a token fits into TOKEN_CHARS_MAX, with any key
 # In a zone under Global: the revoked proxy tokens that its own users had issued. KDS ignores names with this prefix.
 LOCAL_REVOCATIONS = ResourceKey("GlobalSecret", "", "user-token-revocations-issued")
 _LOCAL_KEY_ID = re.compile(LOCAL + r"-([0-9]{1,20})-([0-9]{1,20})")
-
-
-class InvalidToken(Exception):
-    """The token is not accepted; the message gives the reason."""
 
 
 class NoSigningKey(Exception):
@@ -289,27 +285,6 @@ def _with_id_and_times(claims: Mapping[str, Any], now_s: int, valid_s: float) ->
         "jti": str(uuid.uuid4()),
     }
     return {**claims, **times}
-
-
-def dataplane_claims(
-    name: str, mesh: str, tags: Mapping[str, Sequence[str]], proxy_type: str, workload: str = ""
-) -> dict[str, Any]:
-    """Return the claims of a proxy's token. An empty claim allows any value."""
-    claims: dict[str, Any] = {
-        "Name": name,
-        "Mesh": mesh,
-        "Tags": {tag: list(values) for tag, values in tags.items()},
-        "Type": proxy_type,
-    }
-    return claims | {"Workload": workload} if workload else claims
-
-
-def zone_claims(zone: str, scope: Sequence[str]) -> dict[str, Any]:
-    return {"Zone": zone, "Scope": list(scope)}
-
-
-def user_claims(name: str, groups: Sequence[str]) -> dict[str, Any]:
-    return {"Name": name, "Groups": list(groups)}
 
 
 # --- verifying ----------------------------------------------------------------------------

@@ -22,15 +22,8 @@ from cp.auth.proxy_binding import check_new, check_own, describe, services_of
 from cp.auth.proxy_claims import with_given_zone
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import ISSUERS, KEPT_S, issuers_in
-from cp.auth.tokens import (
-    SKEW_S,
-    InvalidToken,
-    Keys,
-    of_dataplanes,
-    read_revocations,
-    signed_with_newest,
-    verify,
-)
+from cp.auth.token_claims import InvalidToken
+from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, read_revocations, signed_with_newest, verify
 from mesh.admission.zone_naming import in_named_zone
 from mesh.proxies.insights import belongs_to_proxy, insight_key
 from mesh.proxies.serving import has_deregistered

@@ -12,16 +12,8 @@ import msgspec
 from cp.auth.issued.records import issuers_of, record_of, with_signing_key
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import ISSUERS, issuers_in
-from cp.auth.tokens import (
-    SKEW_S,
-    ZONE,
-    InvalidToken,
-    key_id,
-    read_revocations,
-    signed_with_newest,
-    verify,
-    zone_claims,
-)
+from cp.auth.token_claims import InvalidToken, zone_claims
+from cp.auth.tokens import SKEW_S, ZONE, key_id, read_revocations, signed_with_newest, verify
 from cp.enrollment.join_tokens import Enrollment, claim_use, has_left
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN

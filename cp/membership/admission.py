@@ -10,7 +10,8 @@ from typing import Any
 
 import msgspec
 
-from cp.auth.tokens import USER, InvalidToken, verify
+from cp.auth.token_claims import InvalidToken
+from cp.auth.tokens import USER, verify
 from cp.enrollment.join_tokens import NO_NAME, CannotEnroll, claim_use, is_use_complete
 from cp.membership.secret import CREDENTIAL_PREFIX, ClusterKey
 from mesh.reader import Reader

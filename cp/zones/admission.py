@@ -20,8 +20,9 @@ import time
 from collections.abc import Callable, Mapping
 
 from cp.auth.renewal import NotRenewable, renew
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import stream_verifier
-from cp.auth.tokens import ZONE, InvalidToken, key_id, token_in
+from cp.auth.tokens import ZONE, key_id, token_in
 from cp.restore.lost_revocations import zone_reporting_revocation
 from cp.runtime.audit import RefusalLog
 from cp.runtime.provenance import wall_time

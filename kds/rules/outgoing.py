@@ -29,13 +29,13 @@ from mesh.kinds.zone import ZONE as ZONE_KIND
 from mesh.kinds.zone import Zone
 from mesh.naming import copy_name, hashed_name
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
-from mesh.proxies.unreachable import STANDBY, UNREACHABLE_LABEL
+from mesh.proxies.unreachable import STANDBY
 from mesh.reader import Reader
 from mesh.records import GLOBAL_VERSION_SPLIT, RECORDS
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, UNREACHABLE_LABEL, ZONE, Resource, ResourceKey
 from mesh.signing_secrets import TOKEN_KEY
 from mesh.view import Changes, View
 

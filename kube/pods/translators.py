@@ -22,8 +22,7 @@ from kube.source.copies import with_computed_fields
 from kube.source.transitions import Stage, StagedChanges, Transition
 from kube.source.translation import Inputs, Patch, Translation, Translator
 from mesh.kinds.services.meshservice import MESH_SERVICE
-from mesh.proxies.unreachable import UNREACHABLE_LABEL
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import UNREACHABLE_LABEL, Resource, ResourceKey
 
 # The labels that are most likely to tell the Services of a namespace apart.
 _DISTINCTIVE = ("app", "app.kubernetes.io/name")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from mesh.proxies.external_access import DIRECT, DIRECT_FROM
+from mesh.resource import DIRECT, DIRECT_FROM
 from raftmesh_api.problems import Severity
 
 

@@ -11,13 +11,8 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.proxies.coverage import has_mesh_ca, has_mtls
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import DIRECT, DIRECT_FROM, Resource
 
-DIRECT = "raftmesh.io/direct"
-"""With the value "true" on a MeshExternalService: all proxies of its mesh connect to it; with "false", not even in a
-mesh without mTLS."""
-DIRECT_FROM = "direct.raftmesh.io/"
-"""The same for the proxies of one service, whose name follows."""
 STANDS_FOR = "raftmesh.io/service"
 """On a MeshExternalService: the `kuma.io/service` tag for which it is the destination, as an ExternalService of Kuma
 was (ADR 79). Outbounds with that tag, `reachableServices` and the host name `TAG.mesh` lead to it."""

@@ -24,11 +24,8 @@ from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, SERVICE_TAG, UNREACHABLE_LABEL, Resource, ResourceKey
 
-# The key is stored, and read by other zones, so it keeps the former term.
-UNREACHABLE_LABEL = "raftmesh.io/silent"
-"""The control plane sets it on an unreachable ZoneIngress, and on a MeshService that only unreachable proxies serve."""
 LAST_RESORT, STANDBY = "last-resort", "standby"
 """The values of UNREACHABLE_LABEL. STANDBY: the zone has another ingress that is reachable."""
 

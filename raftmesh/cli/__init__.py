@@ -19,6 +19,7 @@ from dp.errors import RunnerError
 from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
+from raftmesh.cli.manual import recorded_help
 from raftmesh.cli.output import discard_output, filtered_output
 from raftmesh.client.errors import with_remedy
 from raftmesh_api.version import version as installed_version
@@ -81,7 +82,7 @@ SECTIONS = {
         "cluster": "operations.cluster:cluster",
         "cert": "operations.cert:cert",
         "backup": "operations.backup:backup",
-        "restore": "operations.backup:restore",
+        "restore": "operations.restore:restore",
         "confirm": "operations.confirm:confirm",
         "log": "operations.log:log_group",
         "zone": "operations.multizone.zone:zone_group",
@@ -177,7 +178,15 @@ def main(argv: Sequence[str] | None = None) -> int:
             return 0
 
 
+def root_context() -> click.Context:
+    """Return a context of the program that has parsed no arguments."""
+    return click.Context(root, info_name=PROGRAM, **root.context_settings)
+
+
 def _run(argv: Sequence[str]) -> int:
+    if (text := recorded_help.replay(root_context(), argv)) is not None:
+        print(text)
+        return 0
     try:
         arguments, warnings = translate(argv, os.environ)
     except Refused as refused:

@@ -78,6 +78,12 @@ class Group(Command, click.Group):
     command_class = Command
     group_class = type
 
+    def add_lazy_command(self, name: str, place: str) -> None:
+        """Add the command "module:function" below raftmesh.cli, which the other commands need not import."""
+        if not isinstance(self.commands, LazyCommands):
+            self.commands = LazyCommands(self.commands)
+        self.commands[name] = place
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from raftmesh.cli import root_context
+from raftmesh.cli.manual import recorded_help
 from scripts.reference import (
     chart,
     combinations,
@@ -39,7 +41,7 @@ _INDEX = """\
 
 
 def pages() -> dict[Path, str]:
-    """The text of each page, and of each generated file of the chart."""
+    """The text of each page, of each generated file of the chart, and of the recorded help."""
     made = {
         "README.md": [_INDEX, kinds.index()],
         "settings.md": settings.page(),
@@ -56,9 +58,15 @@ def pages() -> dict[Path, str]:
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     by_path = {FOLDER / name: paragraphs for name, paragraphs in (made | kinds.pages()).items()}
     by_path[decisions.FOLDER / "README.md"] = decisions.page()
-    return chart.files(COMMAND) | {
-        path: "\n\n".join(filter(None, [note, *paragraphs])) + "\n" for path, paragraphs in by_path.items()
-    }
+    help_file = {recorded_help.PATH: "".join(recorded_help.record(root_context()))}
+    return (
+        chart.files(COMMAND)
+        | help_file
+        | {
+            path: "\n\n".join(filter(None, [note, *paragraphs])) + "\n"
+            for path, paragraphs in by_path.items()
+        }
+    )
 
 
 if __name__ == "__main__":

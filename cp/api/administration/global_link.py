@@ -14,7 +14,8 @@ from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Reply, read_body, route
 from cp.auth.rights import Right, Scope
-from cp.auth.tokens import InvalidToken, unverified_claims
+from cp.auth.token_claims import InvalidToken
+from cp.auth.tokens import unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.enrollment.zone_tokens import join_of
 from cp.http_errors import Problem, not_valid

@@ -24,7 +24,8 @@ from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.login.identity import LoginRefused
 from cp.auth.login.provider import Pending, Provider, ProviderFailed
 from cp.auth.rights import Right
-from cp.auth.tokens import USER, unverified_claims, user_claims
+from cp.auth.token_claims import user_claims
+from cp.auth.tokens import USER, unverified_claims
 from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_documents
 from cp.runtime import audit

@@ -19,18 +19,18 @@ from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, TEXT, array, describe_media, obj, one_of
 from cp.auth.builtin_roles import group_errors
 from cp.auth.proxy_binding import bound_claims, grants, services_of
-from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.rights import Right, Scope
-from cp.auth.tokens import (
+from cp.auth.token_claims import (
     CLAIMS_BYTES_MAX,
-    USER,
-    ZONE,
-    Keys,
+    CP_SCOPE,
+    IN_ZONE,
+    PROXY_TYPES,
+    SCOPES,
     dataplane_claims,
-    of_dataplanes,
     user_claims,
     zone_claims,
 )
+from cp.auth.tokens import USER, ZONE, Keys, of_dataplanes
 from cp.auth.users import AUTHENTICATED, User
 from cp.enrollment.join_tokens import (
     NAME_PREFIX,
@@ -55,9 +55,6 @@ T = TypeVar("T")
 
 INVALID = "Invalid request"
 DISABLED = Problem(400, TITLE, "issuing tokens using the control plane is disabled.")
-PROXY_TYPES = ("", *KIND_OF_TYPE, GATEWAY)
-CP_SCOPE = "cp"  # for a zone's control plane, not its proxies
-SCOPES = (*ZONE_PROXY_TYPES, CP_SCOPE)
 _TOKEN = describe_media("text/plain", "the signed token")
 
 

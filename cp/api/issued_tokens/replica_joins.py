@@ -19,7 +19,7 @@ from cp.api.requests.consistency import synced_view
 from cp.api.routing import Reply, read_body, route
 from cp.api.schemas import describe_json, schema_of
 from cp.auth.rights import Right
-from cp.auth.tokens import InvalidToken
+from cp.auth.token_claims import InvalidToken
 from cp.enrollment.addresses import own_url, server_ca
 from cp.enrollment.join_tokens import complete_use
 from cp.http_errors import Problem, bad_request, not_valid

@@ -23,8 +23,9 @@ from cp.auth.key_rotation import session_secret
 from cp.auth.login.local_admin import SESSION_ENDED, is_local
 from cp.auth.requester import Requester
 from cp.auth.rights import Right
+from cp.auth.token_claims import InvalidToken
 from cp.auth.tokens import USER as USER_KEYS
-from cp.auth.tokens import InvalidToken, read_revocations, time_for, unverified_claims
+from cp.auth.tokens import read_revocations, time_for, unverified_claims
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
 from cp.http_errors import Problem
 from mesh.records.guards import Author

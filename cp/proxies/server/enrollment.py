@@ -16,7 +16,8 @@ import msgspec
 from aiohttp import web
 
 from cp.auth.issued.records import audit_token, record_of
-from cp.auth.tokens import InvalidToken, NoSigningKey, token_in, unverified_claims
+from cp.auth.token_claims import InvalidToken
+from cp.auth.tokens import NoSigningKey, token_in, unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll, enroll, verify_join_token
 from cp.enrollment.zone_tokens import enroll_ingress, verify_zone_join
 from cp.limits import INDEX_WAIT_S

@@ -15,8 +15,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from cp.auth.pod_tokens import PodToken, PodTokens, is_proxy_of, pod_token
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import stream_verifier
-from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, token_in, unverified_claims
+from cp.auth.tokens import ZONE, of_dataplanes, token_in, unverified_claims
 from cp.enrollment.problems import is_current
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.runtime.reconciliation.controller import Context, Controller, Placement

@@ -30,17 +30,9 @@ from cp.auth.proxy_claims import (
 )
 from cp.auth.renewal import lifetime_s
 from cp.auth.revocations import name_in
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier, stream_verifier
-from cp.auth.tokens import (
-    ZONE,
-    InvalidToken,
-    Keys,
-    key_id,
-    of_dataplanes,
-    time_for,
-    token_in,
-    unverified_claims,
-)
+from cp.auth.tokens import ZONE, Keys, key_id, of_dataplanes, time_for, token_in, unverified_claims
 from cp.proxies.lifecycle.node_identity import NodeIdentity, key_of, proxy_of
 from cp.proxies.lifecycle.presence import version_kept
 from cp.proxies.lifecycle.registration import is_stored

@@ -20,8 +20,9 @@ from msgspec.structs import replace
 
 from cp.auth.issued.renewals import RECORD_S, record_renewal
 from cp.auth.renewal import NotRenewable, Renewal, refusal_reason, renew
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier, stream_verifier
-from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
+from cp.auth.tokens import ZONE, Keys, of_dataplanes, token_in, unverified_claims
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView

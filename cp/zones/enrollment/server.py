@@ -16,7 +16,8 @@ from aiohttp import web
 
 from cp.auth.issued.records import audit_token
 from cp.auth.roles import Edit
-from cp.auth.tokens import ZONE, InvalidToken, NoSigningKey, token_in
+from cp.auth.token_claims import InvalidToken
+from cp.auth.tokens import ZONE, NoSigningKey, token_in
 from cp.enrollment.join_tokens import CannotEnroll, claim_use
 from cp.enrollment.zone_tokens import issue_zone_token, verify_zone_join
 from cp.http_errors import Problem

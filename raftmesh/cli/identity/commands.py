@@ -12,11 +12,8 @@ from mesh.limits import CERTIFICATES_BYTES_MAX
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.identity.allow import allow
 from raftmesh.cli.identity.following import instruction, resume_hint, step_titles
-from raftmesh.cli.identity.init import init
 from raftmesh.cli.identity.rollout import StartFlags, limited, rollout_group, start_or_continue
-from raftmesh.cli.identity.tls import tls
 from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import (
@@ -28,7 +25,6 @@ from raftmesh.cli.parameters import (
     yes_option,
 )
 from raftmesh.cli.resources.documents import decode_document, read
-from raftmesh.cli.resources.update_defaults import update_defaults
 from raftmesh_api import rollouts as api
 from raftmesh_api.endpoint import Document
 from raftmesh_api.rollouts import IdentityStatus, NewCA, RolloutStatus, StartRollout
@@ -39,10 +35,10 @@ def mesh_group() -> None:
     """Manage the identities, CAs and default policies of a mesh."""
 
 
-mesh_group.add_command(init)
-mesh_group.add_command(allow)
-mesh_group.add_command(tls)
-mesh_group.add_command(update_defaults)
+mesh_group.add_lazy_command("init", "identity.init:init")
+mesh_group.add_lazy_command("allow", "identity.allow:allow")
+mesh_group.add_lazy_command("tls", "identity.tls:tls")
+mesh_group.add_lazy_command("update-defaults", "resources.update_defaults:update_defaults")
 mesh_group.add_command(rollout_group)
 
 

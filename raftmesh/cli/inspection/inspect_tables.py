@@ -9,8 +9,7 @@ from typing import Any
 
 from mesh.documents.codec import decode
 from mesh.overview import dataplane_status
-from mesh.proxies.unreachable import UNREACHABLE_LABEL
-from mesh.resource import ORIGIN, SERVING, Resource
+from mesh.resource import ORIGIN, SERVING, UNREACHABLE_LABEL, Resource
 from raftmesh.cli.resources.columns import tags_of
 from raftmesh.cli.tables import age
 

@@ -45,7 +45,6 @@ from raftmesh_api.cluster import (
 from raftmesh_api.transport.join_token import parse_join_token
 from raftstore.errors import StoreError
 from raftstore.private_files import keeping_owner
-from raftstore.replica import offline_recovery
 
 USUAL_REPLICAS = 3
 RESTART_TIMEOUT_S = 120.0
@@ -304,11 +303,13 @@ def recover_cluster(
 ) -> None:
     """Continue with one replica after a majority of voters is permanently lost."""
     if data_dir is None:
-        # Other commands start sooner without this import.
+        # Other commands start sooner without these imports.
         from raftmesh.cli.operations.pod_recovery import recover_in_pod
 
         recover_in_pod(connection, output, is_confirmed=unsafe_new_cluster)
         return
+    from raftstore.replica import offline_recovery
+
     try:
         report = offline_recovery.verify(data_dir)
         term, index = report.last

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import click
 
-from cp.pki.encryption.master_keys import new_master_key
 from mesh.formats.durations import format_s
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
@@ -34,6 +33,9 @@ def encryption() -> None:
 @output_option()
 def new_key(file: Path | None, output: str) -> None:
     """Create a master key."""
+    # Imported late: the other commands only call the API.
+    from cp.pki.encryption.master_keys import new_master_key
+
     key = new_master_key()
     if file is None:
         show(output, {"key": key}, key)

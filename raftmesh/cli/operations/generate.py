@@ -1,7 +1,8 @@
 """`raftmesh generate`: tokens, signing keys and TLS certificates, with kumactl's arguments.
 
 The control plane signs a token, or, with `--signing-key-path`, this command does, with a private key
-of which the control plane has only the public key.
+of which the control plane has only the public key. The modules that sign are imported late, because they take as long
+as a whole request.
 """
 
 from __future__ import annotations
@@ -17,16 +18,14 @@ from typing import Any
 
 import click
 
-from cp.api.administration.tokens import PROXY_TYPES, SCOPES
 from cp.auth import builtin_roles
 from cp.auth.proxy_binding import bound_claims, names_something
-from cp.auth.proxy_claims import IN_ZONE
-from cp.auth.tokens import (
+from cp.auth.token_claims import (
     CLAIMS_BYTES_MAX,
+    IN_ZONE,
+    PROXY_TYPES,
+    SCOPES,
     dataplane_claims,
-    new_key,
-    public_pem,
-    sign,
     user_claims,
     zone_claims,
 )
@@ -40,7 +39,6 @@ from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option
-from raftmesh.cli.operations.self_signed import tls_certificate
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import FILE, LIFETIME, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.processes.dp_dataplane import parse_labels
@@ -60,7 +58,7 @@ def generate() -> None:
     """Create tokens, signing keys and certificates."""
 
 
-generate.add_command(tls_certificate)
+generate.add_lazy_command("tls-certificate", "operations.self_signed:tls_certificate")
 
 
 @dataclass(frozen=True)
@@ -338,6 +336,8 @@ def _sign(
     if bool(signing.signing_key_path) != bool(signing.kid):
         raise CommandError("--signing-key-path and --kid must be given together")
     if signing.signing_key_path:
+        from cp.auth.tokens import sign
+
         pem = _key_file(signing.signing_key_path)
         try:
             return sign(pem, signing.kid, claims, int(time.time()), signing.valid_s)
@@ -386,6 +386,8 @@ def _tags(given: Sequence[str]) -> dict[str, list[str]]:
 )
 def signing_key(encoding: str) -> None:
     """Create a key that signs tokens."""
+    from cp.auth.tokens import new_key
+
     pem = new_key()
     sys.stdout.write((pem if encoding == "pem" else base64.b64encode(pem)).decode())
 
@@ -394,6 +396,8 @@ def signing_key(encoding: str) -> None:
 @click.option("--signing-key-path", type=FILE, required=True, help="a file with the private key")
 def public_key(signing_key_path: str) -> None:
     """Print the public key of a signing key."""
+    from cp.auth.tokens import public_pem
+
     try:
         sys.stdout.write(public_pem(_key_file(signing_key_path)))
     except ValueError as error:

@@ -22,7 +22,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from cp.auth.tokens import InvalidToken
+from cp.auth.token_claims import InvalidToken
 from cp.membership import probes
 from cp.membership.admission import grant_in
 from cp.membership.files import raft_addresses, save_settings

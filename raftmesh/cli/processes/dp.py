@@ -35,7 +35,7 @@ from dp.otel.environment import Variables, variables_in
 from dp.runner import run
 from dp.transparent_proxy import record
 from mesh.proxies.types import SIDECAR
-from raftmesh.cli.command import LazyCommands, group
+from raftmesh.cli.command import group
 from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import output_option, pass_flags
@@ -400,7 +400,7 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
 
 
 # This command needs the API's client, which a runner must not load.
-dp.commands = LazyCommands({**dp.commands, "drain": "processes.dp_drain:drain"})
+dp.add_lazy_command("drain", "processes.dp_drain:drain")
 dp.add_command(dp_host.install)
 dp.add_command(dp_host.uninstall)
 dp.add_command(dp_host.reconcile)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from cp.auth import tokens
+from cp.auth.token_claims import dataplane_claims, user_claims, zone_claims
 from cp.pki.certificates.provisioned_cas import admin_client
 from cp.pki.certificates.x509 import Ca, Pair
 from cp.proxies.server.envoy_admin import target_of
@@ -113,14 +114,14 @@ class OldDisk:
     def check_replica(self, zone: Terminal, outcome: str) -> None:
         """Check the API and the Raft port of this replica, and the data-plane port of a zone."""
         status = 200 if outcome == "accepted" else 401
-        for token in self.tokens(tokens.USER, tokens.user_claims("thief", ["mesh-system:admin"])):
+        for token in self.tokens(tokens.USER, user_claims("thief", ["mesh-system:admin"])):
             expect_status(
                 self.shell, f"-H 'Authorization: Bearer {token}' https://localhost:5682/meshes", status
             )
         of_proxies = self.tokens(
-            tokens.of_dataplanes("default"), tokens.dataplane_claims("job-1", "default", {}, "")
+            tokens.of_dataplanes("default"), dataplane_claims("job-1", "default", {}, "")
         )
-        for token in of_proxies + self.tokens(tokens.ZONE, tokens.zone_claims("east", ["ingress"])):
+        for token in of_proxies + self.tokens(tokens.ZONE, zone_claims("east", ["ingress"])):
             expect_status(
                 zone, f"-X POST -H 'Authorization: {token}' https://localhost:5678/runner/replicas", status
             )
@@ -223,7 +224,7 @@ def test_a_zone_and_global_replace_their_keys_under_traffic(hosts: Hosts) -> Non
 
     def check_global(outcome: str) -> None:
         of_global.check_replica(west, outcome)
-        for token in of_global.tokens(tokens.ZONE, tokens.zone_claims("east", ["cp"])):
+        for token in of_global.tokens(tokens.ZONE, zone_claims("east", ["cp"])):
             run(global_, RENEW_AT_GLOBAL % token, outcome)
 
     check_global("accepted")

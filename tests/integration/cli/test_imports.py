@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from raftmesh.cli import main
 from tests.support.cp.worker import Api
 
 HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request"
@@ -56,3 +57,36 @@ cli.run_program()
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120)
     assert (done.returncode, done.stdout, done.stderr) == (3, "handler", "")
+
+
+@pytest.mark.parametrize("command", ["", "cp run", "restore", "compose test", "generate join-token"])
+def test_help_imports_no_command_and_equals_the_help_of_the_command_itself(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    arguments = [*command.split(), "--help"]
+    assert imported_by(RUN, *arguments) & {*HEAVY.split(), "mesh.kinds", "urllib3"} == set()
+    assert main(arguments) == 0
+    replayed = capsys.readouterr().out
+    # With a further flag, click parses the command line, and asks the command for its help.
+    assert main([*arguments, "--help"]) == 0
+    assert replayed == capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "command",
+    [
+        "generate join-token",
+        "zone join-token",
+        "mesh status",
+        "cluster members",
+        "encryption status",
+        "doctor",
+        "top",
+    ],
+)
+def test_a_command_that_only_calls_the_api_imports_no_server_and_few_kinds(command: str) -> None:
+    load = "import sys, functools; from raftmesh.cli import root; "
+    load += "functools.reduce(lambda group, name: group.commands[name], sys.argv[1:], root)"
+    needless = {*HEAVY.split(), "mesh.kinds.traffic.meshretry"} - {"raftstore"}
+    assert imported_by(load, *command.split()) & needless == set()

@@ -15,6 +15,7 @@ import yaml
 import raftmesh
 from chaos.stored_resources import resource, value_of
 from cp.auth import tokens
+from cp.auth.token_claims import user_claims
 from raftmesh.cli.resources.plan import CHANGES
 from raftmesh.cli.sync import command, comparison
 from raftmesh.cli.sync.ownership import DIGEST, OWNER
@@ -342,7 +343,7 @@ async def test_a_user_who_may_not_read_secrets_can_sync_policies(
 ) -> None:
     key = tokens.new_key()
     await api.put("/globalsecrets/user-token-signing-key-1", tokens.key_document(tokens.USER, key))
-    token = tokens.sign(key, "1", tokens.user_claims("ci", ["ops"]), int(time.time()), 3600)
+    token = tokens.sign(key, "1", user_claims("ci", ["ops"]), int(time.time()), 3600)
     monkeypatch.setenv("RAFTMESH_CP_TOKEN", token)
     ran = await sync()
     assert ran.status == 0, ran.err

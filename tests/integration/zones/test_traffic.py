@@ -13,7 +13,7 @@ from aiohttp import web
 
 from chaos.waiting import eventually
 from dp.ports import free_ports
-from mesh.proxies.unreachable import UNREACHABLE_LABEL
+from mesh.resource import UNREACHABLE_LABEL
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, Seen
 from tests.support.zones.harness import OWN, TwoZones, Zone

@@ -10,8 +10,8 @@ from chaos.stored_resources import unvalidated
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.receiver import Receiver
 from kds.rules.sent import all_copies, changed_copies
-from mesh.proxies.unreachable import LAST_RESORT, UNREACHABLE_LABEL
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.proxies.unreachable import LAST_RESORT
+from mesh.resource import SERVICE_TAG, UNREACHABLE_LABEL, Resource
 from mesh.view import View
 from tests.support.kds.rules.clusters import kuma_2_14
 

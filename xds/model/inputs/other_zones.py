@@ -26,9 +26,9 @@ from mesh.kinds.zone import ZONE
 from mesh.proxies.host_addresses import ip_of, ips_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
-from mesh.proxies.unreachable import UNREACHABLE_LABEL, is_unreachable
+from mesh.proxies.unreachable import is_unreachable
 from mesh.records.version_splits import VersionSplit
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, UNREACHABLE_LABEL, ZONE_TAG
 from xds.encode import endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.model.inputs.dataplanes import closed_ports, dataplane_facts

@@ -18,10 +18,10 @@ from mesh.analysis.diagnostic import diagnostic
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
-from mesh.proxies.external_access import DIRECT, DIRECT_FROM, has_egress, is_unreachable, may_connect
+from mesh.proxies.external_access import has_egress, is_unreachable, may_connect
 from mesh.proxies.identity import services_of
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import DIRECT, DIRECT_FROM, SERVICE_TAG, Resource, ResourceKey
 from observe.diagnosis.calls.comparisons.delivery import undelivered, while_connecting
 from observe.diagnosis.calls.evidence import (
     ProbableCause,

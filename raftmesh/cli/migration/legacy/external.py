@@ -15,9 +15,9 @@ from mesh.formats import go_templates
 from mesh.kinds.checks import is_ip
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.policy.matching.proxy import has_tags
-from mesh.proxies.external_access import DIRECT, DIRECT_FROM, STANDS_FOR
+from mesh.proxies.external_access import STANDS_FOR
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, MESH, PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
+from mesh.resource import DIRECT, DIRECT_FROM, DISPLAY_NAME, MESH, PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from raftmesh.cli.migration.legacy.mesh import (
     Document,
     Given,

@@ -18,7 +18,7 @@ from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names
-from raftmesh.cli.operations.multizone import zone_join, zone_permissions
+from raftmesh.cli.operations.multizone import zone_permissions
 from raftmesh.cli.operations.multizone.zone_name import name_command
 from raftmesh.cli.operations.multizone.zone_permissions import PermissionFlags
 from raftmesh.cli.output import pluralize, show
@@ -65,12 +65,9 @@ def zone_group() -> None:
     """Connect zones with the global control plane, and show their state."""
 
 
-for _command in (
-    zone_join.join,
-    zone_join.leave,
-    name_command,
-):
-    zone_group.add_command(_command)
+zone_group.add_lazy_command("join", "operations.multizone.zone_join:join")
+zone_group.add_lazy_command("leave", "operations.multizone.zone_join:leave")
+zone_group.add_command(name_command)
 
 
 def _global(connection: Connection) -> Client:

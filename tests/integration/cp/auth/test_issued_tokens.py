@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from cp.auth import tokens
+from cp.auth.token_claims import dataplane_claims
 from mesh.records import ISSUED_TOKEN
 from raftmesh_api.transport.join_token import unverified_claims
 from raftstore.errors import Unavailable
@@ -128,7 +129,7 @@ async def test_only_administrators_choose_lifetimes_and_names_freely(api: Api) -
 async def test_token_renewal_works_without_a_quorum_and_renewal_by_two_clients_is_flagged(
     api: Api, cli: Cli
 ) -> None:
-    claims = tokens.dataplane_claims("web-1", "default", {}, "")
+    claims = dataplane_claims("web-1", "default", {}, "")
     token = tokens.issue(
         api.worker.live.view, tokens.of_dataplanes("default"), claims, int(time.time()) - 600, 1000
     )

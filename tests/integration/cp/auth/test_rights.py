@@ -10,6 +10,7 @@ import pytest
 from chaos.stored_resources import transaction_of
 from cp.auth import tokens
 from cp.auth.rights import Right
+from cp.auth.token_claims import user_claims
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.process.extensions import all_routes
 from mesh.admission.defaults import default_access
@@ -22,7 +23,7 @@ PEM = tokens.new_key()
 
 
 def token(name: str, *groups: str) -> dict[str, str]:
-    claims = tokens.user_claims(name, groups)
+    claims = user_claims(name, groups)
     return {"Authorization": f"Bearer {tokens.sign(PEM, '1', claims, int(time.time()), 600)}"}
 
 

@@ -10,17 +10,8 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from cp.auth.tokens import (
-    USER,
-    ZONE,
-    Keys,
-    dataplane_claims,
-    new_key,
-    of_dataplanes,
-    sign,
-    user_claims,
-    zone_claims,
-)
+from cp.auth.token_claims import dataplane_claims, user_claims, zone_claims
+from cp.auth.tokens import USER, ZONE, Keys, new_key, of_dataplanes, sign
 from cp.proxies.server.stream_authorization import TokenAdmission
 from tests.support.cp.api.resources.crud import dataplane
 from tests.support.cp.auth.token_life import ASKED, DATAPLANE, ISSUER, admits, issued

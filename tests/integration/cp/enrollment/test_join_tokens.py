@@ -18,8 +18,9 @@ from chaos.stored_resources import transaction_of
 from chaos.waiting import REACTION_S, eventually
 from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier
-from cp.auth.tokens import InvalidToken, new_key, of_dataplanes, sign, signed_with_newest, unverified_claims
+from cp.auth.tokens import new_key, of_dataplanes, sign, signed_with_newest, unverified_claims
 from cp.enrollment import pruning
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file

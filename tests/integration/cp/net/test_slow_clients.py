@@ -16,7 +16,8 @@ from hypothesis import strategies as st
 
 from chaos.waiting import REACTION_S, eventually
 from cp.api.app import create_app
-from cp.auth.tokens import USER, issue, user_claims
+from cp.auth.token_claims import user_claims
+from cp.auth.tokens import USER, issue
 from cp.net.slow_clients import ClientTimeouts, Deadlines, Site
 from tests.support.cp.api.resources.crud import T1, TIMEOUT
 from tests.support.cp.worker import Api, ApiFactory

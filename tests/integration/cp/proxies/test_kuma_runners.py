@@ -23,6 +23,7 @@ import yaml
 
 from chaos.stored_resources import transaction_of
 from cp.auth import tokens
+from cp.auth.token_claims import dataplane_claims
 from mesh.proxies.types import EARLY_DENIAL_FEATURE
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import FIXTURES
@@ -73,7 +74,7 @@ STORED = {
 
 
 def token() -> str:
-    claims = tokens.dataplane_claims("demo", "default", {}, "dataplane")
+    claims = dataplane_claims("demo", "default", {}, "dataplane")
     return tokens.sign(PEM, "1", claims, int(time.time()), 600)
 
 

@@ -13,7 +13,8 @@ import pytest
 from chaos.stored_resources import resource, transaction_of
 from chaos.waiting import REACTION_S, eventually
 from cp.auth import tokens
-from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, unverified_claims
+from cp.auth.token_claims import InvalidToken, zone_claims
+from cp.auth.tokens import ZONE, of_dataplanes, unverified_claims
 from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.runtime.settings.loader import load
 from cp.zones import zone_side
@@ -278,7 +279,7 @@ async def test_a_signing_key_imported_from_one_zone_cannot_authenticate_another_
     assert (await api.put(f"/global-secrets/{brought['name']}", brought)).status == 200
     await eventually(lambda: ZONE.shared_serials(view(api)) == {1, 2}, within_s=REACTION_S)
     admission = ZoneAdmission(api.worker.config, api.worker.live)
-    forged = tokens.sign(pem, "1", tokens.zone_claims("west", ["cp"]), int(time.time()), 1000)
+    forged = tokens.sign(pem, "1", zone_claims("west", ["cp"]), int(time.time()), 1000)
     with pytest.raises(CallRefused, match="known to zone east"):
         admission.admit("west", {"authorization": forged}, "127.0.0.1")
     assert admission.admit("west", {"authorization": zone_token(api, "west")}, "127.0.0.1")

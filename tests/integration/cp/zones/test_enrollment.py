@@ -13,6 +13,7 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from chaos.waiting import REACTION_S, eventually
 from cp.auth import tokens
+from cp.auth.token_claims import InvalidToken, zone_claims
 from cp.auth.tokens import unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.zones.enrollment.client import request_enrollment
@@ -317,11 +318,11 @@ async def test_zones_can_join_a_new_global_and_drop_the_old_globals_public_keys(
         return {trust.labels.get(TRUSTED_ZONE) for trust in shared} == set(zones)
 
     def east_accepts_tokens_of(issuer: Api) -> bool:
-        claims = tokens.zone_claims("east", ["ingress"])
+        claims = zone_claims("east", ["ingress"])
         token = tokens.issue(issuer.worker.live.view, tokens.ZONE, claims, int(time.time()), 60)
         try:
             return bool(tokens.verify(east.view, tokens.ZONE, token, time.time()))
-        except tokens.InvalidToken:
+        except InvalidToken:
             return False
 
     for name, zone in zones.items():

@@ -12,7 +12,8 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from chaos.waiting import REACTION_S, eventually
-from cp.auth.tokens import ZONE, issue, key_document, new_key, zone_claims
+from cp.auth.token_claims import zone_claims
+from cp.auth.tokens import ZONE, issue, key_document, new_key
 from cp.write.provisioning import Need
 from cp.zones import admission, claims, global_side, supervision
 from kds.kuma import messages

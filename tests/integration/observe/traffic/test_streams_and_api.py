@@ -14,6 +14,7 @@ from chaos.builders import dataplane
 from chaos.traffic_reports import encode_report, sent
 from chaos.waiting import REACTION_S, eventually
 from cp.auth import tokens
+from cp.auth.token_claims import dataplane_claims
 from observe.traffic.service import Traffic as TrafficService
 from raftmesh_api.traffic import Traffic
 from tests.support.cli.running import Cli
@@ -96,7 +97,7 @@ async def test_a_load_report_stream_is_closed_when_its_tokens_signing_key_is_del
 async def test_a_report_stream_is_closed_if_its_token_does_not_match_the_dataplane_created_later(
     api: Api, stream: Open
 ) -> None:
-    claims = tokens.dataplane_claims("", "default", {"kuma.io/service": ["web"]}, "dataplane")
+    claims = dataplane_claims("", "default", {"kuma.io/service": ["web"]}, "dataplane")
     call = await stream(
         tokens.sign(PEM, "1", claims, int(api.worker.services.get(TrafficService).clock()), 600), "db"
     )
@@ -139,9 +140,7 @@ async def test_exported_stats_are_counted_only_if_well_formed_and_sent_with_the_
             return await channel.unary_unary(METHOD)(data, metadata=headers, timeout=60).code()
 
         data = encode_report(sent("web", 5 * interval_s))
-        expired = tokens.sign(
-            PEM, "1", tokens.dataplane_claims("web", "default", {}, "dataplane"), 1_000_000, 600
-        )
+        expired = tokens.sign(PEM, "1", dataplane_claims("web", "default", {}, "dataplane"), 1_000_000, 600)
         for refused in (token("another"), expired, ""):
             assert await export(refused, data) == grpc.StatusCode.UNAUTHENTICATED
         assert await export(token("web"), data[:-1]) == grpc.StatusCode.INVALID_ARGUMENT

@@ -15,6 +15,7 @@ import grpc.aio
 
 from chaos.stored_resources import transaction_of
 from cp.auth import tokens
+from cp.auth.token_claims import dataplane_claims, user_claims, zone_claims
 from kds.events import server as events
 from kds.kuma import messages
 from tests.support.cp.auth.rights_of_streams import CLUSTERS, DATAPLANE
@@ -35,10 +36,10 @@ PEMS = {keys: tokens.new_key() for keys in (tokens.USER, tokens.ZONE, MESH, OTHE
 INGRESS = {"type": "ZoneIngress", "name": "ingress", "networking": {"address": "10.0.0.2", "port": 10001}}
 # The keys and the claims of a valid token of each client.
 CLIENTS = {
-    "user": (tokens.USER, tokens.user_claims("jane", ["ops"])),
-    "sidecar": (MESH, tokens.dataplane_claims("web", "default", {}, "dataplane")),
-    "ingress": (tokens.ZONE, tokens.zone_claims("default", ["ingress"])),
-    "zone": (tokens.ZONE, tokens.zone_claims("east", ["cp"])),
+    "user": (tokens.USER, user_claims("jane", ["ops"])),
+    "sidecar": (MESH, dataplane_claims("web", "default", {}, "dataplane")),
+    "ingress": (tokens.ZONE, zone_claims("default", ["ingress"])),
+    "zone": (tokens.ZONE, zone_claims("east", ["cp"])),
 }
 _NODES = {
     "sidecar": {"id": "default.web"},

@@ -9,6 +9,7 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.auth import tokens
+from cp.auth.token_claims import dataplane_claims
 from tests.support.cp.worker import Api, ApiFactory
 
 PEM = tokens.new_key()
@@ -22,7 +23,7 @@ DATAPLANE = {
 
 
 def token(name: str) -> str:
-    claims = tokens.dataplane_claims(name, "default", {}, "dataplane")
+    claims = dataplane_claims(name, "default", {}, "dataplane")
     return tokens.sign(PEM, "1", claims, int(time.time()), 600)
 
 

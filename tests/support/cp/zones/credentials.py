@@ -6,6 +6,7 @@ import time
 
 from chaos.minimal_settings import NO_KEYS
 from cp.auth import tokens
+from cp.auth.token_claims import zone_claims
 from cp.auth.tokens import ZONE
 from mesh.view import View
 from tests.support.cp.worker import Api
@@ -19,4 +20,4 @@ def view(api: Api) -> View:
 
 def zone_token(api: Api, name: str, age_s: int = 0) -> str:
     """A token with a lifetime of 1000 s."""
-    return tokens.issue(view(api), ZONE, tokens.zone_claims(name, ["cp"]), int(time.time()) - age_s, 1000)
+    return tokens.issue(view(api), ZONE, zone_claims(name, ["cp"]), int(time.time()) - age_s, 1000)

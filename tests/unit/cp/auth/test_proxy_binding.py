@@ -21,7 +21,7 @@ from cp.auth.proxy_binding import (
     names_something,
     services_of,
 )
-from cp.auth.tokens import InvalidToken, dataplane_claims
+from cp.auth.token_claims import InvalidToken, dataplane_claims
 from mesh.documents.codec import decode
 from mesh.proxies.types import SIDECAR
 from mesh.resource import SERVICE_TAG, WORKLOAD, Resource

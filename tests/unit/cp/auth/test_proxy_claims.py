@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 
 from cp.auth.proxy_claims import check_zone_proxy
-from cp.auth.tokens import InvalidToken, dataplane_claims, sign, user_claims, zone_claims
+from cp.auth.token_claims import InvalidToken, dataplane_claims, user_claims, zone_claims
+from cp.auth.tokens import sign
 from mesh.documents.codec import decode
 from tests.support.cp.proxies.server.stream_authorization import NOW, PEM, admission
 from xds.config_source import NodeInfo, StreamRefused

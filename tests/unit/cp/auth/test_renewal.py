@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from chaos.stored_resources import view_of
 from cp.auth.renewal import NotRenewable, lifetime_s, refusal_reason, renew
 from cp.auth.revocations import Revocations
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import (
     SKEW_S,
     USER,
     ZONE,
-    InvalidToken,
     issue,
     key_document,
     new_key,

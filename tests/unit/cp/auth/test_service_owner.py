@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from chaos.builders import policy
-from cp.auth import builtin_roles
+from cp.auth import builtin_roles, role_rules
 from cp.auth.roles import Edit, may_write
 from cp.auth.users import User
 from mesh.documents.codec import decode
@@ -18,7 +18,7 @@ Json = dict[str, Any]
 
 def is_allowed(service: str, document: Json, *, reaches_pods: bool = True) -> bool:
     user = User("jane", (builtin_roles.group_of(builtin_roles.SERVICE_OWNER, "default", service),))
-    return may_write(builtin_roles.rules_of(user, reaches_pods=reaches_pods), Edit(None, decode(document)))
+    return may_write(role_rules.rules_of(user, reaches_pods=reaches_pods), Edit(None, decode(document)))
 
 
 def route(target: Json, backend: Json) -> Json:

@@ -7,7 +7,8 @@ from functools import partial
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.auth.tokens import USER, InvalidToken, new_key, sign, user_claims, verify
+from cp.auth.token_claims import InvalidToken, user_claims
+from cp.auth.tokens import USER, new_key, sign, verify
 
 
 @pytest.mark.slow

@@ -11,8 +11,9 @@ from cryptography.hazmat.primitives import serialization
 
 from chaos.stored_resources import view_of
 from cp.auth.private_keys import load_private_key
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier, verifier
-from cp.auth.tokens import SKEW_S, USER, ZONE, InvalidToken, Keys, key_document, new_key, of_dataplanes
+from cp.auth.tokens import SKEW_S, USER, ZONE, Keys, key_document, new_key, of_dataplanes
 from cp.runtime.settings.api_server import PublicKey, Validator
 from cp.runtime.settings.ports import Unusable
 from mesh.records import READMITTED_TOKENS

@@ -9,10 +9,10 @@ import jwt
 import pytest
 
 from chaos.stored_resources import view_of
+from cp.auth.token_claims import InvalidToken, user_claims
 from cp.auth.tokens import (
     LOGIN,
     ZONE,
-    InvalidToken,
     NoSigningKey,
     claims_if_signed,
     issue,
@@ -22,7 +22,6 @@ from cp.auth.tokens import (
     read_public_key,
     sign,
     time_for,
-    user_claims,
     verify,
 )
 from cp.auth.tokens import USER as USER_KEYS

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.auth.tokens import ZONE, InvalidToken, issue, key_document, new_key, verify, zone_claims
+from cp.auth.token_claims import InvalidToken, zone_claims
+from cp.auth.tokens import ZONE, issue, key_document, new_key, verify
 from kds.rules.token_keys import public_key
 from mesh.documents.codec import decode
 from mesh.resource import Resource

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.auth.tokens import ZONE, InvalidToken, issue, key_document, new_key, verify
+from cp.auth.token_claims import InvalidToken
+from cp.auth.tokens import ZONE, issue, key_document, new_key, verify
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.enrollment.zone_tokens import ZoneJoin, enroll_ingress, issue_zone_token, verify_zone_join
 from mesh.documents.codec import decode_value

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from chaos.stored_resources import view_of
 from cp.auth.issued.records import keys_of, record_of
-from cp.auth.tokens import USER, InvalidToken, issue, key_document, new_key, user_claims, verify
+from cp.auth.token_claims import InvalidToken, user_claims
+from cp.auth.tokens import USER, issue, key_document, new_key, verify
 from cp.enrollment.join_tokens import complete_use
 from cp.membership.admission import KEYS, ReplicaGrant, obstacles, registration, verify_token
 from cp.membership.secret import CREDENTIAL_PREFIX

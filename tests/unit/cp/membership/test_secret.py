@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cp.auth.tokens import InvalidToken
+from cp.auth.token_claims import InvalidToken
 from cp.membership.admission import grant_in, verify_secret
 from cp.membership.formation import HostState
 from cp.membership.secret import ClusterKey, read_keys, respond

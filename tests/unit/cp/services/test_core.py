@@ -30,10 +30,10 @@ from mesh.kinds.services.slots import (
     slot_table_in,
 )
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
-from mesh.proxies.unreachable import LAST_RESORT, STANDBY, UNREACHABLE_LABEL
+from mesh.proxies.unreachable import LAST_RESORT, STANDBY
 from mesh.records import VERSION_SPLIT
 from mesh.records.version_splits import VersionSplit, split_suffix
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import UNREACHABLE_LABEL, Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
 from tests.support.cp.services.core import MESH, dataplane

@@ -15,8 +15,9 @@ import pytest
 from chaos.stored_resources import view_of
 from chaos.virtual_time import run
 from cp.auth.renewal import NotRenewable, renew
+from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier
-from cp.auth.tokens import InvalidToken, issue, key_document, new_key, of_dataplanes, verify
+from cp.auth.tokens import issue, key_document, new_key, of_dataplanes, verify
 from dp.credentials.credential import Credential
 from dp.credentials.renewal import Outcome, TokenResponse
 from dp.credentials.state import State, is_ephemeral, state_file

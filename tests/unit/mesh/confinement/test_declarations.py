@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cp.auth import builtin_roles
+from cp.auth import builtin_roles, role_rules
 from cp.auth.roles import Edit, may_write
 from cp.auth.users import User
 from mesh.confinement.declarations import FIELD_EFFECTS, KIND_EFFECTS, kinds_allowed_for
@@ -42,7 +42,7 @@ def test_no_owner_may_set_an_undeclared_field() -> None:
 
 def test_the_mesh_owner_role_may_write_exactly_the_kinds_declared_as_allowed_for_it() -> None:
     user = User("jane", (builtin_roles.group_of(builtin_roles.MESH_OWNER, "shop", ""),))
-    rules = builtin_roles.rules_of(user, reaches_pods=True)
+    rules = role_rules.rules_of(user, reaches_pods=True)
     for kind, effect in KIND_EFFECTS.items():
         resource = Resource(kind, "shop" if KINDS[kind].scope == "mesh" else "", "shop")
         assert may_write(rules, Edit(None, resource)) == effect.allows(Owner.MESH), kind

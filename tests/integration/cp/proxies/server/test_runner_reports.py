@@ -12,7 +12,8 @@ import pytest
 
 from chaos.builders import MTLS, dataplane
 from chaos.waiting import REACTION_S, eventually
-from cp.auth.tokens import dataplane_claims, issue
+from cp.auth.token_claims import dataplane_claims
+from cp.auth.tokens import issue
 from dp.envoy.admin import Admin
 from dp.host.leaving import leaving_obstacle
 from dp.http.client import Address

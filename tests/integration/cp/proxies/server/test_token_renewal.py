@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.auth.tokens import CLAIMS_BYTES_MAX, issue, new_key, sign
+from cp.auth.token_claims import CLAIMS_BYTES_MAX
+from cp.auth.tokens import issue, new_key, sign
 from dp.credentials.renewal import Outcome, Renewer
 from dp.options import Options
 from dp.ports import free_ports

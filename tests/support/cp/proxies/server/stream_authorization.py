@@ -6,7 +6,8 @@ from typing import Any
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import view_of
-from cp.auth.tokens import ZONE, dataplane_claims, issue, key_document, new_key, of_dataplanes, zone_claims
+from cp.auth.token_claims import dataplane_claims, zone_claims
+from cp.auth.tokens import ZONE, issue, key_document, new_key, of_dataplanes
 from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.runtime.settings.loader import load
 from cp.runtime.view.live import LiveView

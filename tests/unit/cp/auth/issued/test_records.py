@@ -14,7 +14,8 @@ from cp.auth.issued.records import descends_from, is_key_removed, record_of, unr
 from cp.auth.issued.renewals import record_renewal
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import ISSUERS, Revocations
-from cp.auth.tokens import USER, ZONE, Keys, key_document, new_key, sign, unverified_claims, zone_claims
+from cp.auth.token_claims import zone_claims
+from cp.auth.tokens import USER, ZONE, Keys, key_document, new_key, sign, unverified_claims
 from cp.runtime.view.live import LiveView
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken

@@ -11,7 +11,8 @@ import pytest
 
 from chaos.memory.admission import admit_all
 from chaos.stored_resources import transaction_of
-from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplanes, sign
+from cp.auth.token_claims import dataplane_claims
+from cp.auth.tokens import key_document, new_key, of_dataplanes, sign
 from cp.proxies.lifecycle.presence import RECONNECT_S
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.server.stream_authorization import TokenAdmission

@@ -16,8 +16,9 @@ import pytest
 
 from chaos.memory.admission import admit_all
 from cp.auth.proxy_binding import bound_claims
+from cp.auth.token_claims import dataplane_claims, zone_claims
 from cp.auth.token_watch import TokenWatch
-from cp.auth.tokens import ZONE, dataplane_claims, key_document, of_dataplanes, sign, zone_claims
+from cp.auth.tokens import ZONE, key_document, of_dataplanes, sign
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.proxies.server.token_watch import ProxyTokens

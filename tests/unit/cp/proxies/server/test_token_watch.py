@@ -13,8 +13,9 @@ import pytest
 from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, view_of
+from cp.auth.token_claims import dataplane_claims
 from cp.auth.token_watch import TokenWatch
-from cp.auth.tokens import SKEW_S, dataplane_claims, key_document, new_key, of_dataplanes, public_pem, sign
+from cp.auth.tokens import SKEW_S, key_document, new_key, of_dataplanes, public_pem, sign
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
 from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.proxies.server.token_watch import ProxyTokens
