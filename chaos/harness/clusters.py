@@ -19,7 +19,8 @@ from chaos.trials import DEADLINE_S, RigFailed, merged, path_of
 from chaos.waiting import eventually
 from chaos.workload.history import commits_of_workload
 from chaos.workload.replica_log import read_log
-from cp.auth.tokens import new_key, public_pem, sign, user_claims
+from cp.auth.token_claims import user_claims
+from cp.auth.tokens import new_key, public_pem, sign
 from cp.net.api_client import FAILURES, ApiClient
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME

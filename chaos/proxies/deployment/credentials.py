@@ -10,7 +10,8 @@ from chaos.proxies.processes import DAY_S, true_time
 from chaos.workloads.dimensions import Credential
 from chaos.workloads.features import Json
 from cp.auth.proxy_binding import bound_claims
-from cp.auth.tokens import dataplane_claims, issue, of_dataplanes
+from cp.auth.token_claims import dataplane_claims
+from cp.auth.tokens import issue, of_dataplanes
 from cp.enrollment.join_tokens import Join, join_claims
 from mesh.documents.codec import decode
 from mesh.view import View
