@@ -21,6 +21,7 @@ _ACKNOWLEDGED_REQUEST: Final = 0x5
 _DUMP_REQUEST: Final = 0x301
 _TCP_DESTROY_GROUPS: Final = 0b101
 _INET_DIAG_INFO: Final = 2
+_INET_DIAG_SKV6ONLY: Final = 11
 _ALL_STATES: Final = 0xFFF
 _HEADER: Final = struct.Struct("IHH8x")
 _REQUEST: Final = struct.Struct("BBBxI48s")
@@ -59,6 +60,7 @@ class Socket(NamedTuple):
     idle_ms: int = 0
     is_ambiguous: bool = False
     uid: int = 0
+    is_ipv6_only: bool = False
 
 
 def list_sockets() -> list[Socket]:
@@ -67,6 +69,12 @@ def list_sockets() -> list[Socket]:
     with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
         sockets += _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (socket.AF_INET6, b""))
     return sockets
+
+
+def list_listeners(family: socket.AddressFamily, port: int) -> list[Socket]:
+    """Return the sockets that listen on a port. Unlike a read of /proc/net/tcp, this skips the table of connections."""
+    socket_id = _ID.pack(port, 0, b"", b"", b"")
+    return _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (family, socket_id), states=1 << LISTEN)
 
 
 def refresh(connection: Socket) -> Socket | None:
@@ -103,9 +111,9 @@ def _request_one(kind: int, connection: Socket) -> list[Socket]:
         raise
 
 
-def _request(kind: int, flags: int, handle: tuple[int, bytes]) -> list[Socket]:
+def _request(kind: int, flags: int, handle: tuple[int, bytes], *, states: int = _ALL_STATES) -> list[Socket]:
     family, socket_id = handle
-    body = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), _ALL_STATES, socket_id)
+    body = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), states, socket_id)
     sockets = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags) + body)
@@ -126,7 +134,10 @@ def _request(kind: int, flags: int, handle: tuple[int, bytes]) -> list[Socket]:
 def _parse(message: bytes) -> Socket:
     family, state, socket_id, unread, unacknowledged, uid = _MESSAGE.unpack_from(message)
     local_port, peer_port, local_address, peer_address, cookie = _ID.unpack(socket_id)
-    sent_ago_ms, received_ago_ms, acknowledged_ago_ms = _activity(message[_MESSAGE.size :])
+    attributes = dict(_attributes(message[_MESSAGE.size :]))
+    # A socket in TIME-WAIT has no tcp_info.
+    tcp_info = attributes.get(_INET_DIAG_INFO, b"").ljust(_ACTIVITY.size, b"\0")
+    sent_ago_ms, received_ago_ms, acknowledged_ago_ms = _ACTIVITY.unpack_from(tcp_info)
     has_responded = sent_ago_ms <= received_ago_ms and not unread and unacknowledged <= _SEGMENT_BYTES
     # A further request would have carried the acknowledgement, so a late or missing one shows that none has come.
     is_ambiguous = sent_ago_ms == received_ago_ms == acknowledged_ago_ms and not unacknowledged
@@ -139,16 +150,16 @@ def _parse(message: bytes) -> Socket:
         idle_ms=sent_ago_ms if has_responded else 0,
         is_ambiguous=is_ambiguous,
         uid=uid,
+        is_ipv6_only=attributes.get(_INET_DIAG_SKV6ONLY) == b"\1",
     )
 
 
-def _activity(attributes: bytes) -> tuple[int, ...]:
-    while attributes:
-        length, kind = struct.unpack_from("HH", attributes)
-        if kind == _INET_DIAG_INFO and length >= 4 + _ACTIVITY.size:
-            return _ACTIVITY.unpack_from(attributes, 4)
-        attributes = attributes[(length + 3) & ~3 :]
-    return 0, 0, 0
+def _attributes(packed: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the type and the value of each netlink attribute."""
+    while packed:
+        length, kind = struct.unpack_from("HH", packed)
+        yield kind, packed[4:length]
+        packed = packed[(length + 3) & ~3 :]
 
 
 def _address(family: int, packed: bytes) -> IPv4Address | IPv6Address:

@@ -9,22 +9,12 @@ import errno
 import select
 import socket
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import ip_address
 from typing import Any, Final, NamedTuple
 
-# See sock_diag(7) and netlink(7).
-_NETLINK_SOCK_DIAG: Final = 4
-_SOCK_DIAG_BY_FAMILY: Final = 20
-_DUMP_REQUEST: Final = 0x301
-_LISTEN_STATE: Final = 1 << 10
-_HEADER: Final = struct.Struct("IHH8x")
-_SOURCE_OFFSET: Final = _HEADER.size + 8
-_ATTRIBUTES_OFFSET: Final = _HEADER.size + 72
-# The attribute INET_DIAG_SKV6ONLY with its length, and the value 1.
-_IPV6_ONLY: Final = struct.pack("HHB", 5, 11, 1)
-_RECEIVE_BYTES: Final = 32768
+from dp.host.sockets import list_listeners
 
 # On a redirected host, connections from Envoy's source addresses reach the application itself.
 _PASS_ADDRESSES: Final = {socket.AF_INET: "127.0.0.6", socket.AF_INET6: "::6"}
@@ -111,31 +101,9 @@ def _has_listener(application: Application) -> bool:
     wanted = _parse(application.address)
     # An IPv6 socket may also accept IPv4, as those of Java and Go do.
     for family in dict.fromkeys((_family(application), socket.AF_INET6)):
-        for address, is_ipv6_only in _listeners(family, application.port):
-            if is_ipv6_only and wanted.version == 4:
+        for listener in list_listeners(family, application.port):
+            if listener.is_ipv6_only and wanted.version == 4:
                 continue
-            bound = getattr(address, "ipv4_mapped", None) or address
-            if bound.is_unspecified or bound == wanted:
+            if listener.local.address.is_unspecified or listener.local.address == wanted:
                 return True
     return False
-
-
-def _listeners(family: socket.AddressFamily, port: int) -> Iterator[tuple[IPv4Address | IPv6Address, bool]]:
-    """Yield the address of each socket that listens on a TCP port, and whether it has IPV6_V6ONLY."""
-    # Reading /proc/net/tcp would also walk the table of connections.
-    request = struct.pack("BB2xI", family, socket.IPPROTO_TCP, _LISTEN_STATE) + struct.pack("!H46x", port)
-    address_end = _SOURCE_OFFSET + (4 if family == socket.AF_INET else 16)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
-        kernel.send(_HEADER.pack(_HEADER.size + len(request), _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST) + request)
-        messages = b""
-        while True:
-            messages = messages or kernel.recv(_RECEIVE_BYTES)
-            length, kind, _ = _HEADER.unpack_from(messages)
-            if kind != _SOCK_DIAG_BY_FAMILY:
-                # Both the end of a dump and an error carry a status.
-                if status := struct.unpack_from("i", messages, _HEADER.size)[0]:
-                    raise OSError(-status, "sock_diag failed")
-                return
-            is_ipv6_only = _IPV6_ONLY in messages[_ATTRIBUTES_OFFSET:length]
-            yield _parse(messages[_SOURCE_OFFSET:address_end]), is_ipv6_only
-            messages = messages[length:]
