@@ -12,9 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
+import time
 from collections.abc import Callable, Mapping
 from http.client import HTTPException
 
+from dp.envoy.activity import XdsActivity
 from dp.http.client import UnixConnection
 
 log = logging.getLogger("raftmesh.dp")
@@ -44,26 +47,33 @@ class DynamicConfig:
     def __init__(self, socket_path: str, receivers: Mapping[str, Receiver]) -> None:
         self._receivers = receivers
         self._tags: dict[str, str] = {}
+        self._read_at = -math.inf
         self._connection = UnixConnection(socket_path, TIMEOUT_S)
 
-    async def run(self) -> None:
-        """Request the documents every second, until cancelled."""
+    async def run(self, activity: XdsActivity) -> None:
+        """Request the documents every second while they may change, until cancelled."""
         clock = asyncio.get_running_loop().time
         hurry_until = clock() + START_S if OPA_PATH in self._receivers else 0.0
         try:
             while True:
-                for path, body in (await asyncio.to_thread(self._changed)).items():
-                    try:
-                        self._receivers[path](body)
-                    except ValueError as error:
-                        log.error("configuration %s: %s", path, error)
-                        del self._tags[path]
+                if activity.may_have_changed(self._read_at):
+                    self._deliver(await asyncio.to_thread(self._changed))
                 hurries = clock() < hurry_until and OPA_PATH not in self._tags
                 await asyncio.sleep(START_REFRESH_S if hurries else REFRESH_S)
         finally:
             self._connection.close()
 
+    def _deliver(self, documents: Mapping[str, bytes]) -> None:
+        for path, body in documents.items():
+            try:
+                self._receivers[path](body)
+            except ValueError as error:
+                log.error("configuration %s: %s", path, error)
+                del self._tags[path]
+                self._read_at = -math.inf
+
     def _changed(self) -> dict[str, bytes]:
+        began_at = time.monotonic()
         changed = {}
         gone = set()
         try:
@@ -77,13 +87,15 @@ class DynamicConfig:
                     changed[path] = body
                 elif response.status == 404:
                     gone.add(path)
-        except (OSError, HTTPException) as error:
-            gone = (
-                set(self._receivers)
-                if isinstance(error, ConnectionRefusedError | FileNotFoundError)
-                else set()
-            )
-            self._connection.close()  # Envoy starts, or has not got this listener yet
+            self._read_at = began_at
+        except (ConnectionRefusedError, FileNotFoundError):
+            # Envoy starts, or has no such listener.
+            gone = set(self._receivers)
+            self._read_at = began_at
+            self._connection.close()
+        except (OSError, HTTPException):
+            gone = set()
+            self._connection.close()
         for path in gone & {OTEL_PATH, OPA_PATH}:
             if self._tags.pop(path, None) is not None:
                 changed[path] = b"{}"

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftmesh.dp")
 
 CHECK_S: Final = 0.5
-# The interval of checks while a problem persists. Listing the sockets of a busy host is slow.
+# The interval of checks while the rules stay the same. Listing the sockets of a busy host is slow.
 DIAGNOSE_S: Final = 3.0
 _REMOVED: Final = (
     "the redirection rules were removed, so traffic bypasses the proxy and mTLS; "
@@ -160,8 +160,13 @@ class Redirection:
         """Follow the rules, and keep `problem` up to date, until cancelled."""
         clock, checked, due_s = asyncio.get_running_loop().time, None, 0.0
         current_problems: list[str] = []
+        settled_inputs: object = None
+        settled_until = 0.0
         while True:
             await asyncio.sleep(CHECK_S if self.options.may_resolve_names else DIAGNOSE_S)
+            if (record.version(), self.options) == settled_inputs and clock() < settled_until:
+                continue
+            inputs = (record.version(), self.options)
             await self.follow_rules()
             installed = record.read()
             if installed is None:
@@ -176,6 +181,9 @@ class Redirection:
             problems = [*current_problems, *self._dns_problems(installed)]
             if self.options.redirection is not None and (unrepaired := status.read()):
                 problems.append(unrepaired)
+            # Without a problem, only new rules need a quick reaction.
+            settled_inputs = inputs if installed == checked and not problems else None
+            settled_until = clock() + DIAGNOSE_S
             if self.problem != (problem := problems[0] if problems else ""):
                 self.problem = problem
                 for message in problems:

@@ -10,8 +10,10 @@ import contextlib
 import hashlib
 import json
 import logging
+import math
 import re
 import secrets
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
@@ -20,6 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from dp.control_plane import post_json, tls_context
 from dp.envoy import log_file
+from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import REJECTED, Admin
 from dp.errors import RunnerError
 from dp.http.client import Failed
@@ -132,6 +135,7 @@ class Reports:
         conditions: Returns the message of each host condition; an empty one does not hold.
         omitted_sni: Returns, by zone, a server name that a proxyless application does not send to endpoints there.
         instance: Has the status of the applications and the redirection; None if the runner does not watch these.
+        activity: Tells when Envoy's counters of updates need not be read again.
     """
 
     def __init__(
@@ -140,7 +144,9 @@ class Reports:
         conditions: Callable[[], Mapping[Condition, str]] = dict,
         omitted_sni: Callable[[], Mapping[str, str]] = dict,
         instance: InstanceMonitor | None = None,
+        activity: XdsActivity | None = None,
     ) -> None:
+        self._activity = activity or XdsActivity()
         self._instance = instance
         self._stream_ends = ""
         self._listener_updates = ""
@@ -195,12 +201,16 @@ class Reports:
         told: object = ("", [], "")
         problem, failures, pause_s = "", 0, 0.0
         rejected: str | None = None
+        read_at = -math.inf
         while True:
             await asyncio.sleep(pause_s)
             pause_s = max(pause_s, CHECK_S)
             # An Envoy without file descriptors does not respond, and just then its conditions matter.
             with contextlib.suppress(Failed):
-                rejected = await self._read_rejections(admin)
+                if self._activity.may_have_changed(read_at):
+                    began_at = time.monotonic()
+                    rejected = await self._read_rejections(admin)
+                    read_at = began_at
             if rejected is None:
                 continue
             try:

@@ -31,6 +31,7 @@ from dp.dynamic_config import (
     DynamicConfig,
     Receiver,
 )
+from dp.envoy.activity import XdsActivity
 from dp.http.client import Address
 from dp.http.server import serve_http, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors
@@ -58,6 +59,7 @@ async def services(
     admin: Address,
     redirection: Redirection,
     readiness: Readiness,
+    activity: XdsActivity,
 ) -> AsyncIterator[Callable[[], str]]:
     """Run the services beside Envoy inside the block. Yields a function that returns OPA's problem, or ""."""
     stem = f"{options.name}-{options.mesh}"
@@ -89,7 +91,9 @@ async def services(
         if redirection.options.may_resolve_names and options.dns_port:
             receivers[NAMES_PATH] = redirection.receive_names
         opa_problem = _opa(options, directory, stack, receivers, readiness)
-        config = asyncio.ensure_future(DynamicConfig(socket_in(directory, SOCKET_STEM), receivers).run())
+        config = asyncio.ensure_future(
+            DynamicConfig(socket_in(directory, SOCKET_STEM), receivers).run(activity)
+        )
         stack.callback(config.cancel)
         yield opa_problem
 

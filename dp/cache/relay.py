@@ -27,6 +27,7 @@ from dp.cache.bootstrap import (
 from dp.cache.mirror import Replay, Request, epoch_note
 from dp.cache.store import Cache
 from dp.control_plane import Bootstrap
+from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import parse_bootstrap
 from dp.envoy.launcher import Launcher
 from dp.http.client import Failed
@@ -65,9 +66,17 @@ class Relay:
     Args:
         connect: Opens a stream to a control plane; see Upstream.stream.
         is_initialized: Returns whether Envoy has its first configuration; see Admin.is_initialized.
+        activity: Is told of the messages on the ADS stream.
     """
 
-    def __init__(self, cache: Cache, connect: Connect, is_initialized: Callable[[], Awaitable[bool]]) -> None:
+    def __init__(
+        self,
+        cache: Cache,
+        connect: Connect,
+        is_initialized: Callable[[], Awaitable[bool]],
+        activity: XdsActivity | None = None,
+    ) -> None:
+        self._activity = activity or XdsActivity()
         self._cache = cache
         self._connect = connect
         self._is_initialized = is_initialized
@@ -128,6 +137,7 @@ class Relay:
         notes = [epoch_note(self._cache.resources)] if may_replay else []
 
         def record_request(message: bytes) -> bytes:
+            self._activity.note_message()
             return self._cache.request(message) + (notes.pop() if notes else b"")
 
         def record_response(message: bytes) -> bytes:
@@ -136,6 +146,7 @@ class Relay:
             if self._last_code:
                 log.info("control plane: reachable again")
             self._last_code, self._patience_s = "", PATIENCE_S
+            self._activity.note_message()
             self._cache.response(message)
             return message
 
@@ -160,6 +171,8 @@ class Relay:
                 log.warning("control plane: %s", failure)
             self._last_code = failure.code
             raise failure from None
+        finally:
+            self._activity.note_end()
 
     async def _replay(self, envoy: Stream) -> None:
         since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._cache.changed_s))
@@ -207,13 +220,13 @@ async def _copy(source: Stream, target: Stream, changed: Callable[[bytes], bytes
 
 @contextlib.asynccontextmanager
 async def run_relay(
-    cache: Cache, bootstrap: Bootstrap, options: Options, launcher: Launcher
+    cache: Cache, bootstrap: Bootstrap, options: Options, launcher: Launcher, activity: XdsActivity
 ) -> AsyncIterator[Mapping[str, Any]]:
     """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
     config, socket = parse_bootstrap(bootstrap.config), str(options.work_dir / SOCKET)
     upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
     cache.bootstrap = bootstrap
-    relay = Relay(cache, upstream.stream, launcher.is_initialized)
+    relay = Relay(cache, upstream.stream, launcher.is_initialized, activity)
     methods: dict[str, Method] = {ADS: partial(relay.dispatch, launcher.is_outgoing)}
     methods |= {method: partial(relay.reports, method) for method in REPORTS}
     methods |= {method: partial(upstream.call, method, report_headers(config)) for method in CALLS}

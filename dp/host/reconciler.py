@@ -1,7 +1,8 @@
 """Compares a host's rules, routes and name lookups with the desired ones, and repairs them (ADRs 236 and 247).
 
-One process does so every second. The proxy's unit adds a single pass when the proxy has started or stopped, so that
-`systemctl` returns with the right rules in place. They share a lock, and these files in /run/raftmesh:
+One process does so whenever the host has changed (dp/host/changes.py). The proxy's unit adds a single pass when the
+proxy has started or stopped, so that `systemctl` returns with the right rules in place. They share a lock, and these
+files in /run/raftmesh:
 
     installed-rules  our rules as the packet filters listed them right after their installation
     joining          written by a first `dp install`, and deleted when rules are lost for the first time
@@ -25,6 +26,7 @@ from msgspec.structs import replace
 
 from dp.errors import BadInput, RunnerError
 from dp.host import names, sockets, status, units
+from dp.host.changes import HostChanges
 from dp.host.connections import bypassing
 from dp.host.desired import (
     excluded_sources,
@@ -52,9 +54,10 @@ from mesh.formats.yaml_loader import YamlError, load
 log = logging.getLogger("raftmesh.dp")
 
 INTERVAL_S: Final = 1.0
+# A pass also runs this often without a known change, for those that nothing announces.
+FULL_PASS_S: Final = 60.0
 ANSWER_S: Final = 1.0
 LOOKUP_S: Final = 2.0
-LOOKUP_INTERVAL_S: Final = 5.0
 # Single lookups also fail while the runner restarts, or just before a repair.
 LOOKUP_ATTEMPTS: Final = 4
 INSTALLED_RULES: Final = record.DIRECTORY / "installed-rules"
@@ -92,8 +95,8 @@ class Reconciler:
         # A lookup is slowest when rules are missing, and must not delay their repair.
         self._lookups = ThreadPoolExecutor(1)
         self._lookup: Future[bool] | None = None
-        self._lookup_due_s = 0.0
         self._failed_lookups = 0
+        self._awaits_proxy = False
         self.errors: list[str] = []
         self.obstacles: list[str] = []
 
@@ -101,6 +104,7 @@ class Reconciler:
         """Reconcile until the process is ended. Errors go to the log, `systemctl status` and the runner."""
         owned_table = OwnedTable()
         refuser = Refuser()
+        changes = HostChanges()
         reported = None
         may_delay_logins = units.has_reconciler()
         while True:
@@ -127,6 +131,30 @@ class Reconciler:
                 with contextlib.suppress(CannotInstall):
                     may_delay_logins = not release_logins()
             time.sleep(INTERVAL_S)
+            if not (summary or may_delay_logins or self._awaits_proxy or self._failed_lookups):
+                self._wait_for_change(changes, installed or Settings())
+
+    def _wait_for_change(self, changes: HostChanges, settings: Settings) -> None:
+        """Return when a host without problems needs another pass."""
+        files = (
+            self._settings_path,
+            self._dataplane_path,
+            settings.redirect.dns.resolv_config_path,
+            names.NSSWITCH,
+            record.path(),
+            INSTALLED_RULES,
+            JOINING,
+            LEAVING,
+        )
+        for tick in range(1, int(FULL_PASS_S / INTERVAL_S)):
+            lookup = self._lookup
+            has_failed_lookup = lookup is not None and lookup.done() and not lookup.result()
+            if changes.has_changed(files) or has_failed_lookup:
+                return
+            if tick % int(status.REFRESH_S / INTERVAL_S) == 0:
+                with contextlib.suppress(OSError):
+                    status.write("")
+            time.sleep(INTERVAL_S)
 
     def reconcile(self, *, reload: bool = False) -> None:
         """Make one pass. Raises RunnerError if the desired rules cannot be installed.
@@ -137,6 +165,7 @@ class Reconciler:
         """
         self.errors = []
         self.obstacles = []
+        self._awaits_proxy = False
         with _locked():
             current = _recorded_settings()
             if current is not None and current == without_redirection(current) and LEAVING.exists():
@@ -211,10 +240,13 @@ class Reconciler:
                 f"the user {min(owners)} listens on the proxy's port {port}; stop that process"
             )
             return False
+        is_listening = is_proxy_listening(settings, uid)
+        # Nothing announces that the runner has become ready, or has stopped responding.
+        self._awaits_proxy = is_listening != is_redirected
         if is_redirected:
             # While the runner restarts Envoy, the host's calls must fail rather than leave without mTLS.
-            return runner_status(self._runner, "/") is not None or is_proxy_listening(settings, uid)
-        return runner_status(self._runner, "/ready") == 200 and is_proxy_listening(settings, uid)
+            return is_listening or runner_status(self._runner, "/") is not None
+        return is_listening and runner_status(self._runner, "/ready") == 200
 
     # --- the real state -------------------------------------------------------------------
 
@@ -237,8 +269,7 @@ class Reconciler:
         current = _recorded_settings()
         if current is None or not current.redirect.dns.enabled:
             self._failed_lookups = 0
-        elif self._lookup is None and (self._failed_lookups or time.monotonic() >= self._lookup_due_s):
-            self._lookup_due_s = time.monotonic() + LOOKUP_INTERVAL_S
+        elif self._lookup is None:
             self._lookup = self._lookups.submit(names.resolves, LOOKUP_S)
         if self._failed_lookups >= LOOKUP_ATTEMPTS:
             self.obstacles.append(names.UNRESOLVED)

@@ -13,7 +13,8 @@ from raftstore.private_files import write_private
 JOINING: Final = record.DIRECTORY / "joining"
 # Written by `dp uninstall`.
 LEAVING: Final = record.DIRECTORY / "leaving"
-STALE_S: Final = 30.0
+REFRESH_S: Final = 10.0
+STALE_S: Final = 3 * REFRESH_S
 STOPPED: Final = (
     "this host's redirection rules are no longer maintained, because `raftmesh dp reconcile` has stopped; "
     "run `systemctl restart raftmesh-dp-rules`"

@@ -22,6 +22,8 @@ log = logging.getLogger("raftmesh.dp")
 
 # Linux announces neither the start nor the end of a listening socket to an unprivileged process.
 CHECK_S: Final = 0.25
+# While all is well. With the grace period, a stopped application is still reported within 1.25 s.
+IDLE_CHECK_S: Final = 0.5
 SEND_S: Final = 0.1
 
 
@@ -48,6 +50,7 @@ class InstanceMonitor:
         self._is_redirected = redirection.options.redirection is not None
         self._is_pending = self._is_redirected
         self._sockets = SocketCheck(is_redirected=self._is_redirected)
+        self._is_steady = False
         self._reconciler = _ReconcilerLink()
         self.connections = _monitor_connections(redirection)
         # An application that has run without the mesh does not need its names, and must not be refused meanwhile.
@@ -68,7 +71,7 @@ class InstanceMonitor:
         """Repeat the check until cancelled."""
         try:
             while self._applications or self._is_redirected:
-                await asyncio.sleep(CHECK_S)
+                await asyncio.sleep(IDLE_CHECK_S if self._is_steady else CHECK_S)
                 self.check()
         finally:
             self._reconciler.close()
@@ -89,6 +92,7 @@ class InstanceMonitor:
             }
         if self.status.observe(are_stopped, self._redirection_state(), time.monotonic(), **host_facts):
             self.must_report.set()
+        self._is_steady = not (self._is_pending or self.status.stopped or any(are_stopped.values()))
         for application in sorted(before.symmetric_difference(self.status.stopped).intersection(are_stopped)):
             verb = "listens" if application in before else "does not listen"
             log.info("application: %s on port %d of %s", verb, application.port, application.address)

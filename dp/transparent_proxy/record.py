@@ -78,6 +78,15 @@ def read() -> Installed | None:
     return Installed(settings, **{name: host[name] for name in Installed._fields if name in host})
 
 
+def version() -> tuple[int, int] | None:
+    """Return a value that changes whenever the record is written; None if there is no record."""
+    try:
+        state = path().stat()
+    except OSError:
+        return None
+    return state.st_ino, state.st_ctime_ns
+
+
 def translates_probes() -> bool:
     """Return whether the recorded rules were seen to change the address of a probe. Raises OSError and ValueError."""
     # It is no field of Installed, because node agents send that as an array to the sidecars of other releases.

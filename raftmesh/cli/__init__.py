@@ -33,7 +33,7 @@ SECTIONS = {
         "up": "processes.up:up",
         "compose": "compose:compose",
         "cp": "processes.run:cp",
-        "dp": "processes.dp:dp",
+        "dp": "processes.dp_group:dp",
         "node-agent": "node_agent:node_agent",
         "install": "processes.transparent_proxy:install_group",
         "uninstall": "processes.transparent_proxy:uninstall_group",

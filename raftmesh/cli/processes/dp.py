@@ -35,11 +35,10 @@ from dp.otel.environment import Variables, variables_in
 from dp.runner import run
 from dp.transparent_proxy import record
 from mesh.proxies.types import SIDECAR
-from raftmesh.cli.command import group
+from raftmesh.cli.command import command
 from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import output_option, pass_flags
-from raftmesh.cli.processes import dp_host
 from raftmesh.cli.processes.dp_access import joined_mesh, kept_name, with_control_plane
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
@@ -65,12 +64,7 @@ DRAIN_TIME_S = 30.0
 POD_BACKOFF_MAX_S = 1.0
 
 
-@group()
-def dp() -> None:
-    """Run the proxy beside a service."""
-
-
-@dp.command("version")
+@command("version")
 @click.option("-a", "--detailed", is_flag=True, help="also print the version of the bundled Envoy")
 @output_option()
 def print_version(detailed: bool, output: str) -> None:
@@ -372,7 +366,7 @@ def _run(options: Options, flags: RunFlags) -> None:
             options = moved_to(options, change.address)
 
 
-@dp.command("run")
+@command("run")
 @click.argument("service", required=False, help="the name of the service, instead of --dataplane-file")
 @pass_flags(ServiceFlags, "described")
 @pass_flags(RunFlags)
@@ -397,14 +391,6 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
             _run(complete_options(service, described, flags, keeps_name=False), flags)
     except OSError as error:  # from the work directory; other causes have their own errors
         raise Unwritable(f"{error}; the disk may be full, or --work-dir unusable") from None
-
-
-# This command needs the API's client, which a runner must not load.
-dp.add_lazy_command("drain", "processes.dp_drain:drain")
-dp.add_command(dp_host.install)
-dp.add_command(dp_host.uninstall)
-dp.add_command(dp_host.reconcile)
-dp.add_command(dp_host.wait)
 
 
 def _work_dir(flags: RunFlags, mesh: str, name: str) -> Path:

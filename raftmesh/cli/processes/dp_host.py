@@ -1,13 +1,12 @@
-"""`raftmesh dp install`, `uninstall`, `reconcile` and `wait`: a proxy as a service of this host.
+"""`raftmesh dp install`, `uninstall` and `wait`: a proxy as a service of this host.
 
-What they need is imported when they run: `raftmesh dp run` imports this module, and must start fast and stay small.
+What each command needs is imported when it runs, because the proxy's unit runs `dp wait` at each start.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 import sys
 import time
@@ -36,12 +35,12 @@ from raftmesh.cli.processes.dp_dataplane import (
     protocol_warnings,
 )
 from raftmesh.cli.processes.dp_flags import SECONDS
+from raftmesh.cli.processes.dp_reconcile import DATAPLANE_PATH, READINESS_PORT, SETTINGS_PATH, require_root
 
 if TYPE_CHECKING:
     from dp.control_plane import Bootstrap
     from dp.host.service import Installation
 
-READINESS_PORT = 9902
 PAUSE_MIN_S = 0.01
 _AFTER_FAILED_HANDOVER = (
     "Correct that and restart the proxy again, or go back to the former version and settings. To replace Envoy "
@@ -56,8 +55,6 @@ _ADDRESSES_HIDDEN = (
     "choose with --preserve-client-address or --no-preserve-client-address"
 )
 ANSWER_S = 5.0
-SETTINGS_PATH = "/etc/raftmesh/dp/transparent-proxy.yaml"
-DATAPLANE_PATH = "/etc/raftmesh/dp/dataplane.yaml"
 # Discovery for Prometheus, proxies, diagnostics, the API (HTTP and HTTPS), other replicas, zones.
 CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
 
@@ -422,12 +419,6 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
     return renewed if token_id and token_id == unverified_claims(renewed).get("jti") else token
 
 
-def require_root() -> None:
-    """Raise BadInput unless this process runs as root."""
-    if os.geteuid():
-        raise BadInput("this command requires root privileges; run it with sudo")
-
-
 @command()
 @click.option(
     "-y",
@@ -451,46 +442,6 @@ def uninstall(yes: bool, output: str) -> None:
         print(f"warning: calls may fail while the proxy is removed: {error}", file=sys.stderr)
     is_removed = bool(remove())
     show(output, {"removed": is_removed}, "the proxy was removed" if is_removed else "there is no proxy")
-
-
-@command()
-@click.option(
-    "--config",
-    "settings_path",
-    type=FILE,
-    default=SETTINGS_PATH,
-    show_default=True,
-    help="the settings of `raftmesh install transparent-proxy`",
-)
-@click.option(
-    "--dataplane-file",
-    type=FILE,
-    default=DATAPLANE_PATH,
-    show_default=True,
-    help="the Dataplane whose ports only the proxy may serve",
-)
-@click.option("--once", is_flag=True, help="make one pass, and exit")
-@click.option(
-    "--reload", is_flag=True, help="with --once: apply changed settings even while the proxy is serving"
-)
-def reconcile(settings_path: str, dataplane_file: str, once: bool, reload: bool) -> None:
-    """Keep this host's redirection in place; close its ports while the proxy is down."""
-    from dp.host.reconciler import Reconciler
-
-    if reload and not once:
-        raise BadInput("--reload: only applies to a single pass; add --once")
-    require_root()
-    if not os.path.exists(settings_path) and not os.path.exists(dataplane_file):
-        raise BadInput(
-            f"--config: {settings_path} does not exist; name the file, or run `raftmesh dp install`"
-        )
-    logging.basicConfig(level=logging.INFO, format="%(message)s", stream=sys.stderr)
-    reconciler = Reconciler(Path(settings_path), Path(dataplane_file), Address(port=READINESS_PORT))
-    if not once:
-        reconciler.run()
-    reconciler.reconcile(reload=reload)
-    if reconciler.errors:
-        raise BadInput("; ".join(reconciler.errors))
 
 
 def _local(url: str) -> tuple[Address, str]:

@@ -33,7 +33,7 @@ from raftmesh.cli.observability import install as monitoring
 from raftmesh.cli.operations.rate_limits import rate_limits
 from raftmesh.cli.parameters import FILE, Function
 from raftmesh.cli.processes import system_files
-from raftmesh.cli.processes.dp_host import require_root
+from raftmesh.cli.processes.dp_reconcile import require_root
 
 FILE_BYTES_MAX = 1 << 20
 

@@ -15,7 +15,7 @@ START = """
 import sys
 from raftmesh.cli import root
 from dp.envoy.admin import parse_bootstrap
-root.commands["dp"]
+root.commands["dp"].commands["run"]
 parse_bootstrap(b"{}")
 print(*sys.modules)
 """

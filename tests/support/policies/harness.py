@@ -28,6 +28,7 @@ from chaos.waiting import eventually
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from dp.control_plane import fetch_bootstrap, with_admin_port
+from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import command_line, envoy_version, find_envoy
 from dp.options import Options
@@ -325,7 +326,7 @@ class World:
         address = admin_address(bootstrap.config)
         self.redirections[name] = redirection = Redirection(options, directory, Readiness())
         self.readiness[name] = readiness = Readiness(envoy=address)
-        beside = services(options, directory, bootstrap, address, redirection, readiness)
+        beside = services(options, directory, bootstrap, address, redirection, readiness, XdsActivity())
         self.opa_problems[name] = await self._stack.enter_async_context(beside)
         proxy = Proxy(name, options.work_dir, Admin(address))
         await self._stack.enter_async_context(running(command_line(binary, config, options), proxy))

@@ -13,7 +13,7 @@ from dp.errors import BadInput
 from dp.transparent_proxy import record
 from dp.transparent_proxy.settings import Settings
 from kube.injection.keys import Refused
-from raftmesh.cli.processes import dp, transparent_proxy
+from raftmesh.cli.processes import dp, dp_group, transparent_proxy
 from tests.support.kube.injection import Injected, Json, injected, pod
 
 
@@ -63,9 +63,9 @@ def test_pod_annotations_become_sidecar_env_vars_that_the_runner_parses(
     monkeypatch.setattr(dp, "start_logging", lambda flags: None)
     monkeypatch.setattr(record, "DIRECTORY", tmp_path / "run")
     with pytest.raises(BadInput, match="the traffic is not redirected"):
-        dp.dp.main(result.container("kuma-sidecar")["args"], standalone_mode=False)
+        dp_group.dp.main(result.container("kuma-sidecar")["args"], standalone_mode=False)
     record.write(record.Installed({"ipFamilyMode": "dualstack"}))
-    dp.dp.main(result.container("kuma-sidecar")["args"], standalone_mode=False)
+    dp_group.dp.main(result.container("kuma-sidecar")["args"], standalone_mode=False)
     (options,) = found
     assert dp.variables_without_effect(result.variables | downward) == []
     assert (options.name, options.mesh, options.in_pod, options.current_ca()) == (

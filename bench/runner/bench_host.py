@@ -1,0 +1,98 @@
+"""What an idle host costs after `raftmesh dp install`, under a real systemd, beside the last release or --against.
+
+Each build has its own control plane and host, and both hosts are measured during the same intervals.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from bench.harness import Figure, Report
+from chaos.harness import kit
+from chaos.harness.idle_hosts import Usage, install_idle_host, measure_usage
+from chaos.harness.isolation import isolated
+from chaos.harness.mesh import MeshHarness
+from chaos.harness.namespaces import Network
+from chaos.harness.systemd import CHECKOUT, SystemdMachine
+
+INTERVALS = 5
+# As long as the longest period of an idle host, so that each interval has the same work.
+INTERVAL_S = 60.0
+SETTLE_S = 15.0
+CPU, MEMORY = "CPU of all units", "their memory (PSS)"
+TARGETS = {CPU: 0.25, MEMORY: 0.8}
+"""The highest acceptable ratios to release 0.4.0."""
+
+
+def run(report: Report) -> None:
+    if os.geteuid() or not shutil.which("systemd-nspawn"):
+        report.note("left out: it needs root, and Debian's systemd-container")
+        return
+    former = report.against or asyncio.run(kit.former_tree())
+    with tempfile.TemporaryDirectory(prefix="bench-") as directory:
+        command = [
+            sys.executable,
+            "-m",
+            __name__,
+            directory,
+            "quick" if report.quick else "full",
+            str(former),
+        ]
+        subprocess.run(isolated(command, all_users=True), check=True)
+        saved = json.loads(Path(directory, "host.json").read_text())
+    report.figures += [Figure(**figure) for figure in saved["figures"]]
+    report.notes += saved["notes"]
+
+
+def _rows(usage: Usage) -> dict[tuple[str, str], float]:
+    rows = {
+        (CPU, "% of a core"): 100 * sum(usage.cores.values()),
+        (MEMORY, "MB"): sum(usage.memory_mb.values()),
+        ("wake-ups", "per second"): usage.wakeups_per_s,
+        ("programs and threads started", "per second"): usage.starts_per_s,
+    }
+    rows |= {(f"CPU of {part}", "% of a core"): 100 * cores for part, cores in usage.cores.items()}
+    return rows | {(f"memory of {part}", "MB"): size for part, size in usage.memory_mb.items()}
+
+
+async def _compare(report: Report, ours: SystemdMachine, theirs: SystemdMachine) -> None:
+    intervals, interval_s = (1, INTERVAL_S / 6) if report.quick else (INTERVALS, INTERVAL_S)
+    await asyncio.sleep(SETTLE_S)
+    samples = [
+        await asyncio.gather(measure_usage(ours, interval_s), measure_usage(theirs, interval_s))
+        for _ in range(intervals)
+    ]
+    for row in _rows(samples[0][0]):
+        name, unit = row
+        value, base = (statistics.median(_rows(pair[side])[row] for pair in samples) for side in (0, 1))
+        report.figure(name, value, unit, base, "the other build's")
+        if name in TARGETS and not report.quick:
+            verdict = "met" if value <= TARGETS[name] * base else "MISSED"
+            report.note(f"target for {name}, at most {TARGETS[name]} x of the other build's: {verdict}")
+
+
+async def _run_isolated(directory: str, length: str, former: str) -> None:
+    report = Report("host", quick=length == "quick", results=Path(directory))
+    async with Network(0) as network, contextlib.AsyncExitStack() as stack:
+        hosts = []
+        for name, tree in (("ours", CHECKOUT), ("former", Path(former))):
+            home = Path(directory, name)
+            home.mkdir()
+            harness = MeshHarness(home, network, build=kit.build_in(tree))
+            stack.push_async_callback(harness.close)
+            hosts.append(await install_idle_host(harness, tree))
+        await _compare(report, *hosts)
+    report.save()
+
+
+if __name__ == "__main__":
+    asyncio.run(_run_isolated(*sys.argv[1:]))

@@ -1,0 +1,57 @@
+"""An installed host without traffic starts hardly any programs, and still notices the loss of its rules."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from chaos.commands import missing
+from chaos.harness.idle_hosts import install_idle_host
+from chaos.harness.mesh import MeshHarness
+from chaos.waiting import eventually
+from dp.host import units
+from dp.host.reconciler import FULL_PASS_S
+from tests.support.runners.systemd_site import REPAIR_S
+
+pytestmark = [
+    pytest.mark.isolated(root=True),
+    pytest.mark.long,
+    pytest.mark.skipif(bool(missing(["systemd-nspawn", "strace"])), reason="needs systemd-nspawn and strace"),
+]
+SETTLE_S = 5
+PROGRAM_PERIOD_MIN_S = 4
+
+
+@pytest.mark.parametrize("mode", ["nft", "legacy"])
+async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(
+    harness: MeshHarness, mode: str
+) -> None:
+    iptables = f"iptables-{mode}"
+    # The rules go to the iptables that the host already uses.
+    host = await install_idle_host(harness, setup=f"{iptables} -A INPUT -j ACCEPT")
+    await asyncio.sleep(SETTLE_S)
+    main_pids = f"$(systemctl show --value --property MainPID {units.PROXY} {units.RULES})"
+    trace = await host.shell(
+        f'timeout {FULL_PASS_S + SETTLE_S} strace -f -qq -z -e trace=execve -e signal=none -p "{main_pids}" 2>&1',
+        check=False,
+    )
+    print(trace)
+    # The trace is long enough for one of the passes that need no change.
+    assert 0 < trace.count("execve(") < FULL_PASS_S / PROGRAM_PERIOD_MIN_S
+
+    async def list_rules() -> list[str]:
+        listed = await host.shell(f"{iptables} -t nat -S; ip -4 route show table default", check=False)
+        return listed.splitlines()
+
+    rules = await list_rules()
+    assert any("--to-ports 15006" in rule for rule in rules)
+
+    async def are_back() -> bool:
+        return await list_rules() == rules
+
+    flush = f"{iptables} -t nat -F"
+    # The second flush leads to the same tables as the first one.
+    for loss in (flush, flush, f"{iptables} -t nat -D OUTPUT 1", "ip route flush table default"):
+        await host.shell(loss)
+        await eventually(are_back, f"the rules are back after `{loss}`", REPAIR_S, poll_s=0.1)
