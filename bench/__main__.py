@@ -36,8 +36,8 @@ def main() -> int:
         "--against",
         type=Path,
         metavar="DIR",
-        help="another checkout to compare with: for peers, storm, large, start, runner, data_path, "
-        "permissions, problems, or for etcd",
+        help="another checkout to compare with: for peers, storm, large, start, runner, host, "
+        "data_path, permissions, problems, or for etcd",
     )
     given = parser.parse_args()
     if given.list:

@@ -38,6 +38,7 @@ SYSTEM_PROGRAMS = {
     "prometheus": ("prometheus", "promtool"),
     "redis-server": ("redis-server",),
     "runc": ("runc",),
+    "strace": ("strace",),
     "systemd": ("systemd-analyze",),
     "systemd-container": ("systemd-nspawn",),
     "util-linux": ("fsfreeze", "nsenter", "setpriv", "unshare"),

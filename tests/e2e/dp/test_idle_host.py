@@ -31,7 +31,7 @@ async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(
     # The rules go to the iptables that the host already uses.
     host = await install_idle_host(harness, setup=f"{iptables} -A INPUT -j ACCEPT")
     await asyncio.sleep(SETTLE_S)
-    main_pids = f"$(systemctl show --value --property MainPID {units.PROXY} {units.RULES})"
+    main_pids = f"$(systemctl show --value --property MainPID {units.PROXY} {units.RULES} | xargs)"
     trace = await host.shell(
         f'timeout {FULL_PASS_S + SETTLE_S} strace -f -qq -z -e trace=execve -e signal=none -p "{main_pids}" 2>&1',
         check=False,

@@ -563,7 +563,7 @@ def outside_backend_items(ctx: Context, profile: Profile, cluster: str, record: 
         peer_drain_s=profile.peer_drain_s,
         has_unmeshed=True,
     )
-    backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies), may_eject=True)
+    backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies))
     return eds_items(ctx, backend, assignments.outside_assignment.query(cluster, record, place))
 
 
