@@ -25,7 +25,6 @@ from dp.credentials.state import state_file
 from dp.discovery.envoy_files import EnvoyFiles
 from dp.discovery.polling import ReplicaPoller
 from dp.envoy import log_file
-from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.envoy.adoption import left_running
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds, no_deregistration
@@ -156,19 +155,15 @@ async def _serve(options: Options, signals: Signals) -> None:
             return
         await redirection.confirm()
         address, config = admin_address(bootstrap.config), parse_bootstrap(bootstrap.config)
-        activity = XdsActivity()
         if cache is not None:
-            config = await stack.enter_async_context(
-                relay.run_relay(cache, bootstrap, options, launcher, activity)
-            )
+            config = await stack.enter_async_context(relay.run_relay(cache, bootstrap, options, launcher))
         elif options.ca_file:
             trusted = TrustedCa(options)
             config = trusted.attach(config)
             stack.callback(asyncio.ensure_future(trusted.follow()).cancel)
         config = await _follow_replicas(options, credential, config, stack)
-        async with services(
-            options, directory, bootstrap, address, redirection, readiness, activity
-        ) as opa_problem:
+        beside = services(options, directory, bootstrap, address, redirection, readiness, launcher.activity)
+        async with beside as opa_problem:
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
             host = HostMonitor()
@@ -181,7 +176,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             )
             stack.callback(asyncio.ensure_future(host.run()).cancel)
             conditions = partial(_conditions, host, credential, cache, redirection, opa_problem)
-            reports = Reports(options, conditions, instance=instance, activity=activity)
+            reports = Reports(options, conditions, instance=instance, activity=launcher.activity)
             await stack.enter_async_context(serve_drains(options, reports))
             on_problem = partial(setattr, readiness, "problem")
             watching = asyncio.ensure_future(

@@ -12,7 +12,7 @@ import socket
 import ssl
 import struct
 from collections.abc import Awaitable, Iterable, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict
 
 import msgspec
 
@@ -54,7 +54,7 @@ class _Ingresses(NamedTuple):
     identify: bool
 
 
-class _Response(msgspec.Struct):
+class _Response(TypedDict):
     zone: str
 
 
@@ -143,7 +143,7 @@ async def _zone_behind(probe: socket.socket) -> str:
     """Return the zone whose ingress a socket is connected to. Raises msgspec.DecodeError if the peer is no ingress."""
     loop = asyncio.get_running_loop()
     await loop.sock_sendall(probe, _client_hello())
-    return msgspec.json.decode(await loop.sock_recv(probe, _RESPONSE_BYTES_MAX), type=_Response).zone
+    return msgspec.json.decode(await loop.sock_recv(probe, _RESPONSE_BYTES_MAX), type=_Response)["zone"]
 
 
 def _client_hello() -> bytes:

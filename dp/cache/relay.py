@@ -220,13 +220,13 @@ async def _copy(source: Stream, target: Stream, changed: Callable[[bytes], bytes
 
 @contextlib.asynccontextmanager
 async def run_relay(
-    cache: Cache, bootstrap: Bootstrap, options: Options, launcher: Launcher, activity: XdsActivity
+    cache: Cache, bootstrap: Bootstrap, options: Options, launcher: Launcher
 ) -> AsyncIterator[Mapping[str, Any]]:
     """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
     config, socket = parse_bootstrap(bootstrap.config), str(options.work_dir / SOCKET)
     upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
     cache.bootstrap = bootstrap
-    relay = Relay(cache, upstream.stream, launcher.is_initialized, activity)
+    relay = Relay(cache, upstream.stream, launcher.is_initialized, launcher.activity)
     methods: dict[str, Method] = {ADS: partial(relay.dispatch, launcher.is_outgoing)}
     methods |= {method: partial(relay.reports, method) for method in REPORTS}
     methods |= {method: partial(upstream.call, method, report_headers(config)) for method in CALLS}

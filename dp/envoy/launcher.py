@@ -80,10 +80,12 @@ class Launcher:
     Attributes:
         failure: Why the Envoy of a former runner was not replaced although it should have been; otherwise "".
         node_metadata: Returns further metadata for an Envoy that is about to start.
+        activity: The xDS messages of the serving Envoy, as far as the runner sees them.
     """
 
     def __init__(self, options: Options, directory: Path, output: tuple[int, int]) -> None:
         self.failure = ""
+        self.activity = XdsActivity()
         self.node_metadata: Callable[[], Mapping[str, str]] = dict
         self._crashes = CrashReporter(directory / log_file.NAME)
         self.handovers = Handovers(options, directory, self._crashes)
