@@ -14,6 +14,7 @@ from typing import Any, Protocol
 
 from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
 from dp.envoy import log_file
+from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.admin_port import with_shared_admin_port
 from dp.envoy.adoption import Adopted, Running, left_running, record, request_id
