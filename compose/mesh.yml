@@ -1,4 +1,4 @@
-# A complete mesh: three replicas, two observers, and two services behind Envoys with tokens.
+# A complete mesh: three replicas, two observers, and two services behind Envoys with tokens and mTLS.
 #
 #   compose/wheels.sh                                          # at first, and after changes of the code
 #   docker compose -f compose/mesh.yml up --build -d
@@ -195,8 +195,8 @@ services:
       clients: {}
       peers: {aliases: [raft-5]}
 
-  # Does once what an operator would do: registers the observers, and creates a token for each proxy. It
-  # shares the network and the data directory of cp-1, where the command line finds the local token.
+  # Does once what an operator would do: registers the observers, and creates the mesh and a token for each proxy.
+  # It shares the network and the data directory of cp-1, where the command line finds the local token.
   operator:
     <<: *image
     user: root
@@ -215,6 +215,8 @@ services:
         for n in 4 5; do
           echo "$$members" | grep -q "^cp-$$n " || raftmesh cluster add cp-$$n raft-$$n:5683
         done
+        raftmesh mesh init --allow-all --wait 1m
+        raftmesh mesh tls permissive web   # its clients have no proxy
         equip() {
           echo "$$2" | raftmesh generate dataplane-token -f - --valid-for 24h >/proxies/$$1/token
           cp /certs/ca.pem /proxies/$$1

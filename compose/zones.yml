@@ -1,5 +1,5 @@
 # Two zones under a global control plane: three replicas of Global, and in each zone a control plane, a zone
-# ingress, a zone egress and a service behind its Envoy. `web` in zone-1 calls `backend` in zone-2.
+# ingress and a service behind its Envoy. `web` in zone-1 calls `backend` in zone-2.
 #
 #   compose/wheels.sh                                          # at first, and after changes of the code
 #   docker compose -f compose/zones.yml up --build -d
@@ -8,10 +8,10 @@
 #   docker compose -f compose/zones.yml --profile faults run --rm faults
 #   docker compose -f compose/zones.yml down --volumes
 #
-# Each zone has a network of its own. Only control planes, ingresses and egresses are in the network `between`, so
-# that a fault can cut a zone off from Global, or the zones from each other.
+# Each zone has a network of its own. Only control planes, ingresses and the caller `web` are in the network `between`,
+# so that a fault can cut a zone off from Global, or the zones from each other.
 #
-# This topology tests the ZoneEgress, which needs Mesh.mtls. For zones of your own, follow docs/howto/federation.md.
+# For zones of your own, follow docs/howto/federation.md.
 
 x-image: &image
   image: raftmesh
@@ -172,20 +172,9 @@ services:
     command:
       - |
         # Global may still elect a leader.
-        again() { for _ in 1 2 3 4 5; do "$$@" && return; sleep 2; done; return 1; }
+        again() { for _ in $$(seq 30); do "$$@" && return; sleep 2; done; return 1; }
+        again raftmesh mesh init
         cat >/tmp/mesh.yaml <<END
-        type: Mesh
-        name: default
-        meshServices: {mode: Exclusive}
-        mtls: {enabledBackend: ca, backends: [{name: ca, type: builtin}]}
-        routing: {zoneEgress: true}
-        ---
-        type: MeshTrafficPermission
-        mesh: default
-        name: allow-all
-        spec:
-          rules: [{default: {allow: [{spiffeID: {type: Prefix, value: "spiffe://default/"}}]}}]
-        ---
         # Without it, proxies do not notice a network that drops packets, and each request waits for its timeout.
         type: MeshHealthCheck
         mesh: default
@@ -206,10 +195,8 @@ services:
         umask 077
         for n in 1 2; do
           again raftmesh zone token zone-$$n >/out/zone-$$n/zone
-          for type in ingress egress; do
-            again raftmesh generate zone-token --zone zone-$$n --scope $$type --valid-for 24h >/out/$$type-$$n/token
-            cp /certs/zone-$$n/ca.pem /out/$$type-$$n
-          done
+          again raftmesh generate zone-token --zone zone-$$n --scope ingress --valid-for 24h >/out/ingress-$$n/token
+          cp /certs/zone-$$n/ca.pem /out/ingress-$$n
         done
         equip() {
           echo "$$3" >/tmp/dataplane.yaml
@@ -219,6 +206,12 @@ services:
         equip web zone-1 "$$WEB"
         equip backend zone-2 "$$BACKEND"
         chown -R raftmesh /out
+        # A zone reports its CA once it has connected with its token.
+        is_trusted() {
+          raftmesh mesh trust-zones --yes && raftmesh get meshtrust main-of-$$1
+        }
+        for zone in zone-1 zone-2; do again is_trusted $$zone; done
+        again raftmesh mesh allow web@zone-1
     volumes:
       - global-1:/var/lib/raftmesh:ro
       - certs-zone-1:/certs/zone-1:ro
@@ -226,10 +219,8 @@ services:
       - certs-zone-2:/certs/zone-2:ro
       - token-zone-2:/out/zone-2
       - proxy-ingress-1:/out/ingress-1
-      - proxy-egress-1:/out/egress-1
       - proxy-web:/out/web
       - proxy-ingress-2:/out/ingress-2
-      - proxy-egress-2:/out/egress-2
       - proxy-backend:/out/backend
 
   # --- zone-1 ---
@@ -243,20 +234,6 @@ services:
       RAFTMESH_MULTIZONE_ZONE_NAME: zone-1
     volumes: ["certs-zone-1:/certs:ro", "token-zone-1:/tokens:ro", "zone-1:/var/lib/raftmesh"]
     networks: [inside-1, between]
-
-  egress-1:
-    <<: *proxy
-    command: [dp, run, --proxy-type=egress, "--cp-address=https://zone-1:5678", --concurrency=1]
-    networks:
-      inside-1: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.70"}
-      between: {}
-    volumes: ["proxy-egress-1:/proxy:ro"]
-    environment:
-      <<: *credentials
-      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
-        type: ZoneEgress
-        name: egress-1
-        networking: {address: ${RAFTMESH_SUBNET:-10.89.7}.70, port: 10002}
 
   ingress-1:
     <<: *proxy
@@ -280,7 +257,9 @@ services:
     <<: *image
     # It listens on all addresses, since its proxy accepts only proxies of the mesh.
     entrypoint: ["python", "-m", "raftmesh.demo.service", "--name", "web", "--host", "0.0.0.0", "--port", "8080", "--upstream", "http://127.0.0.1:10001"]
-    networks: {inside-1: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.72"}}
+    networks:
+      inside-1: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.72"}
+      between: {}
     ports: ["${RAFTMESH_PORT_WEB:-10080}:8080"]
   web-proxy:
     <<: *proxy
@@ -302,20 +281,6 @@ services:
       RAFTMESH_MULTIZONE_ZONE_NAME: zone-2
     volumes: ["certs-zone-2:/certs:ro", "token-zone-2:/tokens:ro", "zone-2:/var/lib/raftmesh"]
     networks: [inside-2, between]
-
-  egress-2:
-    <<: *proxy
-    command: [dp, run, --proxy-type=egress, "--cp-address=https://zone-2:5678", --concurrency=1]
-    networks:
-      inside-2: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.134"}
-      between: {}
-    volumes: ["proxy-egress-2:/proxy:ro"]
-    environment:
-      <<: *credentials
-      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
-        type: ZoneEgress
-        name: egress-2
-        networking: {address: ${RAFTMESH_SUBNET:-10.89.7}.134, port: 10002}
 
   ingress-2:
     <<: *proxy
@@ -375,10 +340,8 @@ volumes:
   token-zone-1: {}
   token-zone-2: {}
   proxy-ingress-1: {}
-  proxy-egress-1: {}
   proxy-web: {}
   proxy-ingress-2: {}
-  proxy-egress-2: {}
   proxy-backend: {}
   global-1: {}
   global-2: {}

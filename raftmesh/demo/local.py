@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import shutil
 import socket
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -13,7 +15,7 @@ import yaml
 
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, ZONE_PORTS, Cluster, Replica
-from raftmesh.demo.processes import Process, stop_all
+from raftmesh.demo.processes import Process, python, stop_all
 from raftmesh.demo.proxies import MESH, Service, make_service, mesh_service
 
 # Marks a directory that a demo has created, and that the next one may replace.
@@ -67,6 +69,15 @@ def make_directory(directory: Path, *, keep: bool = False) -> None:
         ) from None
 
 
+async def run_mesh_command(replica: Replica, *arguments: str) -> None:
+    """Run a subcommand of `raftmesh mesh` against a replica, and show its output. Raises UpError."""
+    command = python("raftmesh.cli", "mesh", *arguments, "--mesh", MESH, "--cp-address", replica.api)
+    process = await asyncio.create_subprocess_exec(*command, stderr=subprocess.PIPE)
+    _, errors = await process.communicate()
+    if process.returncode:
+        raise UpError(f"`raftmesh mesh {arguments[0]}` failed: {errors.decode().strip()}")
+
+
 class LocalMesh:
     """The single-zone demo mesh. It creates the files and process objects, and the caller starts the processes."""
 
@@ -99,6 +110,12 @@ class LocalMesh:
 
     def _of_services(self) -> list[Process]:
         return [process for service in self.services for process in (service.process, service.proxy)]
+
+    async def initialize(self) -> None:
+        """Create the README's mesh, in which `web` also accepts clients without a proxy. Raises UpError."""
+        replica = self.running_replicas()[0]
+        await run_mesh_command(replica, "init", "--allow-all", "--wait", "1m")
+        await run_mesh_command(replica, "tls", "permissive", "web")
 
     async def declare_services(self, api: Api) -> None:
         """Create the MeshServices of `backend` and of each of its versions, and save them in services.yaml."""

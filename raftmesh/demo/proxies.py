@@ -1,6 +1,6 @@
 """Demo services and proxies on this machine.
 
-DIR/NAME.yaml               the Dataplane of a service, or a ZoneIngress or ZoneEgress
+DIR/NAME.yaml               the Dataplane of a service, or a ZoneIngress
 DIR/NAME.token              the token of its proxy
 """
 
@@ -26,7 +26,7 @@ BACKEND = {"kind": "MeshService", "name": "backend", "port": SERVICE_PORT}
 
 @dataclass(frozen=True, slots=True)
 class Proxy:
-    """A proxy: of a service, or a zone ingress or egress."""
+    """A proxy: of a service, or a zone ingress."""
 
     name: str
     process: Process

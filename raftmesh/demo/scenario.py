@@ -16,8 +16,10 @@ import aiohttp
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.proxies import SERVICE_PORT
+from raftmesh.demo.proxies import MESH, SERVICE_PORT
 from raftmesh.demo.traffic import Traffic
+from raftmesh_api.traffic import GET_PLAINTEXT
+from xds.types import SECRET
 
 STEP_TIMEOUT_S = 120.0  # seven replicas start at once, perhaps beside other work
 POLL_S = 0.02
@@ -81,6 +83,12 @@ class Scenario:
 
         await until("requests reach both instances of backend", both_versions)
         self._say("traffic flows from web to both instances of backend")
+        ports = (await self._api.get(self._mesh.replicas[0].api, f"{GET_PLAINTEXT.path()}?mesh={MESH}"))[
+            "ports"
+        ]
+        if any(port["mode"] != "Strict" for port in ports if port["service"] == "backend"):
+            raise ScenarioFailed("backend accepts plaintext")
+        self._say("backend accepts only mTLS")
 
     async def _move_traffic(self, version: str, *, through: Replica) -> int:
         index = await self._api.put(through.api, ROUTE_PATH, route_to(version))
@@ -135,8 +143,11 @@ class Scenario:
         return serving, {proxy: await self._moved(proxy, types) for proxy, types in moving.items()}
 
     async def _moved(self, proxy: str, types: int) -> int:
-        """Wait until a proxy has subscribed to all its types on another replica. Returns the number of resources that
-        it was sent again, which must be 0."""
+        """Wait until a proxy has subscribed to all its types on another replica.
+
+        Returns the number of resources that it was sent again, which must be 0. That replica also issues a new
+        certificate (ADR 17).
+        """
 
         async def connected() -> bool:
             self._no_failures()
@@ -146,15 +157,16 @@ class Scenario:
         await until(f"{proxy} is connected to another replica", connected)
         stream = await self._stream(proxy)
         assert stream is not None
-        if stream["resourcesSent"]:
+        certificates = min(stream["types"][SECRET]["responsesSent"], 1)
+        resent = int(stream["resourcesSent"] - certificates)
+        if resent:
             raise ScenarioFailed(
-                f"{proxy}: was sent {stream['resourcesSent']} resources again after it moved to another replica"
+                f"{proxy}: was sent {resent} resources again after it moved to another replica"
             )
         self._say(
-            f"{proxy} moved to another replica with {stream['resourcesKnown']} resources and was re-sent "
-            f"{stream['resourcesSent']}"
+            f"{proxy} moved to another replica with {stream['resourcesKnown']} resources and was re-sent {resent}"
         )
-        return int(stream["resourcesSent"])
+        return resent
 
     async def _bring_back(self, replica: Replica, index: int) -> None:
         await replica.process.start()

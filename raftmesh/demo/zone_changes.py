@@ -24,7 +24,7 @@ KIND, PREFIX = "MeshTimeout", "counted-"
 POLICIES = 100
 RETRY_S = 0.05
 # What a zone shares with Global. None of these is deleted during the scenario.
-LASTING = ("Mesh", "MeshTrafficPermission", KIND, "Dataplane", "ZoneIngress", "ZoneEgress")
+LASTING = ("Mesh", "MeshTrafficPermission", KIND, "Dataplane", "ZoneIngress")
 
 
 def policy(number: int) -> dict[str, Any]:

@@ -4,9 +4,9 @@
     zone-1         three replicas, and `web`, which calls `backend`
     zone-2, …      `backend`
 
-Each zone has a control plane of its own, a zone ingress and a zone egress. A request takes this way:
+Each zone has a control plane of its own and a zone ingress. A request takes this way:
 
-    web -> its proxy -> egress of zone-1 -> ingress of zone-2 -> proxy of backend -> backend
+    web -> its proxy -> ingress of zone-2 -> proxy of backend -> backend
 """
 
 from __future__ import annotations
@@ -16,34 +16,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from mesh.naming import domain_prefix
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import GLOBAL_PORTS, HOST, ZONE_PORTS, Cluster, Replica
-from raftmesh.demo.local import make_directory
+from raftmesh.demo.local import make_directory, run_mesh_command
 from raftmesh.demo.processes import Process, stop_all
 from raftmesh.demo.proxies import MESH, SERVICE_PORT, Proxy, Service, make_proxy, make_service, mesh_service
+from raftmesh.demo.scenario import until
+from raftmesh_api.rollouts import GET_MISSING_TRUSTS
 from raftstore.private_files import write_private
 
 GLOBAL_REPLICAS = 3
 ZONE_REPLICAS = 3  # of the first zone; the others have one, to save memory
-PORTS = 5  # of each zone, beside those of its replicas
+PORTS = 4  # of each zone, beside those of its replicas
 TOKEN = "zone.token"
-# Strict mTLS is what lets a zone ingress route connections; requests to other zones leave through the zone egress.
-MESH_DOCUMENT: dict[str, Any] = {
-    "type": "Mesh",
-    "name": MESH,
-    "meshServices": {"mode": "Exclusive"},
-    "mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]},
-    "routing": {"zoneEgress": True},
-}
-PERMISSION: dict[str, Any] = {
-    "type": "MeshTrafficPermission",
-    "mesh": MESH,
-    "name": "allow-all",
-    "spec": {
-        "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": domain_prefix(MESH)}}]}}]
-    },
-}
 # `web` calls the MeshServices `backend` of all zones as one service.
 MULTI_ZONE_SERVICE: dict[str, Any] = {
     "type": "MeshMultiZoneService",
@@ -63,13 +48,12 @@ BACKEND = {
 
 @dataclass(frozen=True, slots=True)
 class LocalZone:
-    """A zone: its control plane, its service, and the proxies at its border."""
+    """A zone: its control plane, its service, and its zone ingress."""
 
     name: str
     cluster: Cluster
     service: Service
     ingress: Proxy
-    egress: Proxy
     token_path: Path
 
     def processes(self) -> list[Process]:
@@ -77,7 +61,6 @@ class LocalZone:
         return [
             *replicas,
             self.ingress.process,
-            self.egress.process,
             self.service.process,
             self.service.proxy,
         ]
@@ -123,15 +106,25 @@ class LocalZones:
     async def admit_zones(self, api: Api) -> None:
         """Create the mesh on Global, and the token with which each zone connects."""
         issuer = self.issuer().api
-        await api.put(issuer, f"/meshes/{MESH}", MESH_DOCUMENT)
-        await api.apply(issuer, MESH, [PERMISSION])
+        await run_mesh_command(self.issuer(), "init")
         for zone in self.zones:
             body = {"zone": zone.name, "scope": ["cp"], "validFor": "24h"}
             token = str(await api.post(issuer, "/tokens/zone", body))
             write_private(zone.token_path, token.encode(), durable=False)
 
     async def declare_services(self, api: Api) -> None:
-        """Create the MeshService `backend` in each zone that runs it, and their MeshMultiZoneService on Global."""
+        """Create the MeshService `backend` in each zone that runs it, and their MeshMultiZoneService on Global.
+
+        The zones must be connected. They then trust each other's CAs, and `web` may call them.
+        """
+
+        async def have_reported() -> bool:
+            missing = await api.get(self.issuer().api, GET_MISSING_TRUSTS.path(mesh=MESH))
+            return len(missing["items"]) == len(self.zones)
+
+        await until("all zones have reported their CAs", have_reported)
+        await run_mesh_command(self.issuer(), "trust-zones", "--yes")
+        await run_mesh_command(self.issuer(), "allow", f"web@{self.zones[0].name}")
         await api.apply(self.issuer().api, MESH, [MULTI_ZONE_SERVICE])
         backend = mesh_service("backend", app="backend") | {"labels": {"kuma.io/origin": "zone"}}
         for zone in self.zones[1:]:
@@ -140,10 +133,9 @@ class LocalZones:
     async def start_proxies(self, zone: LocalZone, api: Api) -> None:
         """Start the service and the proxies of a zone, with tokens of Global."""
         issuer = self.issuer()
-        body = {"zone": zone.name, "scope": ["ingress", "egress"], "validFor": "24h"}
+        body = {"zone": zone.name, "scope": ["ingress"], "validFor": "24h"}
         token = str(await api.post(issuer.api, "/tokens/zone", body))
         await zone.ingress.start(token)
-        await zone.egress.start(token)
         await zone.service.start(issuer, api)
 
     def issuer(self) -> Replica:
@@ -170,17 +162,21 @@ class LocalZones:
 
 
 def _zone(cluster: Cluster, free: Iterator[int], *, calls: bool) -> LocalZone:
-    """Create a zone's service, ingress and egress, without starting them.
+    """Create a zone's service and ingress, without starting them.
 
     Args:
         calls: Whether the service is `web`, which calls `backend`, instead of `backend` itself.
     """
     directory, name = cluster.directory, cluster.directory.name
-    ingress, egress, inbound, port, outbound = (next(free) for _ in range(PORTS))
-    border = [
-        make_proxy(directory, cluster, _border(kind, name, at), at, "--proxy-type", kind)
-        for kind, at in (("ingress", ingress), ("egress", egress))
-    ]
+    ingress_port, inbound, port, outbound = (next(free) for _ in range(PORTS))
+    networking = {
+        "address": HOST,
+        "port": ingress_port,
+        "advertisedAddress": HOST,
+        "advertisedPort": ingress_port,
+    }
+    document = {"type": "ZoneIngress", "name": f"ingress-{name}", "networking": networking}
+    ingress = make_proxy(directory, cluster, document, ingress_port, "--proxy-type", "ingress")
     service = "web" if calls else "backend"
     created = make_service(
         directory,
@@ -192,12 +188,4 @@ def _zone(cluster: Cluster, free: Iterator[int], *, calls: bool) -> LocalZone:
         outbound if calls else None,
         BACKEND,
     )
-    return LocalZone(name, cluster, created, border[0], border[1], directory / TOKEN)
-
-
-def _border(kind: str, zone: str, port: int) -> dict[str, Any]:
-    """The document of a zone ingress or egress."""
-    networking: dict[str, Any] = {"address": HOST, "port": port}
-    if kind == "ingress":
-        networking |= {"advertisedAddress": HOST, "advertisedPort": port}
-    return {"type": f"Zone{kind.capitalize()}", "name": f"{kind}-{zone}", "networking": networking}
+    return LocalZone(name, cluster, created, ingress, directory / TOKEN)

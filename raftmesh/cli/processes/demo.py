@@ -64,6 +64,7 @@ async def _start(mesh: LocalMesh, api: Api) -> None:
     await start_replicas(mesh.replicas)
     await all_ready(mesh.replicas, api)
     print(f"{await api.leader([replica.api for replica in mesh.replicas])} is the leader", flush=True)
+    await mesh.initialize()
     await mesh.declare_services(api)
     for service in mesh.services:
         await mesh.start_service(service, api)

@@ -49,8 +49,8 @@ Body = Callable[[], Coroutine[Any, Any, int]]
 )
 def up(script: bool, given_directory: str, ports: str | None, zones_count: int | None) -> int:
     """Run a demo on this host: control planes, services and their Envoys."""
-    # These belong to the user's own replica, and would override the settings of all replicas of the demo.
-    for variable in ("RAFTMESH_RAFT_DATA_DIR", "RAFTMESH_JOIN_TOKEN"):
+    # These belong to the user's own cluster, and would override the settings of the demo's replicas and commands.
+    for variable in ("RAFTMESH_RAFT_DATA_DIR", "RAFTMESH_JOIN_TOKEN", "RAFTMESH_CP_TOKEN"):
         os.environ.pop(variable, None)
     is_fixed = ports == "fixed" or (ports is None and not script)
     directory = (

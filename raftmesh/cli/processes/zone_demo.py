@@ -65,9 +65,9 @@ async def start_zones(mesh: LocalZones, api: Api) -> None:
     await mesh.declare_services(api)
     for zone in mesh.zones:
         await mesh.start_proxies(zone, api)
-        ports = f"ingress {zone.ingress.port}, egress {zone.egress.port}"
+        ingress = f"ingress {zone.ingress.port}"
         print(
-            f"{zone.name:14} {zone.service.name} behind its Envoy at {zone.service.inbound}, {ports}",
+            f"{zone.name:14} {zone.service.name} behind its Envoy at {zone.service.inbound}, {ingress}",
             flush=True,
         )
 

@@ -24,10 +24,10 @@ from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import python
 from raftmesh.demo.traffic import Traffic
-from raftmesh.demo.zones import MESH_DOCUMENT, PERMISSION
 from tests.support.kuma_markers import needs_kuma
 from tests.support.kumactl.control_planes import kuma_command, running
 from tests.support.zones.changes import dataplane
+from tests.support.zones.legacy_mesh import MESH_DOCUMENT, PERMISSION
 from tests.support.zones.stories import linked
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]

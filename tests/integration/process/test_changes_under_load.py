@@ -15,9 +15,9 @@ from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.traffic import Traffic
-from raftmesh.demo.zones import PERMISSION
 from tests.support.process.changes_under_load import MESH, Changes
 from tests.support.process.fixtures import add_probe
+from tests.support.zones.legacy_mesh import PERMISSION
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 

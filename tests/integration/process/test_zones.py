@@ -1,6 +1,6 @@
 """What docs/operations/zones.md promises when Global, a zone's control plane, or the network between clusters fails.
 
-A service of zone-1 calls one of zone-2 all the time, through the zone's egress and ingress.
+A service of zone-1 calls one of zone-2 all the time, through that zone's ingress.
 """
 
 from __future__ import annotations

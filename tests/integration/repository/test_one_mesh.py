@@ -21,11 +21,10 @@ FOR_KUMA_USERS = (
     "docs/howto/take-over-on-kubernetes.md",
     "docs/start/kuma-zones.md",
 )
-# External CAs and the ZoneEgress do not work with a MeshIdentity.
+# External CAs do not work with a MeshIdentity.
 NEED_MESH_MTLS = (
     "docs/security/external-authorities.md",
     "docs/kubernetes/cert-manager.md",
-    "compose/zones.yml",
 )
 
 

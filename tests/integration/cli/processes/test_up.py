@@ -95,4 +95,4 @@ def test_multizone_demo_gives_replicas_the_default_ports_and_ingresses_high_port
     assert all(replica.cp.endswith(":5685") for replica in zones.global_.replicas)
     assert all(zone.cluster.replicas[0].api.endswith(":5681") for zone in zones.zones)
     assert min(zone.ingress.port for zone in zones.zones) >= 10_000
-    assert len({process.name for process in zones.processes()}) == 3 + 3 + 1 + 2 * 4
+    assert len({process.name for process in zones.processes()}) == 3 + 3 + 1 + 2 * 3
