@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
-from mesh.kinds.proxies.pods import workload_name
+from mesh.kinds.proxies.pods import is_pod, workload_name
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.kinds.services.meshservice import MESH_SERVICE, MeshService
 from mesh.naming import domain_prefix, service_id
@@ -17,10 +18,11 @@ from mesh.proxies.identity import (
     services_of,
     shared_trust_name,
     trust_domain,
+    zone_of_proxy,
 )
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import SERVICE_TAG, Resource
 
 
 class UnknownService(Exception):
@@ -73,6 +75,47 @@ def local_caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list
             names = services_of(proxy)
             ids.update(service_id(mesh, name) for name in ([service] if service in names else names))
     return sorted(ids or _future_ids(reader, mesh, service, zone))
+
+
+def indistinguishable_callers(
+    reader: Reader, mesh: str, service: str, zone: str, ids: Collection[str]
+) -> list[str]:
+    """Return the other services of a zone that a permission for a service's SPIFFE IDs admits, too.
+
+    A host's proxy has one identity, and cannot tell which process calls. The Services of a pod name one application.
+    """
+    names: set[str] = set()
+    for proxy in reader.list("Dataplane", mesh):
+        services = services_of(proxy)
+        if is_pod(proxy) or len(services) < 2 or zone_of_proxy(proxy) not in ("", zone):
+            continue
+        if service in services or not set(ids).isdisjoint(announced_ids(reader, proxy, zone)):
+            names.update(services)
+    # Of another zone, only the MeshServices are known.
+    for resource in MESH_SERVICE.list(reader, mesh):
+        is_copy = resource.origin == "global" and resource.zone == zone and not resource.namespace
+        has_id = any(identity.value in ids for identity in resource.spec.identities or ())
+        selector = resource.spec.selector
+        if (
+            is_copy
+            and has_id
+            and selector
+            and selector.dataplane_tags == {SERVICE_TAG: resource.display_name}
+        ):
+            names.add(resource.display_name)
+    return sorted(names - {service})
+
+
+def indistinguishable_servers(reader: Reader, mesh: str, service: str) -> list[str]:
+    """Return the other services whose ports `server_target` selects, too, because it selects whole proxies."""
+    names: set[str] = set()
+    for resource in _services_named(reader, mesh, service):
+        if _target_of(resource.spec).get("kind") != "Dataplane":
+            continue
+        for proxy in dataplanes_of(reader, resource):
+            if not is_pod(proxy) and len(services_of(proxy)) > 1:
+                names.update(services_of(proxy))
+    return sorted(names - {service})
 
 
 def _future_ids(reader: Reader, mesh: str, service: str, zone: str) -> set[str]:

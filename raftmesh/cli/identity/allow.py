@@ -15,12 +15,19 @@ from mesh.documents.codec import decode
 from mesh.kinds.policy_checks import DEPRECATED_SUBSET
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.proxy import item_of
-from mesh.proxies.callers import UnknownService, caller_ids, local_caller_ids, server_target
+from mesh.proxies.callers import (
+    UnknownService,
+    caller_ids,
+    indistinguishable_callers,
+    indistinguishable_servers,
+    local_caller_ids,
+    server_target,
+)
 from mesh.resource import ORIGIN, SERVICE_TAG
 from mesh.view import View
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.errors import CommandError
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import output_option, reason_option
@@ -74,6 +81,7 @@ def allow(
         written = _write(client, _removal(client, grant), safeguards, reason or f"no longer allow {caller}")
         lines = [f'{PERMISSION} "{result.name}" no longer lets {call}' for result in written.results]
         return safeguards.report(client, written.guard, output, {"results": list(written.results)}, lines)
+    _confirm_side_effects(grant, yes=safeguards.yes)
     put = _addition(client, grant)
     written = _write(client, [put], safeguards, reason or f"allow {caller}")
     summary = f'{PERMISSION} "{grant.name}" lets {call}'
@@ -86,6 +94,7 @@ class _Grant:
 
     Attributes:
         origin: The control plane's mode, "zone" or "global".
+        zone: The caller's zone.
         server: The called service; "" for all.
         ids: The caller's SPIFFE IDs.
         target: The targetRef that selects the called service.
@@ -95,6 +104,7 @@ class _Grant:
     mesh: str
     origin: str
     caller: str
+    zone: str
     server: str
     ids: list[str]
     target: dict[str, Any]
@@ -129,7 +139,16 @@ def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: boo
             raise
         # A permission outlives its service. Generated MeshServices select their proxies by this tag.
         target = {"kind": "MeshSubset", "tags": {SERVICE_TAG: server}}
-    return _Grant(view=view, mesh=mesh, origin=mode, caller=caller, server=server, ids=ids, target=target)
+    return _Grant(
+        view=view,
+        mesh=mesh,
+        origin=mode,
+        caller=caller,
+        zone=zone or own_zone,
+        server=server,
+        ids=ids,
+        target=target,
+    )
 
 
 def _view_of(client: Client, mesh: str) -> View:
@@ -138,6 +157,26 @@ def _view_of(client: Client, mesh: str) -> View:
     for kind in ("MeshIdentity", "MeshTrust", "MeshService", "Dataplane", PERMISSION):
         documents += client.list(kind, mesh=mesh)
     return View.of(map(decode, documents))
+
+
+def _confirm_side_effects(grant: _Grant, *, yes: bool) -> None:
+    """Raise HarmfulWrite if the permission would allow the calls from or to other services, too. With --yes, warn."""
+    service = grant.caller.partition("@")[0]
+    effects = []
+    if callers := indistinguishable_callers(grant.view, grant.mesh, service, grant.zone, grant.ids):
+        effects.append(
+            f"this also allows the calls of {', '.join(callers)}, because the services of one proxy share its "
+            f"identity; to allow only {service}, give it a host of its own"
+        )
+    if servers := indistinguishable_servers(grant.view, grant.mesh, grant.server):
+        effects.append(
+            f"this also allows the calls to {', '.join(servers)}, because the MeshService {grant.server} selects whole "
+            "proxies; to allow only one port, write a MeshTrafficPermission with a sectionName"
+        )
+    if effects and not yes:
+        raise HarmfulWrite("\n".join([*effects, "Nothing was written. If that is intended, add --yes"]))
+    for effect in effects:
+        warn(effect)
 
 
 def _addition(client: Client, grant: _Grant) -> Put:

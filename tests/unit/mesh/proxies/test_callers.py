@@ -7,7 +7,7 @@ import pytest
 from chaos.builders import Json, dataplane, mesh, policy
 from chaos.stored_resources import view_of
 from mesh.policy.matching.targetref import matched
-from mesh.proxies.callers import server_target
+from mesh.proxies.callers import indistinguishable_servers, server_target
 
 
 @pytest.mark.parametrize(
@@ -38,3 +38,20 @@ def test_generated_permission_targets_the_same_inbounds_as_the_service_selector(
         for endpoint in matched(view, proxy, "MeshTrafficPermission").by_endpoint
     }
     assert (target["kind"], selected) == (kind, ports)
+
+
+@pytest.mark.parametrize(
+    ("selector", "others"),
+    [
+        ({"dataplaneTags": {"kuma.io/service": "db"}}, []),
+        ({"dataplaneLabels": {"matchLabels": {"app": "db"}}}, ["cache"]),
+    ],
+)
+def test_only_a_label_selector_also_opens_the_other_services_of_a_host(
+    selector: Json, others: list[str]
+) -> None:
+    host = dataplane("host", 5432, service="db", labels={"app": "db"})
+    host["networking"]["inbound"].append({"port": 6379, "tags": {"kuma.io/service": "cache"}})
+    spec = {"selector": selector, "ports": [{"port": 5432}]}
+    service = {"type": "MeshService", "mesh": "default", "name": "db", "spec": spec}
+    assert indistinguishable_servers(view_of([mesh(), host, service]), "default", "db") == others
