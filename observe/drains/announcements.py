@@ -34,6 +34,7 @@ _BECAUSE = {
     DrainReason.ACCESS: "access is restricted, and Envoy cannot close only the connections that are now denied",
     DrainReason.TRUST: "a CA is no longer trusted, and Envoy cannot close only the connections that use it",
     DrainReason.TRANSPORT: "TLS or the filter chain match changes",
+    DrainReason.MODE: "the mTLS mode changes; those that have mTLS from another proxy stay open",
     DrainReason.LISTENER: "a setting of the whole listener changes",
     DrainReason.FILTERS: "the protocol changes, or a filter that the proxy cannot update in place",
 }

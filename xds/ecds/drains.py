@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -38,6 +39,8 @@ class DrainReason(StrEnum):
     """A CA is no longer trusted. This drains all listeners that verify their clients by its secret."""
     TRANSPORT = "transport"
     """TLS changes, or the way in which connections are matched."""
+    MODE = "mode"
+    """The mTLS mode changes, but the filter chain for other proxies stays."""
     LISTENER = "listener"
     """A setting of the whole listener changes, such as its tags."""
     FILTERS = "filters"
@@ -104,6 +107,8 @@ def drain_reason(before: Encoded, after: Encoded | None, features: Collection[st
     if served[0].version == served[1].version:
         return None
     old, new = (msg_of_url(LISTENER).FromString(listener.body) for listener in served)
+    if _transports(old) - _transports(new) and _keeps_mtls(old, new):
+        return DrainReason.MODE
     if _transports(new) < _transports(old):
         return DrainReason.REMOVED
     if not _transports(old) <= _transports(new) or old.listener_filters != new.listener_filters:
@@ -112,10 +117,22 @@ def drain_reason(before: Encoded, after: Encoded | None, features: Collection[st
     keeps_filters = _filters(old) <= _filters(new)
     if not keeps_filters:
         return DrainReason.ACCESS if _takes_access_away(before, after) else DrainReason.FILTERS
+    return None if keeps_chains and _without_chains(old) == _without_chains(new) else DrainReason.LISTENER
+
+
+def _keeps_mtls(old: Any, new: Any) -> bool:
+    """Return whether a listener with separate chains for proxies is updated in place, and keeps these."""
+    mtls = [chain for chain in _chains(old) if chain.filter_chain_match.application_protocols]
+    if not mtls or not all(chain in _chains(new) for chain in mtls):
+        return False
+    return bool(_without_chains(old) == _without_chains(new))
+
+
+def _without_chains(listener: Any) -> Any:
+    rest = copy.copy(listener)
     for field in _CHAIN_FIELDS:
-        old.ClearField(field)
-        new.ClearField(field)
-    return None if keeps_chains and old == new else DrainReason.LISTENER
+        rest.ClearField(field)
+    return rest
 
 
 def _takes_access_away(before: Encoded, after: Encoded) -> bool:

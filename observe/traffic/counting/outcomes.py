@@ -225,6 +225,8 @@ def of_handshake(logged: Logged, details: str) -> Reason | None:
     """Return why a listener rejected a connection; None if it did not, or the client only went away."""
     if "NR" in logged.flags:
         return Reason.NO_LISTENER
+    if "transport_socket_timeout" in logged.details:
+        return Reason.CALLER_WITHOUT_MTLS  # it has waited for the server's greeting
     if "connection_rejected" in details:
         return None  # a filter has closed it during the handshake, such as at a circuit breaker
     if (

@@ -11,6 +11,7 @@ from __future__ import annotations
 from functools import cache, lru_cache
 from typing import Any
 
+from mesh.naming import NO_DESTINATION_INBOUND
 from xds.ecds.early_denial import CLUSTER_STATE
 from xds.encode import LABELS_METADATA, LB_METADATA
 from xds.envoy.draft import Draft, Typed, message, named_extension, seconds, wrap_value
@@ -26,6 +27,10 @@ PLAINTEXT_INTERVAL_S = 5
 """How often an open plaintext connection is counted again."""
 CONNECTED = "TcpUpstreamConnected"
 """The last field of the counter `plain` for a new connection."""
+STREAMING = "DownstreamPeriodic"
+"""The same for an HTTP request that has been open for PLAINTEXT_INTERVAL_S."""
+CLOSED_PORT = "closed"
+"""The same for a connection that the inbound passthrough listener rejects."""
 
 _DIRECT_INTERVAL_S = 600
 # The clients of a public port must not fill the reports.
@@ -118,10 +123,16 @@ def count_plaintext(listener: Draft, counting: Counting) -> None:
         return _logger(counting, {"counters": [_counter("plain", fields)]}, only, "plaintext")
 
     for proxy in hcm.tcp_proxies(chains):
-        _log_while_open(proxy, logger("%ACCESS_LOG_TYPE%", _while_open()), PLAINTEXT_INTERVAL_S)
+        if proxy.get("cluster") == NO_DESTINATION_INBOUND:
+            _append(proxy, "access_log", (logger(CLOSED_PORT),))
+        else:
+            _log_while_open(proxy, logger("%ACCESS_LOG_TYPE%", _while_open()), PLAINTEXT_INTERVAL_S)
     for manager in hcm.managers(chains):
         # A gRPC stream, an event stream or a WebSocket may never end.
-        manager["access_log"] = [*map(_only_at_end, manager.get("access_log", ())), logger("request")]
+        manager["access_log"] = [
+            *map(_only_at_end, manager.get("access_log", ())),
+            logger("%ACCESS_LOG_TYPE%"),
+        ]
         manager["access_log_options"] = {"access_log_flush_interval": seconds(PLAINTEXT_INTERVAL_S)}
     if any(hcm.managers(chains)):
         # A request does not tell the age of its connection. One that closes this early was new.
@@ -161,9 +172,7 @@ def _only_at_end(logger: Any) -> Draft:
 
 
 def _while_open(*, exclude: bool = False) -> Draft:
-    return {
-        "log_type_filter": {"types": [CONNECTED, "TcpPeriodic", "DownstreamPeriodic"], "exclude": exclude}
-    }
+    return {"log_type_filter": {"types": [CONNECTED, "TcpPeriodic", STREAMING], "exclude": exclude}}
 
 
 def _append(draft: Draft, field: str, loggers: tuple[Any, ...]) -> None:
@@ -250,12 +259,16 @@ def _rejection_loggers(counting: Counting, side: str, name: str) -> tuple[Any, .
         else "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
     )
     denied = "" if side == PASSTHROUGH else _DOWNSTREAM_FAILURE
-    rejected = _any(
+    rejected = [
         {"response_flag_filter": {"flags": ["NR"]}},
         _where("connection.transport_failure_reason != ''"),
-    )
+    ]
+    if side == INBOUND and Counting.ADDRESSES in counting:
+        # Envoy reports no transport failure for a client that has not begun its handshake in time.
+        rejected.append(_where("connection.termination_details == 'transport socket timeout was reached'"))
+        denied += " %DOWNSTREAM_LOCAL_CLOSE_REASON%"
     fields = f"{side};{name};;;{address};{_OF_CONNECTION};{denied}"
-    return (_logger(counting, {"counters": [_counter("reject", fields)]}, rejected, "failures"),)
+    return (_logger(counting, {"counters": [_counter("reject", fields)]}, _any(*rejected), "failures"),)
 
 
 @lru_cache(maxsize=64)

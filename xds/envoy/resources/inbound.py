@@ -27,6 +27,7 @@ from xds.envoy.messages import cluster, failing_instances, hcm, traffic_stats, t
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
+from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import InboundFacts
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, Pairs, is_http
 from xds.proto import msg
@@ -39,6 +40,8 @@ CHECK_S = 30
 # Envoy pauses for a random part of the interval, so all attempts take about a second.
 CONNECT_ATTEMPTS = 11
 CONNECT_INTERVAL = "200ms"
+# Together with the wait of the TLS inspector, this is the connect timeout of a calling proxy.
+LATE_HANDSHAKE_S = 3
 
 # The defaults of an inbound without a MeshTimeout.
 STREAM_IDLE_S = 3600
@@ -229,15 +232,24 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     if security.offers_h2 and inbound.facts.protocol in HTTP2_PROTOCOLS:
         offer_h2(secured["transport_socket"])
         protocols.append(ALPN_H2)  # safe for non-mesh TLS, which the HTTP filter could not read anyway
-    if not meshtls.permissive(inbound):
+    is_permissive = meshtls.permissive(inbound)
+    is_tcp = inbound.facts.protocol == "tcp"
+    # On an installed host, both modes have the same listener filters and the same chain for proxies, so a change of the
+    # mode keeps the mTLS connections (ADR 277). HTTP chains can only be replaced all together (ADR 147).
+    if not is_permissive and not (is_tcp and Counting.ADDRESSES in inbound.counting):
         return [secured]
     hcm.add_tls_inspector(draft)
-    if inbound.facts.protocol == "tcp":
+    if is_tcp:
         hcm.serve_silent_clients(draft)
-    plain = copy_draft(chain) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
-    foreign = copy_draft(chain) | {"filter_chain_match": {"transport_protocol": "tls"}}
+    others = chain if is_permissive else secured
+    plain = copy_draft(others) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
+    foreign = copy_draft(others) | {"filter_chain_match": {"transport_protocol": "tls"}}
     secured["filter_chain_match"] = {"transport_protocol": "tls", "application_protocols": protocols}
-    return [plain, foreign, secured]
+    if is_permissive:
+        return [plain, foreign, secured]
+    # A plaintext client that waits for the server's greeting would hang, and would never be reported.
+    plain["transport_socket_connect_timeout"] = seconds(LATE_HANDSHAKE_S)
+    return [secured, foreign, plain]
 
 
 def _tcp_filter(inbound: Inbound) -> Draft:

@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 
 from chaos.builders import MTLS, policy
+from mesh.proxies.types import PORT_PROBES_FEATURE
 from tests.support.xds.envoy.policies.sidecar import HTTP_CLUSTER, HTTP_IN, TCP_IN, Sidecar, identified, rules
+from xds.model.inputs.client import SCOPED_STATS_FEATURE, STATS_FEATURE
 
 PERMISSIVE_MESH = {"mtls": {**MTLS, "backends": [{**MTLS["backends"][0], "mode": "PERMISSIVE"}]}}  # type: ignore[dict-item]
 
@@ -128,3 +130,18 @@ def test_tls_versions_and_ciphers_apply_to_inbound_listeners_and_outbound_cluste
 def test_envoy_accepts_permissive_mode_with_tls_version_bounds(tmp_path: Path) -> None:
     conf = {"mode": "Permissive", "tlsVersion": {"min": "TLS12", "max": "TLSAuto"}}
     Sidecar(rules("MeshTLS", conf)).validate(tmp_path)
+
+
+def test_a_tcp_port_of_an_installed_host_keeps_its_mtls_chain_when_it_becomes_strict() -> None:
+    features = [STATS_FEATURE, SCOPED_STATS_FEATURE, PORT_PROBES_FEATURE]
+    strict = Sidecar(features=features).listener(TCP_IN)
+    permissive = Sidecar(rules("MeshTLS", {"mode": "Permissive"}), features=features).listener(TCP_IN)
+    secured, *others = strict.pop("filterChains")
+    assert secured in permissive.pop("filterChains")
+    assert strict == permissive
+    assert len(others) == 2
+    for chain in others:
+        assert (chain["transportSocket"], chain["filters"]) == (
+            secured["transportSocket"],
+            secured["filters"],
+        )
