@@ -63,6 +63,7 @@ NAME_IN_USE: Final = (
 # Envoy counts the end of each xDS stream as a failed update.
 _STREAM_ENDS: Final = "cluster_manager.cds.update_failure"
 _LISTENER_UPDATES: Final = "listener_manager.listener_modified"
+_LISTENER_ADDITIONS: Final = "listener_manager.listener_added"
 # While an application is stopped, the runner asks this often whether the Dataplane has moved it to another port.
 REFRESH_S: Final = 30.0
 
@@ -150,6 +151,7 @@ class Reports:
         self._instance = instance
         self._stream_ends = ""
         self._listener_updates = ""
+        self._listener_additions = ""
         self._options = options
         self._conditions = conditions
         self._omitted_sni = omitted_sni
@@ -171,6 +173,17 @@ class Reports:
             self._instance.check()
         recorded = await _retry(partial(self._report, deregisters=False, plans_to_leave=True), timeout_s)
         return recorded.strict_services
+
+    def deferred_deregistration(self) -> dict[str, Any]:
+        """Return the input of `dp.host.deregistration.deregister`, which includes the token. Raises NotRecorded."""
+        options = self._options
+        ca_cert = options.current_ca()
+        return {
+            "addresses": list(options.current_addresses()),
+            "caCert": None if ca_cert is None else ca_cert.decode(),
+            "token": options.current_token(),
+            "report": self._body(deregisters=True),
+        }
 
     async def change_drain(self, request: Mapping[str, Any], timeout_s: float) -> str:
         """Send a DrainRequest for this instance. Returns why it was not recorded, or ""."""
@@ -238,9 +251,11 @@ class Reports:
 
     async def _read_rejections(self, admin: Admin) -> str:
         """Return Envoy's counters of rejections, and note a lost stream or an updated listener. Raises Failed."""
-        _, text = await admin.request("GET", f"{REJECTED}|^{_STREAM_ENDS}$|^{_LISTENER_UPDATES}$")
+        counters = f"^{_STREAM_ENDS}$|^{_LISTENER_UPDATES}$|^{_LISTENER_ADDITIONS}$"
+        _, text = await admin.request("GET", f"{REJECTED}|{counters}")
         stream_ends, text = _take_counter(text, _STREAM_ENDS)
         listener_updates, text = _take_counter(text, _LISTENER_UPDATES)
+        listener_additions, text = _take_counter(text, _LISTENER_ADDITIONS)
         instance = self._instance
         if stream_ends != self._stream_ends and instance is not None:
             # The control plane may return with an older status, from a backup.
@@ -249,6 +264,9 @@ class Reports:
             instance.connections.listeners_changed.set()
             # The response says whether a port has become strict.
             instance.must_report.set()
+        if listener_additions != self._listener_additions and instance and instance.connections:
+            instance.connections.listeners_added.set()
+        self._listener_additions = listener_additions
         self._stream_ends = stream_ends
         self._listener_updates = listener_updates
         return text
@@ -333,10 +351,8 @@ class Reports:
             f"check the load of this host, and Envoy's log in {self._options.work_dir / log_file.NAME}"
         )
 
-    async def _report(
-        self, *, deregisters: bool, drain: Mapping[str, Any] | None = None, plans_to_leave: bool = False
-    ) -> Recorded:
-        """Send one report, with hedged requests to the control planes. Raises NotRecorded."""
+    def _body(self, *, deregisters: bool) -> dict[str, Any]:
+        """Return a report of the current state. Raises NotRecorded."""
         options = self._options
         try:
             secret = (options.work_dir / SECRET_FILE).read_text()
@@ -347,8 +363,14 @@ class Reports:
         omitted = list(self._omitted_sni().items())[:OMITTED_SNI_MAX]
         report["omittedSni"] = {_printable_name(zone): _printable_name(name) for zone, name in omitted}
         report["instance"] = self._instance.status.report if self._instance else None
-        report["drain"] = drain
-        report["plansToLeave"] = plans_to_leave
+        return report
+
+    async def _report(
+        self, *, deregisters: bool, drain: Mapping[str, Any] | None = None, plans_to_leave: bool = False
+    ) -> Recorded:
+        """Send one report, with hedged requests to the control planes. Raises NotRecorded."""
+        options = self._options
+        report = self._body(deregisters=deregisters) | {"drain": drain, "plansToLeave": plans_to_leave}
         ignored: Recorded | None = None
         errors: list[NotRecorded] = []
         addresses = sorted(options.current_addresses(), key=lambda address: address != self._last_address)

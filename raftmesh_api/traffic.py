@@ -233,7 +233,17 @@ class Suggestions(Model, frozen=True):
     warnings: list[str]
 
 
-Need = Literal["proxy", "port", "permission", "direct-access", "redirection", "reconnection"]
+Need = Literal[
+    "proxy",
+    "port",
+    "permission",
+    "direct-access",
+    "address",
+    "proof",
+    "redirection",
+    "manual-reconnection",
+    "reconnection",
+]
 
 
 class PlaintextCaller(Model, frozen=True):
@@ -244,7 +254,7 @@ class PlaintextCaller(Model, frozen=True):
         caller: The service of the installed host at that address, if there is one.
         predates_proxy: Whether it has an open connection from before the installation of the server's proxy.
         need: Its requirement for strict mTLS, which `remedy` explains. Only "reconnection" is met automatically.
-        rejected: Whether the port is strict, and has just rejected this installed host.
+        rejected: Whether the port is strict, and has just rejected this installed host, or a call to another address.
     """
 
     mesh: str

@@ -250,6 +250,9 @@ class Launcher:
             flags = {"runtimeFlags": flags_for(release_of(self._version))}
             # A running Envoy follows a CA that the replicas have announced, so only the configured one counts.
             request = bootstrap_request(replace(options, replicas=None), "", self._version)
+            if options.replicas is not None:
+                # It also follows their addresses, which each new join token may list differently.
+                del request["cpAddresses"]
             self._request = request_id(request | relayed | command | flags)
 
     async def _fetched(self, timeout_s: float) -> Bootstrap:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from ipaddress import ip_interface
 from typing import Final
 
@@ -15,6 +15,8 @@ MEASURE_S: Final = 3.0
 # A connection with only fast requests may never have a pause that is certain.
 CERTAINTY_S: Final = 10.0
 PATIENCE_S: Final = 30.0
+# Data that a server sends this long after the last request belongs to a stream or a subscription.
+STREAM_MS: Final = 3000
 _POLL_S: Final = 0.004
 
 
@@ -47,6 +49,42 @@ def bypassing(
         if connection.state == ESTABLISHED
         and not any(connection.peer.address in network for network in networks)
     ]
+
+
+def from_envoy(listed: Sequence[Socket], ports: Collection[int], proxy_uid: int) -> Iterator[Socket]:
+    """Yield the application's sockets at some ports whose other end belongs to the proxy's user."""
+    own = {(found.local, found.peer) for found in listed if found.uid == proxy_uid}
+    for found in listed:
+        if found.state == ESTABLISHED and found.local.port in ports and (found.peer, found.local) in own:
+            yield found
+
+
+def plaintext_clients(
+    listed: Sequence[Socket], proxied: Iterable[Socket], envoy_port: int, *, preserves_address: bool
+) -> dict[str, str]:
+    """Return the client's address for each of Envoy's connections to the application that has no mTLS, by cookie.
+
+    Envoy does not tell which these are. But only without TLS have its two sockets carried exactly the same bytes.
+
+    Args:
+        proxied: The application's sockets.
+    """
+    clients: dict[tuple[object, ...], str] = {}
+
+    def key_of(connection: Socket) -> tuple[object, ...]:
+        return connection.payload_bytes, connection.peer.address if preserves_address else None
+
+    for connection in listed:
+        if connection.state == ESTABLISHED and connection.local.port == envoy_port:
+            clients[key_of(connection)] = str(connection.peer.address)
+    return {found.cookie: clients[key_of(found)] for found in proxied if key_of(found) in clients}
+
+
+def is_between_requests(connection: Socket, responsive_inodes: Collection[int]) -> bool:
+    """Return whether a server's socket has neither an unanswered request, such as a blocking read, nor a stream."""
+    if connection.is_ambiguous:
+        return connection.inode in responsive_inodes or not any(connection.payload_bytes)
+    return connection.idle_ms > 0 and connection.unprompted_ms < STREAM_MS
 
 
 def is_good_moment(idle_ms: int, longest_pause_ms: int) -> bool:

@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from dp.errors import RunnerError
-from dp.host import reconciler, sockets, status, units
+from dp.host import deregistration, reconciler, sockets, status, units
 from dp.host.connections import close_when_idle
 from dp.host.service import WORK_DIR, systemctl_path
 from dp.instance import drain_socket
@@ -31,10 +31,19 @@ def leaving_obstacle(work_dir: Path = WORK_DIR) -> str:
     )
 
 
-def leave_mesh() -> None:
-    """Return when no connection passes the proxy any more. Raises RunnerError and OSError."""
-    if not units.has_reconciler() or not (WORK_DIR / drain_socket.NAME).exists():
+def leave_mesh(program: str) -> None:
+    """Return when no connection passes the proxy any more. Raises RunnerError and OSError.
+
+    Args:
+        program: The path of `raftmesh`, which deregisters the host later if no control plane responds now.
+    """
+    if not units.has_reconciler():
         return
+    if not (WORK_DIR / drain_socket.NAME).exists():
+        raise RunnerError(
+            "the proxy is not running, and so cannot deregister. If `raftmesh get dataplanes` still lists it, other "
+            "proxies send mTLS to this host until you run `raftmesh delete dataplane NAME`"
+        )
     # Callers must stop sending mTLS to this address while the proxy is still there to accept both.
     status.LEAVING.touch()
     try:
@@ -44,10 +53,18 @@ def leave_mesh() -> None:
         # Nothing else has changed yet, so the host stays in the mesh.
         status.LEAVING.unlink()
         raise
-    except RunnerError:
+    except RunnerError as error:
         # The callers without a proxy need no control plane, and would be refused for as long as Envoy drains.
         _bypass_proxy()
-        raise
+        if not isinstance(error, drain_socket.NotReported) or error.deregistration is None:
+            raise
+        deregistration.defer(error.deregistration, program)
+        report = error.deregistration["report"]
+        deletion = f"raftmesh delete dataplane {report['name']} --mesh {report['mesh']}"
+        raise RunnerError(
+            f"{error}. Other proxies send mTLS to this host until the unit {deregistration.UNIT} has reached a control "
+            f"plane; if that fails or the host restarts first, run `{deletion}`"
+        ) from None
     _bypass_proxy()
 
 

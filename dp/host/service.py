@@ -89,6 +89,13 @@ def installed_ports() -> list[int]:
     return []
 
 
+def replaces_envoy(wanted: Installation) -> bool:
+    """Return whether an installed proxy has another Dataplane, which only a new Envoy can register."""
+    with contextlib.suppress(OSError, YamlError):
+        return bool(load((DIRECTORY / "dataplane.yaml").read_text()) != wanted.dataplane)
+    return False
+
+
 def preserves_addresses_by_default() -> bool:
     """Return whether the service sees its clients' addresses if no flag decides that (ADR 248)."""
     with contextlib.suppress(OSError, YamlError, KeyError, TypeError, AttributeError):

@@ -9,6 +9,7 @@ import struct
 import time
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
 from typing import Final, NamedTuple
 
 ESTABLISHED: Final = 1
@@ -25,10 +26,12 @@ _INET_DIAG_SKV6ONLY: Final = 11
 _ALL_STATES: Final = 0xFFF
 _HEADER: Final = struct.Struct("IHH8x")
 _REQUEST: Final = struct.Struct("BBBxI48s")
-_MESSAGE: Final = struct.Struct("BB2x48s4xIII4x")
+_MESSAGE: Final = struct.Struct("BB2x48s4xIIII")
 _ID: Final = struct.Struct("!HH16s16s4x8s")
-# tcpi_last_data_sent, tcpi_last_data_recv and tcpi_last_ack_recv in struct tcp_info.
-_ACTIVITY: Final = struct.Struct("44xI4xII")
+# In struct tcp_info: last_data_sent, last_data_recv, last_ack_recv, bytes_received, bytes_sent and bytes_retrans.
+_ACTIVITY: Final = struct.Struct("=44xI4xII68xQ64xQQ")
+# The columns of /proc/net/tcp.
+_PEER_COLUMN, _STATE_COLUMN, _INODE_COLUMN, _ACK_MODE_COLUMN = 2, 3, 9, 14
 # A client delays its acknowledgement of the last segment by 40 ms or more.
 _SEGMENT_BYTES: Final = 1460
 _RECEIVE_BYTES: Final = 32768
@@ -50,6 +53,8 @@ class Socket(NamedTuple):
         idle_ms: For a server's socket, the time since its last response; 0 while a request is in progress.
         is_ambiguous: Whether it sent and received within one tick of the kernel's clock, in an unknown order. It may
             then be working on a request that followed the last response.
+        unprompted_ms: The time from the last data that it received to the last data that it sent.
+        payload_bytes: How much it has received and sent.
     """
 
     state: int
@@ -61,6 +66,9 @@ class Socket(NamedTuple):
     is_ambiguous: bool = False
     uid: int = 0
     is_ipv6_only: bool = False
+    inode: int = 0
+    unprompted_ms: int = 0
+    payload_bytes: tuple[int, int] = (0, 0)
 
 
 def list_sockets() -> list[Socket]:
@@ -102,6 +110,45 @@ def watch_closing(duration_s: float) -> Iterator[Socket]:
                 yield _parse(kernel.recv(_RECEIVE_BYTES)[_HEADER.size :])
 
 
+def responsive_inodes() -> set[int]:
+    """Return the sockets whose application answered the last request before the kernel had to acknowledge it.
+
+    This tells the order of an ambiguous exchange. The kernel calls it ping-pong mode, and sock_diag does not show it.
+    """
+    rows = (row for _, row in _established_rows(Path("/proc/net")))
+    return {int(row[_INODE_COLUMN]) for row in rows if int(row[_ACK_MODE_COLUMN]) & 1}
+
+
+def container_peers() -> set[Endpoint]:
+    """Return the peers of the connections in this host's other network namespaces, which sock_diag cannot reach."""
+    peers = set()
+    # All processes of a namespace share this inode. Unlike /proc/PID/ns, it needs no privileges.
+    namespaces = {Path("/proc/net/tcp").stat().st_ino}
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has exited
+            namespace = (process / "net/tcp").stat().st_ino
+            if namespace not in namespaces:
+                peers |= {_endpoint_in(*found) for found in _established_rows(process / "net")}
+                namespaces.add(namespace)
+    return peers
+
+
+def _established_rows(directory: Path) -> Iterator[tuple[int, list[str]]]:
+    """Yield the address family and the columns of each connection in the tables of a directory such as /proc/net."""
+    for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
+        with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
+            for row in map(str.split, (directory / name).read_text().splitlines()[1:]):
+                if int(row[_STATE_COLUMN], 16) == ESTABLISHED:
+                    yield family, row
+
+
+def _endpoint_in(family: int, row: list[str]) -> Endpoint:
+    address, _, port = row[_PEER_COLUMN].partition(":")
+    # The address is printed as 32-bit words in the host's byte order.
+    words = [word for (word,) in struct.iter_unpack("!I", bytes.fromhex(address))]
+    return Endpoint(_address(family, struct.pack(f"={len(words)}I", *words)), int(port, 16))
+
+
 def _request_one(kind: int, connection: Socket) -> list[Socket]:
     try:
         return _request(kind, _ACKNOWLEDGED_REQUEST, connection.handle)
@@ -132,12 +179,14 @@ def _request(kind: int, flags: int, handle: tuple[int, bytes], *, states: int = 
 
 
 def _parse(message: bytes) -> Socket:
-    family, state, socket_id, unread, unacknowledged, uid = _MESSAGE.unpack_from(message)
+    family, state, socket_id, unread, unacknowledged, uid, inode = _MESSAGE.unpack_from(message)
     local_port, peer_port, local_address, peer_address, cookie = _ID.unpack(socket_id)
     attributes = dict(_attributes(message[_MESSAGE.size :]))
     # A socket in TIME-WAIT has no tcp_info.
     tcp_info = attributes.get(_INET_DIAG_INFO, b"").ljust(_ACTIVITY.size, b"\0")
-    sent_ago_ms, received_ago_ms, acknowledged_ago_ms = _ACTIVITY.unpack_from(tcp_info)
+    sent_ago_ms, received_ago_ms, acknowledged_ago_ms, received, sent, resent = _ACTIVITY.unpack_from(
+        tcp_info
+    )
     has_responded = sent_ago_ms <= received_ago_ms and not unread and unacknowledged <= _SEGMENT_BYTES
     # A further request would have carried the acknowledgement, so a late or missing one shows that none has come.
     is_ambiguous = sent_ago_ms == received_ago_ms == acknowledged_ago_ms and not unacknowledged
@@ -150,6 +199,9 @@ def _parse(message: bytes) -> Socket:
         idle_ms=sent_ago_ms if has_responded else 0,
         is_ambiguous=is_ambiguous,
         uid=uid,
+        inode=inode,
+        unprompted_ms=max(received_ago_ms - sent_ago_ms, 0),
+        payload_bytes=(received, sent - resent),
         is_ipv6_only=attributes.get(_INET_DIAG_SKV6ONLY) == b"\1",
     )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import pwd
 import socket
+import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from itertools import islice
@@ -12,9 +13,9 @@ from typing import Final, NamedTuple
 
 from dp.errors import BadInput
 from dp.host import sockets
-from dp.host.connections import from_other_hosts
-from dp.host.sockets import LISTEN, Socket
-from dp.transparent_proxy.installation import DEFAULT_USER
+from dp.host.connections import STREAM_MS, from_envoy, from_other_hosts
+from dp.host.sockets import ESTABLISHED, LISTEN, Socket
+from dp.transparent_proxy.installation import DEFAULT_USER, user_id
 from dp.transparent_proxy.settings import Settings
 
 WATCH_S: Final = 3.0
@@ -22,6 +23,7 @@ PROBE_S: Final = 2.0
 _RESPONSE_BYTES_MAX: Final = 2048
 _WATCHED_MAX: Final = 100_000
 _CALLERS_SHOWN: Final = 5
+_HTTP_PROTOCOLS: Final = ("http", "http2", "grpc")
 
 
 class DeclaredPort(NamedTuple):
@@ -83,6 +85,36 @@ def find_callers(ignored_ports: Collection[int]) -> dict[int, set[str]]:
     for connection in from_other_hosts(listed, ports):
         callers[connection.local.port].add(str(connection.peer.address))
     return callers
+
+
+def find_proxied(protocols: Mapping[int, str], outbound_port: int, drain_time_s: float) -> Finding | None:
+    """Return a finding if a replacement of the running Envoy would cut lasting connections. Raises OSError.
+
+    Args:
+        protocols: By the application's port.
+    """
+
+    def cookies() -> set[str]:
+        listed = sockets.list_sockets()
+        calls = [
+            found for found in listed if found.state == ESTABLISHED and found.local.port == outbound_port
+        ]
+        for found in from_envoy(listed, protocols, user_id(DEFAULT_USER)):
+            # Envoy closes an HTTP connection between two requests, unless it has a stream.
+            if protocols[found.local.port] not in _HTTP_PROTOCOLS or found.unprompted_ms >= STREAM_MS:
+                calls.append(found)
+        return {found.cookie for found in calls}
+
+    if lasting := cookies():
+        time.sleep(WATCH_S)
+        lasting &= cookies()
+    if not lasting:
+        return None
+    return Finding(
+        f"these options change the Dataplane, so Envoy is replaced; of its open connections ({len(lasting)}), those "
+        f"that have not ended after {drain_time_s:g} s are cut. Choose a quiet time",
+        True,
+    )
 
 
 def probe_http(address: str, port: int) -> Finding | None:

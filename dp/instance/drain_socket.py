@@ -1,7 +1,8 @@
 """The socket through which `raftmesh dp drain` has the runner drain its instance, with the proxy's credentials.
 
 It is in the work directory, so only root and the runner's user reach it. The request is a DrainRequest on one line of
-JSON, and the response is `{"name": …, "error": …}`. `dp uninstall` sends `null`, and also gets `strictServices`.
+JSON, and the response is `{"name": …, "error": …}`. `dp uninstall` sends `null`, and also gets `strictServices`; or,
+with an error, the `deregistration` that it can send later.
 """
 
 from __future__ import annotations
@@ -24,6 +25,18 @@ NAME: Final = "drain.sock"
 RECORD_S: Final = 10.0
 
 
+class NotReported(NoControlPlane):
+    """No control plane has recorded a request.
+
+    Attributes:
+        deregistration: If the host is about to leave, the input of `dp.host.deregistration.deregister`.
+    """
+
+    def __init__(self, message: str, deregistration: Mapping[str, Any] | None) -> None:
+        super().__init__(message)
+        self.deregistration = deregistration
+
+
 @contextlib.asynccontextmanager
 async def serve_drains(options: Options, reports: Reports) -> AsyncIterator[None]:
     """Accept drain requests inside the block."""
@@ -44,7 +57,10 @@ async def _forward(reports: Reports, request: Mapping[str, Any] | None) -> dict[
     try:
         return {"error": "", "strictServices": await reports.plan_leaving(RECORD_S)}
     except NotRecorded as error:
-        return {"error": str(error)}
+        response: dict[str, Any] = {"error": str(error)}
+    with contextlib.suppress(NotRecorded):
+        response["deregistration"] = reports.deferred_deregistration()
+    return response
 
 
 def request_drain(work_dir: Path, request: Mapping[str, Any]) -> str:
@@ -71,5 +87,6 @@ def _ask(work_dir: Path, request: Mapping[str, Any] | None, remedy: str) -> dict
             f"{remedy}"
         ) from None
     if response["error"]:
-        raise NoControlPlane(f"the request to the control plane failed: {response['error']}")
+        message = f"the request to the control plane failed: {response['error']}"
+        raise NotReported(message, response.get("deregistration"))
     return response

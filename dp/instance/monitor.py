@@ -88,6 +88,8 @@ class InstanceMonitor:
             host_facts = {
                 "transition": connections.transition(),
                 "bypassing": connections.bypassing_callers(),
+                "busy": connections.busy_callers(),
+                "containerCalls": connections.container_calls,
                 "excludedOutboundPorts": connections.excluded_outbound_ports(),
             }
         if self.status.observe(are_stopped, self._redirection_state(), time.monotonic(), **host_facts):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
-from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.kinds.observability.insights import ConnectionPeer, DiscoverySubscription
 from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.insights import insight_key
 from mesh.proxies.serving import has_deregistered
@@ -43,14 +43,23 @@ def proven_address(reader: Reader, dataplane: Resource) -> str:
 
 
 def host_at(reader: Reader, mesh: str, address: str) -> Resource | None:
-    """Return the Dataplane of the installed host at an IP address, unless its proxy is not in the path of calls."""
+    """Return the Dataplane of the installed host at an IP address, unless its proxy is not in the path of calls.
+
+    It must have proven the address. Otherwise it could claim another client's calls, and so get that one's permissions.
+    """
+    return next(
+        (host for host in hosts_claiming(reader, mesh, address) if proven_address(reader, host)), None
+    )
+
+
+def hosts_claiming(reader: Reader, mesh: str, address: str) -> Iterator[Resource]:
+    """Yield the installed hosts whose Dataplanes have an IP address, and whose proxies are in the path of calls."""
     for key in reader.lookup("dataplane_by_host", mesh, address):
         dataplane = reader.get(*key)
         if dataplane is None or not is_installed(reader, dataplane):
             continue
         if not is_in_transition(reader, dataplane) and not has_deregistered(reader.get(*insight_key(key))):
-            return dataplane
-    return None
+            yield dataplane
 
 
 def learned_access(reader: Reader, dataplane: Resource) -> Mapping[str, DirectGrant]:
@@ -69,6 +78,21 @@ def excludes_outbound_port(reader: Reader, host: Resource, port: int) -> bool:
     """Return whether a host's calls to a port bypass its proxy."""
     instance = stream_of(reader, host).instance
     return instance is not None and port in instance.excluded_outbound_ports
+
+
+def calls_from_container(reader: Reader, host: Resource, server: Resource, port: int) -> bool:
+    """Return whether a container on a host has a connection to a server's port, which bypasses the host's proxy."""
+    instance = stream_of(reader, host).instance
+    called = ConnectionPeer(address=server.spec.networking.address, port=port)
+    return instance is not None and called in instance.container_calls
+
+
+def has_busy_connection(reader: Reader, server: Resource, port: int, address: str) -> bool:
+    """Return whether a client's plaintext connection to a server's port has no pause in which it could be closed."""
+    instance = stream_of(reader, server).instance
+    return any(
+        busy.port == port and busy.address in ("", address) for busy in (instance.busy if instance else ())
+    )
 
 
 def strict_direct_services(reader: Reader, host: Resource) -> list[str]:

@@ -97,12 +97,14 @@ class Sighting(NamedTuple):
         unredirected: It called on a path to which direct access does not apply.
         bypassing: It had a connection from before the installation of the server's proxy.
         rejected: A strict port rejected it.
+        streaming: It had an HTTP request that stayed open.
     """
 
     active: float = 0.0
     unredirected: float = 0.0
     bypassing: float = 0.0
     rejected: float = 0.0
+    streaming: float = 0.0
 
     def merged(self, other: Sighting | None) -> Sighting:
         """Return the later of each time."""

@@ -188,13 +188,13 @@ def log(*texts: str) -> None:
     print(time.strftime("%X"), *texts, sep="\n", flush=True)
 
 
-async def start_site(harness: MeshHarness, directory: Path) -> Site:
+async def boot_site(harness: MeshHarness, directory: Path, host_names: Sequence[str]) -> Site:
     cluster = await harness.cluster(size=1, start=False)
     # Join tokens carry the CA in this file.
     cluster.ca_path.with_name("ca.crt").write_text(cluster.ca_path.read_text())
     await cluster.start()
     await cluster.raftmesh("mesh", "init", "--allow-all")
-    hosts = {name: await harness.machine(SystemdMachine, name) for name in ("db", "api", "web", "jobs")}
+    hosts = {name: await harness.machine(SystemdMachine, name) for name in host_names}
     names = "".join(f"{host.address} {name}.example.com\n" for name, host in hosts.items())
     for name, host in hosts.items():
         host.create_disk()
@@ -202,13 +202,19 @@ async def start_site(harness: MeshHarness, directory: Path) -> Site:
         host.write("/opt/nginx.conf", NGINX)
         host.write("/opt/orders.py", (ROOT / "tests/applications/programs/orders.py").read_text())
         await host.boot()
+    return Site(cluster, hosts, await harness.machine(Machine, "browser"), directory)
+
+
+async def start_site(harness: MeshHarness, directory: Path) -> Site:
+    site = await boot_site(harness, directory, ("db", "api", "web", "jobs"))
+    hosts = site.hosts
     await hosts["db"].shell(POSTGRESQL)
     for name, program in PROGRAMS.items():
         hosts[name].write(
             f"{UNITS}/application.service", f"[Service]\nStateDirectory=nginx\nExecStart={program}\n"
         )
         await hosts[name].shell("systemctl start application; until ss -Hlnt | grep -q .; do sleep 0.1; done")
-    return Site(cluster, hosts, await harness.machine(Machine, "browser"), directory)
+    return site
 
 
 async def check_mistakes(site: Site) -> None:
@@ -339,3 +345,184 @@ async def test_outside_clients_are_served_while_a_host_leaves_without_a_control_
     async with site.browsing():
         assert "the proxy was removed" in await site.hosts["web"].shell("raftmesh dp uninstall --yes")
     assert site.served
+
+
+# --- clients that the page's application lacks ----------------------------------------------------
+
+REDIS = "redis-cli -h db.example.com"
+# Like an SMTP server, it speaks first.
+GREETER = """
+import socket
+server = socket.create_server(("", 25))
+while True:
+    with server.accept()[0] as client:
+        client.sendall(b"220 ready")
+"""
+GREETED = "import socket; print(socket.create_connection(('db.example.com', 25), 20).recv(100))"
+CONTAINER = """
+ip netns add box
+ip link add bridge0 type veth peer name eth0 netns box
+ip address add 172.17.0.1/24 dev bridge0
+ip link set bridge0 up
+ip -n box address add 172.17.0.2/24 dev eth0
+ip -n box link set eth0 up
+ip -n box route add default via 172.17.0.1
+nft 'add table ip box; add chain ip box out { type nat hook postrouting priority 100; }'
+nft add rule ip box out ip saddr 172.17.0.2 masquerade
+"""
+
+
+async def start_redis_site(harness: MeshHarness, directory: Path, *callers: str) -> Site:
+    """Start the README's mesh, the host `db` with Redis and a server that speaks first, and some empty hosts."""
+    site = await boot_site(harness, directory, ("db", *callers))
+    site.hosts["db"].write("/opt/greeter.py", GREETER)
+    await site.hosts["db"].shell(
+        "systemd-run --unit redis redis-server --protected-mode no --save ''\n"
+        "systemd-run --unit greeter python3 /opt/greeter.py\n"
+        "until redis-cli ping && ss -Hlnt | grep -q ':25 '; do sleep 0.1; done"
+    )
+    return site
+
+
+async def join(site: Site, name: str, ports: str = "", *services: str) -> str:
+    """Install a host, and return the command."""
+    options = " ".join(f"--service {service}" for service in (name, *services))
+    site.hosts[name].write("/root/join", await site.operate(f"raftmesh generate join-token {options}"))
+    command = f"chmod 600 /root/join; raftmesh dp install {name} {ports} --join-token-file /root/join 2>&1"
+    log(await site.hosts[name].shell(command))
+    return command
+
+
+async def await_state(site: Site, pattern: str) -> None:
+    async def is_shown() -> bool:
+        output = await site.operate("raftmesh mesh tls")
+        log(output)
+        return bool(re.search(pattern, output))
+
+    await eventually(is_shown, f"`mesh tls` shows {pattern}", 90, poll_s=4)
+
+
+async def redis_clients(site: Site, command: str) -> set[str]:
+    """Return the IDs of the connections whose last command was this one."""
+    return set(
+        re.findall(rf"(?m)^id=(\d+) .* cmd={command} ", await site.hosts["db"].shell("redis-cli client list"))
+    )
+
+
+async def test_strict_mode_and_a_repeated_installation_keep_streams_and_blocking_requests(
+    harness: MeshHarness, tmp_path: Path
+) -> None:
+    site = await start_redis_site(harness, tmp_path, "worker", "mailer")
+    db, worker, mailer = site.hosts.values()
+    await db.shell("systemd-run --unit news redis-cli -r -1 -i 0.5 publish news text")
+    await worker.shell(f"systemd-run --unit blocked {REDIS} -r -1 blpop jobs 1")
+    await site.operate("raftmesh mesh tls permissive db")
+    installations = [await join(site, "db", "--port 6379/tcp --port 25/tcp")]
+    # This one passes the server's proxy, while the first is older than that.
+    await mailer.shell(f"systemd-run --unit subscriber {REDIS} subscribe news")
+    installations += [await join(site, "worker"), await join(site, "mailer")]
+    await await_state(
+        site, r"(?s)worker \S+ calls[^\n]*\n  It needs a new.*mailer \S+ calls[^\n]*\n  It needs a new"
+    )
+    with pytest.raises(CommandFailed, match="reload or restart the client"):
+        await site.operate("raftmesh mesh tls strict db")
+
+    await worker.shell("systemctl restart blocked")
+    await mailer.shell("systemctl restart subscriber")
+    await await_state(site, "can be strict")
+    connections = await redis_clients(site, "(?:blpop|subscribe)")
+    assert len(connections) == 2
+    assert "mTLS from another proxy stay open" in await site.operate("raftmesh mesh tls strict db 2>&1")
+    for host, command in zip(site.hosts.values(), installations, strict=True):
+        log(await host.shell(command))
+    await join(site, "worker")  # with a new token
+    with pytest.raises(CommandFailed, match=r"Envoy is replaced; of its open connections \(2\)"):
+        await join(site, "db", "--port 6379/tcp --port 25/tcp --port 26/tcp")
+    await asyncio.sleep(45)  # longer than a drain
+    assert await redis_clients(site, "(?:blpop|subscribe)") == connections
+
+
+async def test_a_new_caller_of_a_strict_server_that_speaks_first_gets_mtls_and_survives_a_forced_uninstall(
+    harness: MeshHarness, tmp_path: Path
+) -> None:
+    site = await start_redis_site(harness, tmp_path, "mailer")
+    db, mailer = site.hosts.values()
+    await join(site, "db", "--port 6379/tcp --port 25/tcp")
+    await join(site, "mailer")
+
+    async def is_greeted() -> bool:
+        return "220" in await mailer.shell(f'python3 -c "{GREETED}"', check=False)
+
+    # The server closes the first connection, so the client does not run into its timeout.
+    assert await mailer.shell(f'python3 -c "{GREETED}"') == "b''"
+    await eventually(is_greeted, "the call has been learned", 60, poll_s=2)
+
+    await site.cluster.kill()
+    output = await db.shell("raftmesh dp uninstall --yes 2>&1")
+    assert "until the unit raftmesh-dp-deregister has reached a control plane" in output
+    await site.cluster.start()
+    await eventually(is_greeted, "the caller sends plaintext again", 60, poll_s=2)
+    assert not await db.shell(
+        "systemctl list-units --all --no-legend 'raftmesh*'; find /run -name 'raftmesh*'"
+    )
+
+
+async def test_containers_ipv6_clients_and_a_hostile_host_cannot_hide_plaintext_calls(
+    harness: MeshHarness, tmp_path: Path
+) -> None:
+    site = await start_redis_site(harness, tmp_path, "worker", "evil")
+    db, worker, evil = site.hosts.values()
+    for host in site.hosts.values():
+        await host.add_default_routes()
+    await worker.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
+    pool = "redis-cli -r -1 -i 0.5 -h"
+    await worker.shell(
+        f"{CONTAINER}\nsystemd-run --unit container ip netns exec box {pool} {db.address} ping"
+    )
+    await worker.shell(f"systemd-run --unit older {pool} {db.address_v6} ping")
+    await site.operate("raftmesh mesh tls permissive db")
+    await join(site, "db", "--port 6379/tcp --port 25/tcp")
+    await join(site, "worker")
+    await join(site, "evil")
+    assert await evil.shell(f"redis-cli -h {db.address_v6} ping") == "PONG"
+    await await_state(site, r"worker \S+ calls db:6379.*\n  It needs a path through its proxy")
+    for client in (worker, evil):
+        await await_state(site, rf"{client.address_v6} calls db:6379.*\n  It needs to call db over IPv4")
+    with pytest.raises(CommandFailed, match=r"(?s)from a container.*over IPv4"):
+        await site.operate("raftmesh mesh tls strict db")
+
+    # The host's own token changes no policy, and admits no other service or name.
+    token = await evil.shell("cat /etc/raftmesh/dp/token")
+    with pytest.raises(CommandFailed, match=r"(?i)error.*token"):
+        await site.operate(f"RAFTMESH_CP_TOKEN={token} raftmesh mesh tls permissive worker")
+    for number, forgery in enumerate(("s/name: evil-evil/name: db-db/", "s/workload: evil/workload: db/")):
+        output = await evil.shell(
+            f"sed '{forgery}' /etc/raftmesh/dp/dataplane.yaml > /root/forged.yaml; cd /etc/raftmesh/dp\n"
+            f"! timeout 60 raftmesh dp run --work-dir /root/{number} --dataplane-file /root/forged.yaml "
+            f"--cp-address https://{site.cluster.replicas[0].address}:5678 "
+            "--ca-cert-file ca.pem --dataplane-token-file token 2>&1"
+        )
+        log(output)
+        assert re.search(r"Error: .*token", output)
+    # It claims the address of a client without a proxy, and then that of the server.
+    for address in (site.browser.address, db.address):
+        await evil.shell(
+            f"sed -i 's/address: .*/address: {address}/' /etc/raftmesh/dp/dataplane.yaml\n"
+            f"sed -i 's/ --follow-address//' {UNITS}/raftmesh-dp.service\n"
+            "systemctl daemon-reload; systemctl stop raftmesh-dp; systemctl start raftmesh-dp"
+        )
+        assert f"address: {address}" in await site.operate("raftmesh get dataplane evil-evil -o yaml")
+        assert await site.browser.run("redis-cli", "-h", db.address, "ping")
+        assert await worker.shell(f"{REDIS} ping") == "PONG"
+        await await_state(site, f"(?m)^{site.browser.address} calls db:6379")
+    permissions = await site.operate("raftmesh suggest permissions")
+    assert "/service/worker" in permissions
+    assert "/service/evil" not in permissions
+
+    await site.operate("raftmesh mesh tls strict db --yes")
+    await worker.shell(
+        f"systemd-run --unit newer sh -c 'while sleep 1; do redis-cli -h {db.address_v6} ping; done'"
+    )
+    await await_state(
+        site, rf"{worker.address_v6} calls db:6379 in plaintext, and is rejected.*\n.*over IPv4"
+    )

@@ -30,6 +30,11 @@ class _Bypassing(_Socket, frozen=True):
     destination: _Address = ""
 
 
+class _Busy(msgspec.Struct, frozen=True, omit_defaults=True):
+    port: _Port
+    address: _Address = ""
+
+
 class _Stopped(_Socket, frozen=True):
     has_listened: bool = False
 
@@ -42,6 +47,8 @@ class InstanceReport(msgspec.Struct, frozen=True, rename="camel"):
     stopped: Annotated[tuple[_Stopped, ...], msgspec.Meta(max_length=APPLICATIONS_MAX)] = ()
     transition: Literal["joining", "leaving"] | None = None
     bypassing: Annotated[tuple[_Bypassing, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
+    busy: Annotated[tuple[_Busy, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
+    container_calls: Annotated[tuple[_Socket, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
     excluded_outbound_ports: Annotated[tuple[_Port, ...], msgspec.Meta(max_length=EXCLUDED_PORTS_MAX)] = ()
 
 

@@ -211,6 +211,18 @@ class BypassingCaller(Model):
     destination: str = ""
 
 
+class ConnectionPeer(Model):
+    """The other end of an open plaintext connection.
+
+    Attributes:
+        address: The other host's IP address; empty for all clients of a port that has many.
+        port: The port of the server's inbound.
+    """
+
+    address: str = ""
+    port: UInt32 = 0
+
+
 class InstanceStatus(Model):
     """The state of a proxy's host and application, as its runner reported it.
 
@@ -222,6 +234,8 @@ class InstanceStatus(Model):
         transition: `joining` during the first `dp install`, and `leaving` during `dp uninstall`. Calls to the host's
             address may then reach the application itself, so they do not use mTLS.
         bypassing: The clients with a connection from before the installation.
+        busy: The plaintext clients whose connection has a stream or a blocking request, and so no pause.
+        container_calls: The servers that the host's containers call without its proxy, although it has direct access.
         excluded_outbound_ports: The ports that the host calls without its proxy.
     """
 
@@ -230,6 +244,8 @@ class InstanceStatus(Model):
     stopped: tuple[StoppedApplication, ...] = ()
     transition: Literal["joining", "leaving"] | None = None
     bypassing: tuple[BypassingCaller, ...] = ()
+    busy: tuple[ConnectionPeer, ...] = ()
+    container_calls: tuple[ConnectionPeer, ...] = ()
     excluded_outbound_ports: tuple[UInt32, ...] = ()
 
 

@@ -11,9 +11,12 @@ from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.identity import caller_name
 from mesh.proxies.insights import insight_key
 from mesh.proxies.installed_hosts import (
+    calls_from_container,
     excludes_outbound_port,
+    has_busy_connection,
     has_listed_access,
     host_at,
+    hosts_claiming,
     is_in_transition,
     is_installed,
     learned_access,
@@ -36,10 +39,16 @@ _REMEDIES: dict[Need, str] = {
     "(`raftmesh mesh allow {caller} --to {service}`)",
     "direct-access": "`raftmesh dp install --direct-access {service}` on its host, because {service} reaches the "
     "control plane from another address than its own, or an upgrade of the cluster is unfinished",
+    "address": "to call {service} over IPv{version}, at the address of its Dataplane, because only that one has mTLS "
+    "(remove the name's other DNS record, or call {service}.svc.mesh.local); and a proxy, if it has none",
+    "proof": "a proxy that connects to the control plane from this address; a Dataplane only claims it. If the claim "
+    "is true, install that host with `--direct-access {service}`, and switch to strict with --yes",
+    "manual-reconnection": "a new connection, which will have mTLS: reload or restart the client, because strict mode "
+    "would interrupt its stream, subscription or blocking request",
     "redirection": "a path through its proxy: it calls from a container, an excluded port, or another address than "
     "that of the server's Dataplane",
-    "reconnection": "to reconnect, and then has mTLS: strict mode closes its connection in a pause, "
-    "but interrupts a stream or a blocking request",
+    "reconnection": "to reconnect, and then has mTLS: strict mode closes its connection in a pause. "
+    "A subscription without messages looks like a pause",
 }
 
 
@@ -108,13 +117,23 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
             continue
         host = host_at(view, call.mesh, call.address)
         need = _need(view, call, seen.unredirected > summary.since, host, servers(*call[:2]))
+        if need == "reconnection" and is_open and _is_busy(view, call, seen.streaming > open_since):
+            need = "manual-reconnection"
         if need != "reconnection" or is_open:
             yield _caller(call, seen, caller_name(host) if host else "", need, open_since)
+
+
+def _is_busy(view: View, call: PlaintextCall, is_streaming: bool) -> bool:
+    servers = servers_of(view, call.mesh, call.service)
+    return is_streaming or any(
+        has_busy_connection(view, server, call.port, call.address) for server in servers
+    )
 
 
 def _caller(
     call: PlaintextCall, seen: Sighting, caller: str, need: Need, open_since: float
 ) -> PlaintextCaller:
+    other_version = 4 if _is_ipv6(call.address) else 6
     return PlaintextCaller(
         **call._asdict(),
         caller=caller,
@@ -122,7 +141,9 @@ def _caller(
         predates_proxy=seen.bypassing > open_since,
         rejected=seen.rejected > max(open_since, seen.active),
         need=need,
-        remedy=_REMEDIES[need].format(port=call.port, service=call.service, caller=caller),
+        remedy=_REMEDIES[need].format(
+            port=call.port, service=call.service, caller=caller, version=other_version
+        ),
     )
 
 
@@ -131,9 +152,14 @@ def _need(
 ) -> Need:
     if not any(call.port in declared_ports(server) for server in servers):
         return "port"
+    families = {_is_ipv6(server.spec.networking.address) for server in servers}
+    if call.address and _is_ipv6(call.address) not in families:
+        return "address"
     if host is None:
-        return "proxy"
+        return "proof" if any(hosts_claiming(view, call.mesh, call.address)) else "proxy"
     if is_unredirected or excludes_outbound_port(view, host, call.port):
+        return "redirection"
+    if any(calls_from_container(view, host, server, call.port) for server in servers):
         return "redirection"
     if not has_listed_access(host, call.service):
         grant = learned_access(view, host).get(call.service)
@@ -143,6 +169,10 @@ def _need(
         if grant is None:
             return "permission" if Feature.DIRECT_ACCESS.is_enabled(view) else "direct-access"
     return "reconnection"
+
+
+def _is_ipv6(address: str) -> bool:
+    return ":" in address
 
 
 def rejected_callers(summary: Summary, before: View, after: View) -> Iterator[PlaintextCaller]:

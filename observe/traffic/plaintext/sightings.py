@@ -24,7 +24,7 @@ from mesh.resource import Resource
 from mesh.view import View
 from observe.traffic import limits
 from observe.traffic.edges import PlaintextCall, Sighting
-from xds.envoy.messages.traffic_stats import CONNECTED
+from xds.envoy.messages.traffic_stats import CLOSED_PORT, CONNECTED, STREAMING
 from xds.types import STAT_SCOPE
 
 COUNTER_PREFIX = f"{STAT_SCOPE}.plain.k."
@@ -72,10 +72,18 @@ class Sightings:
             return
         port = int(match[1])
         _, address, destination, event = match.groups()
+        if event == CLOSED_PORT:
+            # The client has called a strict port at another address, such as the IPv6 one, and cannot get mTLS there.
+            if _service_at(server, port):
+                self._note_at(view, server, port, address, Sighting(unredirected=now, rejected=now))
+            return
         # This is decided now, because the view forgets for how long a proxy was connected when it reconnects.
         is_unexpected = event == CONNECTED and _expects_mtls(view, server, port, address, start)
         is_unredirected = is_unexpected or destination != server.spec.networking.address
-        self._note_at(view, server, port, address, Sighting(now, now if is_unredirected else 0.0))
+        sighting = Sighting(
+            now, now if is_unredirected else 0.0, streaming=now if event == STREAMING else 0.0
+        )
+        self._note_at(view, server, port, address, sighting)
 
     def note_bypassing(self, view: View, server: Resource, now: float) -> None:
         """Record the callers whose connections are older than a proxy, as its runner has reported them."""

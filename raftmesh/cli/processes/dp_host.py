@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import sys
 import time
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from dp.errors import BadInput, RunnerError
+from dp.errors import BadInput, BootstrapRefused, RunnerError
 from dp.http.client import Address, Failed, request
 from dp.options import TOKEN_FILE_BYTES_MAX, Options, check_addresses, read_limited, token_in_file
 from mesh.errors import Invalid
@@ -225,12 +226,13 @@ def _check_callers(
     service: str, flags: InstallFlags, installation: Installation, bootstrap: Bootstrap
 ) -> None:
     """Print the effect on each listening port. Raises HarmfulWrite if current callers would fail, unless --yes."""
-    from dp.host.service import installed_ports
-    from dp.host.survey import DeclaredPort, Finding, find_callers, findings, probe_http
+    from dp.host.service import installed_ports, replaces_envoy
+    from dp.host.survey import DeclaredPort, Finding, find_callers, find_proxied, findings, probe_http
 
     applications = (bootstrap.networking or {}).get("applications", ())
     modes = {entry["inboundPort"]: entry.get("permissive") for entry in applications}
     ports = parse_ports(service, flags.ports, flags.protocol)
+    protocols = {port.app_port: port.protocol for port in ports}
     # Repeating an installation changes nothing for the callers of the ports that stay declared.
     unaffected = set(installed_ports()) & {port.app_port for port in ports}
     unaffected.update(installation.redirection.redirect.inbound.exclude_ports)
@@ -238,12 +240,16 @@ def _check_callers(
     declared = [DeclaredPort(port.service, port.port, port.app_port, modes.get(port.port)) for port in ports]
     try:
         callers = find_callers(unaffected)
+        proxied = None
+        if replaces_envoy(installation):
+            outbound_port = installation.redirection.redirect.outbound.port
+            proxied = find_proxied(protocols, outbound_port, installation.drain_time_s)
     except OSError as error:
         found = [
             Finding(f"this host's callers are unknown, because its sockets cannot be listed: {error}", True)
         ]
     else:
-        found = list(findings(declared, callers, flags.mesh))
+        found = [*findings(declared, callers, flags.mesh), *filter(None, [proxied])]
         address = installation.dataplane["networking"]["address"]
         for port in ports:
             if port.protocol != "http" or port.app_port not in callers:
@@ -414,7 +420,17 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
             former.replace(path)
         file = StateFile([Place(path)])
         options = replace(options, join_token_file=join_token_file, join_token=join_token)
-        token = asyncio.run(Credential(options, file).obtain())
+        is_first_attempt = not path.exists()
+        try:
+            token = asyncio.run(Credential(options, file).obtain())
+        except (BadInput, BootstrapRefused):
+            # The file only matters if the join token may have been used. A mistake must leave nothing behind.
+            if is_first_attempt:
+                path.unlink(missing_ok=True)
+                for directory in path.parents[:3]:
+                    with contextlib.suppress(OSError):  # it has other files
+                        directory.rmdir()
+            raise
     token_id = unverified_claims(token).get("jti")
     return renewed if token_id and token_id == unverified_claims(renewed).get("jti") else token
 
@@ -426,17 +442,24 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
     is_flag=True,
     help="remove the proxy even if calls would fail, or no control plane responds",
 )
+@click.option(
+    "--deregister", is_flag=True, hidden=True, help="only send the deferred deregistration on standard input"
+)
 @output_option()
-def uninstall(yes: bool, output: str) -> None:
+def uninstall(yes: bool, deregister: bool, output: str) -> None:
     """Remove what `raftmesh dp install` has installed."""
+    from dp.host import deregistration
     from dp.host.leaving import leave_mesh, leaving_obstacle
     from dp.host.service import remove
 
+    if deregister:
+        asyncio.run(deregistration.deregister(json.load(sys.stdin)))
+        return
     require_root()
     if not yes and (obstacle := leaving_obstacle()):
         raise HarmfulWrite(f"{obstacle}\nNothing was removed. If these calls may fail, add --yes")
     try:
-        leave_mesh()
+        leave_mesh(str(Path(sys.argv[0]).absolute()))
     except (RunnerError, OSError) as error:
         # A host must be able to leave although its proxy or the control plane is broken.
         print(f"warning: calls may fail while the proxy is removed: {error}", file=sys.stderr)

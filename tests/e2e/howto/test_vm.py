@@ -129,6 +129,8 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         say("both machines were restarted without a control plane")
         refused(vm, "raftmesh dp uninstall", "would keep sending it mTLS")
         vm.run("raftmesh dp uninstall --yes")
+        # It waits for the control plane, which does not return here.
+        vm.run("systemctl stop raftmesh-dp-deregister")
         assert vm.run(STATE) == before
         say("everything is removed")
 

@@ -25,7 +25,7 @@ from observe.traffic.plaintext.needs import plaintext_callers, port_modes, rejec
 from observe.traffic.plaintext.sightings import COUNTER_PREFIX
 from tests.support.observe.traffic.zone import Zone, allowing
 from tests.support.xds.envoy.worlds import Json, view_of
-from xds.envoy.messages.traffic_stats import CONNECTED
+from xds.envoy.messages.traffic_stats import CONNECTED, STREAMING
 from xds.server.stat_reports import Report
 from xds.types import STAT_SCOPE
 
@@ -235,3 +235,44 @@ def test_a_known_caller_is_listed_while_a_strict_port_rejects_it() -> None:
     hosts.collector.table.plaintext.note_rejection(hosts.view, server, 80, JOB, hosts.now)
     (caller,) = plaintext_callers(hosts.summary(), hosts.view)
     assert (caller.need, caller.rejected) == ("redirection", True)
+
+
+@pytest.mark.parametrize("busy", [{"address": JOB, "port": 80}, {"port": 80}], ids=["client", "all clients"])
+def test_a_plaintext_connection_without_a_pause_blocks_strict_until_it_has_ended(busy: Json) -> None:
+    hosts = Hosts(reported("db", DB, busy=[busy]))
+    hosts.call(JOB, event="TcpPeriodic")
+    hosts.learn()
+    assert (hosts.needs(), hosts.rejected()) == ({JOB: "manual-reconnection"}, {JOB})
+    hosts.view = hosts.changed(installed("db", DB))
+    assert hosts.rejected() == set()
+
+
+def test_a_plaintext_http_stream_blocks_strict_until_it_has_ended() -> None:
+    hosts = Hosts()
+    hosts.call(JOB, event=STREAMING)
+    hosts.learn()
+    assert hosts.rejected() == {JOB}
+    hosts.now += 600
+    hosts.call(JOB, event="DownstreamEnd")
+    assert hosts.rejected() == set()
+
+
+@pytest.mark.parametrize(("called", "rejected"), [(DB, {JOB}), (OUTSIDER, set())])
+def test_a_pooled_connection_of_a_container_blocks_strict(called: str, rejected: set[str]) -> None:
+    hosts = Hosts(reported("job", JOB, containerCalls=[{"address": called, "port": 80}]))
+    hosts.call(JOB, event="TcpPeriodic")
+    hosts.learn()
+    assert hosts.rejected() == rejected
+
+
+def test_an_ipv6_caller_of_an_ipv4_dataplane_is_told_to_use_its_address() -> None:
+    hosts = Hosts()
+    hosts.call("fd00::2", to="fd00::5")
+    assert (hosts.needs(), hosts.rejected()) == ({"fd00::2": "address"}, {"fd00::2"})
+
+
+def test_a_host_that_claims_the_address_of_another_client_neither_hides_it_nor_gets_its_access() -> None:
+    hosts = Hosts(dataplane("job", address=OUTSIDER))
+    hosts.call(OUTSIDER)
+    assert list(host_calls(hosts.view, hosts.collector.table.plaintext.since(0))) == []
+    assert (hosts.needs(), hosts.rejected()) == ({OUTSIDER: "proof"}, {OUTSIDER})
