@@ -19,6 +19,7 @@ from mesh.kinds.proxies.pods import is_of_headless, is_pod, name_in_zone
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.external_access import may_connect
 from mesh.proxies.identity import announced_ids, caller_name, services_of
+from mesh.proxies.installed_hosts import proven_address, stream_of
 from mesh.records.loading import Place
 from mesh.resource import DISPLAY_NAME, Resource
 from mesh.view import View
@@ -126,11 +127,8 @@ class Names:
             )
             return next(filter(None, targets), None)
         if (socket := address_in(cluster)) is not None:
-            keys = self.lookup("dataplane_by_address", mesh, socket[0], str(socket[1]))
-            servers = (required(self.get(*key)) for key in keys)
-            return next(
-                (self.direct_target(server, socket[1]) for server in servers if not is_pod(server)), None
-            )
+            server = self._server_at(mesh, *socket)
+            return None if server is None else self.direct_target(server, socket[1])
         plain = _HASH.sub("", cluster)
         target = self._resource(mesh, cluster) or self._tagged(mesh, cluster)
         if target is None and plain != cluster:
@@ -140,6 +138,18 @@ class Names:
         if target is None or target.zone:
             return target
         return target._replace(zone=locality if self._is_other_zone(locality) else self._zone)
+
+    def _server_at(self, mesh: str, address: str, port: int) -> Resource[Dataplane] | None:
+        """Return the Dataplane, other than a pod's, that receives the calls to an address."""
+
+        def rank(server: Resource[Dataplane]) -> tuple[bool, bool, str]:
+            # Any proxy may claim an address, and a reused one also has the Dataplane of its former host.
+            is_unproven = proven_address(self, server) != address
+            return is_unproven, stream_of(self, server).disconnect_time is not None, server.name
+
+        keys = self.lookup("dataplane_by_address", mesh, address, str(port))
+        servers = (required(self.get(*key)) for key in keys)
+        return min((server for server in servers if not is_pod(server)), key=rank, default=None)
 
     def direct_target(self, server: Resource[Dataplane], port: int) -> Target | None:
         """Return the destination under which a call to an instance's own address is counted."""

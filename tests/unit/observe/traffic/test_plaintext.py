@@ -20,12 +20,14 @@ from mesh.records import CLUSTER_VERSION
 from mesh.view import View
 from observe.traffic import limits
 from observe.traffic.edges import Query, decode_part, encode_part
+from observe.traffic.names import Names
 from observe.traffic.plaintext.learning import host_calls, new_records
 from observe.traffic.plaintext.needs import plaintext_callers, port_modes, rejected_callers
 from observe.traffic.plaintext.sightings import COUNTER_PREFIX
 from tests.support.observe.traffic.zone import Zone, allowing
 from tests.support.xds.envoy.worlds import Json, view_of
 from xds.envoy.messages.traffic_stats import CONNECTED, STREAMING
+from xds.envoy.resources.redirection.direct_access import listener_name
 from xds.server.stat_reports import Report
 from xds.types import STAT_SCOPE
 
@@ -276,3 +278,17 @@ def test_a_host_that_claims_the_address_of_another_client_neither_hides_it_nor_g
     hosts.call(OUTSIDER)
     assert list(host_calls(hosts.view, hosts.collector.table.plaintext.since(0))) == []
     assert (hosts.needs(), hosts.rejected()) == ({OUTSIDER: "proof"}, {OUTSIDER})
+
+
+@pytest.mark.parametrize("name", ["a", "other", "z"])
+@pytest.mark.parametrize(
+    "stream",
+    [{"sourceAddress": OUTSIDER}, {"disconnectTime": "2026-01-02T00:00:00Z"}],
+    ids=["claims the address", "had the address"],
+)
+def test_a_call_by_address_is_counted_for_the_server_that_is_there(name: str, stream: Json) -> None:
+    insight = installed(name, DB)
+    insight["subscriptions"][0] |= stream
+    hosts = Hosts(dataplane(name, address=DB), insight)
+    target = Names(hosts.view, "default").target("default", listener_name(DB, 80))
+    assert required(target).name == "db"
