@@ -1,9 +1,17 @@
 # The same poll without its weaknesses: docker compose -f compose.yaml -f compose.mended.yaml up --detach
 services:
   nginx:
+    restart: unless-stopped
+    stop_signal: SIGQUIT
     environment:
       READ_TIMEOUT: 4s
   vote:
+    restart: unless-stopped
     command: /usr/bin/python3 vote.py --mended
+  ads:
+    restart: unless-stopped
+  db:
+    restart: unless-stopped
   redis:
+    restart: unless-stopped
     command: redis-server --protected-mode no --dir /var/lib/redis --appendonly yes --appendfsync always

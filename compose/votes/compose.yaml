@@ -1,4 +1,4 @@
-# A small poll with five planted weaknesses, which `raftmesh compose test` finds (docs/start/compose-test.md).
+# A small poll with seven planted weaknesses, which `raftmesh compose test` finds (docs/start/compose-test.md).
 # compose.mended.yaml mends them.
 x-service: &service
   build:
@@ -6,7 +6,9 @@ x-service: &service
     network: host
     args:
       BASE: ${RAFTMESH_BASE:-debian:bookworm-slim}
+  # Weakness 6, no graceful shutdown: nginx needs SIGQUIT for that, and closes its connections at this signal.
   stop_signal: SIGINT
+  # Weakness 7: there is no restart policy.
 
 services:
   nginx:
@@ -27,7 +29,7 @@ services:
   ads:
     <<: *service
     user: nobody
-    command: /usr/bin/python3 -m http.server --directory /srv 8000
+    command: /usr/bin/python3 ads.py
   redis:
     <<: *service
     user: redis

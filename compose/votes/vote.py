@@ -2,6 +2,8 @@
 
 import contextlib
 import functools
+import os
+import signal
 import sys
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -88,4 +90,10 @@ class Poll(BaseHTTPRequestHandler):
         self.wfile.write(f"{vote_id} counts for {day}\n".encode())
 
 
-ThreadingHTTPServer(("", 8000), Poll).serve_forever()
+with ThreadingHTTPServer(("", 8000), Poll) as server:
+    # At the stop signal, it finishes the running requests.
+    server.daemon_threads = False
+    signal.signal(signal.SIGINT, lambda *_: threads.submit(server.shutdown))
+    server.serve_forever()
+# Calls that have passed their deadline may still be running.
+os._exit(0)

@@ -65,6 +65,9 @@ class Packet(NamedTuple):
         flags: The TCP flags.
         has_data: Whether it is a UDP datagram, or a TCP segment with a payload.
         acknowledged: The TCP acknowledgement number.
+        sequence: The TCP sequence number.
+        size: The length of the payload, in bytes.
+        payload: Its beginning, as far as the queue copies it.
     """
 
     id: int
@@ -77,12 +80,19 @@ class Packet(NamedTuple):
     flags: int = 0
     has_data: bool = False
     acknowledged: int = 0
+    sequence: int = 0
+    size: int = 0
+    payload: bytes = b""
 
 
 class PacketQueue:
-    """One queue of this network namespace. It needs `NET_ADMIN`, and raises OSError if the queue cannot be bound."""
+    """One queue of this network namespace. It needs `NET_ADMIN`, and raises OSError if the queue cannot be bound.
 
-    def __init__(self, number: int) -> None:
+    Args:
+        copied_bytes: How much of each packet is read, including its headers.
+    """
+
+    def __init__(self, number: int, copied_bytes: int = _HEADER_BYTES) -> None:
         self._number = number
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
         self._socket.setsockopt(_SOL_NETLINK, _NETLINK_NO_ENOBUFS, 1)
@@ -94,7 +104,7 @@ class PacketQueue:
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
         settings = {
             _CFG_CMD: struct.pack("!BxH", _CMD_BIND, 0),
-            _CFG_PARAMS: struct.pack("!IB", _HEADER_BYTES, _COPY_PACKET),
+            _CFG_PARAMS: struct.pack("!IB", copied_bytes, _COPY_PACKET),
             _CFG_QUEUE_MAXLEN: PACKETS_MAX.to_bytes(4),
             _CFG_MASK: _F_GSO.to_bytes(4),
             _CFG_FLAGS: _F_GSO.to_bytes(4),
@@ -159,12 +169,16 @@ def _parse(packet_id: int, headers: bytes, *, length: int, is_incoming: bool) ->
     )
     if protocol not in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
         return packet
-    source_port, destination_port, acknowledged, data_offset, flags = struct.unpack_from(
-        "!HH4xIBB", headers, offset
+    source_port, destination_port, sequence, acknowledged, data_offset, flags = struct.unpack_from(
+        "!HHIIBB", headers, offset
     )
-    packet = packet._replace(source_port=source_port, destination_port=destination_port)
+    start = offset + (8 if protocol == socket.IPPROTO_UDP else (data_offset >> 4) * 4)
+    packet = packet._replace(
+        source_port=source_port,
+        destination_port=destination_port,
+        size=max(0, length - start),
+        payload=headers[start:length],
+    )
     if protocol == socket.IPPROTO_UDP:
         return packet._replace(has_data=True)
-    return packet._replace(
-        flags=flags, acknowledged=acknowledged, has_data=length > offset + (data_offset >> 4) * 4
-    )
+    return packet._replace(flags=flags, sequence=sequence, acknowledged=acknowledged, has_data=length > start)

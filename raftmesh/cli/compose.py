@@ -19,7 +19,7 @@ from raftmesh.cli.command import group, name_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import discard_output, narration, show, warn
 from raftmesh.cli.parameters import LIFETIME, PATH, Parsed, exclusive, flag, output_option, pass_flags
-from raftmesh.cli.tables import table
+from raftmesh.cli.tables import fit_table, table
 from raftmesh.compose.application import Application, Choices, ServicePort, analyze, parse_service_port
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.image import DEFAULT_BASE, build_image
@@ -31,13 +31,11 @@ from raftmesh.compose.project import (
     require_replica_count,
     running_project,
 )
-from raftmesh.compose.resilience import reports, session
+from raftmesh.compose.resilience import reports, session, verdict
 from raftmesh.compose.resilience.commands import Command
-from raftmesh.compose.resilience.results import Report, Status, accept
-from raftmesh.compose.resilience.runner import Settings
+from raftmesh.compose.resilience.results import Report
+from raftmesh.compose.resilience.settings import FIRST_CHECK_TIMEOUT_S, Settings
 
-CANNOT_TEST = 2
-INTERRUPTED = 130
 _SERVICE_PORT = Parsed("service:port", parse_service_port, None)
 
 
@@ -250,6 +248,15 @@ class ScenarioFlags:
         metavar="SERVICE",
         help="inject no faults into this service or its calls; can be repeated",
     )
+    optional: Sequence[str] = flag(
+        "--optional",
+        multiple=True,
+        metavar="SERVICE",
+        help="report it if the check fails without this service; can be repeated",
+    )
+    is_serial: bool = flag(
+        "--serial", is_flag=True, help="run one check at a time, because it cannot run beside itself"
+    )
     control_plane: bool = flag(
         "--control-plane", is_flag=True, help="inject faults into the overlay's replicas and sidecars instead"
     )
@@ -259,7 +266,7 @@ class ScenarioFlags:
     duration_s: float | None = flag(
         "--duration",
         type=LIFETIME,
-        help="the minimum duration of each fault (default: 3s; 10s with --control-plane)",
+        help="the minimum duration of each fault (default: 2s; 10s with --control-plane)",
     )
     latency_s: float = flag(
         "--latency",
@@ -267,20 +274,25 @@ class ScenarioFlags:
         default="500ms",
         help="the delay of a slow call's responses (default: 500ms)",
     )
-    check_timeout_s: float = flag(
+    call_timeout_s: float | None = flag(
+        "--call-timeout",
+        type=LIFETIME,
+        help="the longest acceptable wait for one response, or for a failover (default: 10s, or more for slow ones)",
+    )
+    check_timeout_s: float | None = flag(
         "--check-timeout",
         type=LIFETIME,
-        default="10s",
-        help="the time after which a check counts as hung (default: 10s)",
+        help="the time after which a check is ended (default: derived from its usual duration)",
     )
-    recovery_timeout_s: float = flag(
+    recovery_timeout_s: float | None = flag(
         "--recovery-timeout",
         type=LIFETIME,
-        default="30s",
-        help="how long the check, and then the data, may take to recover (default: 30s)",
+        help="how long the check, and then the data, may take to recover (default: 30s, or more for a long check)",
     )
     accepted: Path | None = flag(
-        "--accepted", type=PATH, help="a file of accepted results; only a worse one fails the test"
+        "--accepted",
+        type=PATH,
+        help="a file of accepted results; only a new finding or a worse effect fails the test",
     )
     update_accepted: bool = flag(
         "--update-accepted", is_flag=True, help="write the results of this run to the file of --accepted"
@@ -320,17 +332,23 @@ class ScenarioFlags:
         """Return the commands and limits of the test."""
 
         def shell_command(script: str | None) -> Command | None:
-            timeout_s = self.recovery_timeout_s + self.check_timeout_s
-            return Command(["sh", "-c", script], timeout_s, "--recovery-timeout") if script else None
+            return (
+                Command(["sh", "-c", script], FIRST_CHECK_TIMEOUT_S, "--recovery-timeout") if script else None
+            )
 
         return Settings(
-            check=Command(check, self.check_timeout_s, "--check-timeout"),
+            check=Command(check, FIRST_CHECK_TIMEOUT_S, "--check-timeout"),
             verify=shell_command(self.verify),
             reset=shell_command(self.reset),
-            duration_s=self.duration_s or (10.0 if self.control_plane else 3.0),
+            duration_s=self.duration_s or (10.0 if self.control_plane else 2.0),
+            latency_s=self.latency_s,
+            call_timeout_s=self.call_timeout_s,
+            check_timeout_s=self.check_timeout_s,
             recovery_timeout_s=self.recovery_timeout_s,
             verify_delay_s=self.verify_delay_s or 0.0,
             excluded=self.excluded,
+            optional=self.optional,
+            is_serial=self.is_serial,
         )
 
     def plan(self) -> session.Plan:
@@ -338,7 +356,6 @@ class ScenarioFlags:
         return session.Plan(
             patterns=self.patterns,
             tests_control_plane=self.control_plane,
-            latency_s=self.latency_s,
             base_image=self.base_image or DEFAULT_BASE,
             is_dry_run=self.dry_run,
         )
@@ -358,30 +375,26 @@ class ScenarioFlags:
 def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFlags, output: str) -> int:
     """Inject faults into a running project's calls and services, and report its weaknesses.
 
-    It needs no overlay. The exit status is 1 if data was damaged, the application did not recover, or a result is worse
-    than the accepted one. It is 2 if something could not be tested.
+    It needs no overlay. The exit status is 1 if there is a finding that is not accepted. Otherwise, it is 2 if
+    something could not be tested.
     """
     exclusive({"--dry-run": flags.dry_run, "--update-accepted": flags.update_accepted})
     try:
         report = _test(command, selection.name(), flags, output)
     except (CommandError, ComposeError, OSError) as error:
         report = Report(error=str(error))
+        verdict.conclude(report)
     for warning in report.warnings:
         warn(warning)
+    if report.error and report.error != verdict.INTERRUPTED:
+        print(f"Error: {report.error}", file=sys.stderr)
     try:
         show(output, report, *(_report_lines(report, flags.report_dir) if report.results else ()))
         sys.stdout.flush()
     except BrokenPipeError:
         # Other commands then exit with 0, which would pass for a successful test.
         discard_output()
-    if report.error == session.INTERRUPTED:
-        return INTERRUPTED
-    if report.error:
-        print(f"Error: {report.error}", file=sys.stderr)
-    statuses = {result.status for result in report.results}
-    if Status.FAILED in statuses:
-        return 1
-    return CANNOT_TEST if report.error or statuses & {Status.ERROR, Status.INCONCLUSIVE} else 0
+    return report.exit_status
 
 
 def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str) -> Report:
@@ -391,37 +404,57 @@ def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str)
         accepted = reports.read_accepted(flags.accepted)
     if not flags.dry_run:
         # A killed run must leave no earlier success behind.
-        reports.write_reports(Report(project, error="it is still running, or was killed"), flags.report_dir)
+        unfinished = Report(project, error="it is still running, or was killed")
+        verdict.conclude(unfinished)
+        reports.write_reports(unfinished, flags.report_dir)
     with narration(output):
         report = asyncio.run(session.run_test(project, flags.plan(), flags.settings(check)))
     if flags.dry_run:
+        verdict.conclude(report)
         return report
 
-    repeat = _command_line("--scenario", "--output", "--report-dir", "--update-accepted")
-    for result in report.results:
-        result.repeat = f"{repeat} --scenario {result.scenario} -- {shlex.join(check)}".encode(
-            errors="replace"
-        ).decode()
     if flags.update_accepted:
-        accepted = accept(report.results, accepted)
+        verdict.judge(report, {}, flags.optional)
+        accepted = verdict.accept(report.results, accepted)
+    verdict.judge(report, accepted, flags.optional)
+    tested = {result.scenario for result in report.results}
+    for name in sorted(tested - accepted.keys()) if accepted else ():
+        report.warnings.append(f"{name} has no accepted result; add it with --update-accepted")
     if not (flags.patterns or flags.excluded or flags.control_plane or report.error):
-        for name in sorted(accepted.keys() - {result.scenario for result in report.results}):
+        for name in sorted(accepted.keys() - tested):
             report.warnings.append(
                 f"{name} has an accepted result, but was not run; check that, and delete it"
             )
-    session.judge_report(report, accepted)
+    _add_repeat_commands(report, check)
+    report.results = reports.worst_first(report)
     reports.write_reports(report, flags.report_dir)
     if flags.accepted and flags.update_accepted and report.results:
         reports.write_accepted(flags.accepted, accepted)
     return report
 
 
-def _report_lines(report: Report, directory: Path) -> list[str]:
-    rows = [(*reports.cells(result), result.repeat) for result in report.results]
-    lines = ["", table((*reports.COLUMNS, "REPEAT WITH"), rows), ""]
+def _add_repeat_commands(report: Report, check: Sequence[str]) -> None:
+    command = _command_line("--scenario", "--output", "--report-dir", "--update-accepted")
+
+    def repeat(scenarios: Sequence[str]) -> str:
+        selection = " ".join(f"--scenario {name}" for name in scenarios)
+        return f"{command} {selection} -- {shlex.join(check)}".encode(errors="replace").decode()
+
     for result in report.results:
-        if result.status in (Status.FAILED, Status.ERROR):
-            lines.append(f"{result.scenario}: {'; '.join(result.reasons)}")
-            lines += [textwrap.indent(detail, "  ") for detail in result.details]
+        result.repeat = repeat([result.scenario])
+    for finding in report.findings:
+        finding.repeat = repeat(finding.essential_scenarios)
+
+
+def _report_lines(report: Report, directory: Path) -> list[str]:
+    lines = [""]
+    for number, finding in enumerate(report.findings, 1):
+        if finding.is_accepted:
+            lines += [f"{number}. Accepted: {finding.title}", ""]
+        else:
+            lines += [f"{number}. {finding.title}", *reports.finding_lines(finding), ""]
+    rows = [reports.cells(result, report) for result in report.results]
+    lines += [fit_table(reports.COLUMNS, rows, reports.WIDTH, spare=()), ""]
     lines.append(f"Wrote {directory / 'report.html'}, with results.json and junit.xml beside it.")
-    return [*lines, *reports.summary(report)]
+    *notes, last = reports.summary(report)
+    return [*lines, *(textwrap.fill(note, reports.WIDTH, break_on_hyphens=False) for note in notes), last]

@@ -78,6 +78,13 @@ class Engine:
             errors="replace"
         )
 
+    async def logs(self, container: str, *, since_s: float, lines_max: int) -> list[str]:
+        """Return the last lines of a container's log since a Unix time. Each begins with its time, as in RFC 3339."""
+        query = {"stdout": "true", "stderr": "true", "timestamps": "true"}
+        query |= {"since": f"{since_s:.3f}", "tail": str(lines_max)}
+        stream = await self._call("GET", f"/containers/{container}/logs", query=query)
+        return _without_frames(stream).decode(errors="replace").splitlines()
+
     async def disconnect(self, network: str, container: str) -> None:
         body = {"Container": container, "Force": True}
         await self._call("POST", f"/networks/{network}/disconnect", body)
@@ -125,6 +132,19 @@ class Engine:
                 said = answer.decode(errors="replace").strip()
                 raise EngineError(f"{method} {path}: {response.status}: {said[:1000]}")
             return answer
+
+
+def _without_frames(stream: bytes) -> bytes:
+    """Return the output of a container. Unless it has a TTY, each part has a header with its stream and length."""
+    if stream[1:4] != bytes(3):
+        return stream
+    parts = []
+    offset = 0
+    while offset < len(stream):
+        end = offset + 8 + int.from_bytes(stream[offset + 4 : offset + 8])
+        parts.append(stream[offset + 8 : end])
+        offset = end
+    return b"".join(parts)
 
 
 def version_for(told: dict[str, Any]) -> str:

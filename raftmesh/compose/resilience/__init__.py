@@ -1,13 +1,25 @@
 """`raftmesh compose test`: find the weaknesses of a Compose application by injecting faults (ADR 245).
 
 session.py        one whole test, with its progress
-runner.py         observes the calls, and runs each scenario: fault, recovery, verification, repair
+settings.py       the user's choices, and the time limits that follow from the check's duration
+testbed.py        measures the check and the calls without faults
 scenarios.py      the faults for each call and service, and those of the control plane
+runner.py         runs each scenario: fault, recovery, verification, repair
+experiment.py     injects one fault under load, until its symptoms are known
+load.py           runs staggered checks
+recovery.py       waits until the application works again
 verification.py   decides whether a scenario has damaged the data
 commands.py       runs the user's check and verification
-deployment.py     the project's containers; undoes faults, also those of a killed run
-injection.py      starts injector.py in a container's network namespace
-calls.py          the graph of dependencies; pure
-results.py        classifies and judges the results; pure
+deployment.py     the project's containers, with their hooks.py and ports.py; undoes faults, also of a killed run
+injection.py      starts injector.py, with connections.py and replies.py, in the containers' network namespaces
+
+The analysis is pure:
+
+calls.py          the graph of dependencies
+symptoms.py       the signs of weaknesses in the waits of connections
+logs.py           the lines of a log that are evidence
+results.py        the records of a test
+findings.py       one finding for each cause, with the texts of weaknesses.py
+verdict.py        the statuses, the last line and the exit status
 reports.py        JSON, JUnit and HTML
 """

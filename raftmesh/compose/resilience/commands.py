@@ -24,6 +24,7 @@ class Command(NamedTuple):
     """A user's command, for which exit status 0 means success.
 
     Attributes:
+        timeout_s: The time after which it is ended. A test replaces it once it has measured the check.
         timeout_flag: The name of the flag that sets the timeout, for error messages.
     """
 

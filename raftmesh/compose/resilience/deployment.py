@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 import ipaddress
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
 import msgspec
@@ -16,7 +16,10 @@ from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
 from raftmesh.compose.layout import PEER_NETWORK, REPLICAS, ROLE_LABEL, SERVICE_LABEL, peer_alias
-from raftmesh.compose.resilience.injection import LABEL, Injectors, idle_container, injectors
+from raftmesh.compose.resilience import logs
+from raftmesh.compose.resilience.hooks import Hooks
+from raftmesh.compose.resilience.injection import LABEL, Injectors, idle_container
+from raftmesh.compose.resilience.ports import Endpoint, Forwarders
 from raftmesh_api.cluster import ClusterStatus
 
 POLL_S = 0.5
@@ -26,6 +29,9 @@ PLACEHOLDERS_MAX = 10
 PROBE_S = 30.0
 _RUNNING_LABEL = f"{LABEL}.running"
 _HEALTH_INTERVAL_NS = 30 * 10**9  # Docker's default
+_STOP_TIMEOUT_S = 10  # Docker's default
+_STOP_TIMEOUT_S_MAX = 50  # Below the time limit of a call to the engine.
+_LOG_LINES_MAX = 2000
 
 
 class Interrupted(Exception):
@@ -43,6 +49,11 @@ class Container(NamedTuple):
         health_delay_s: How long Docker may need to notice that it is healthy.
         namespace: The ID of the container whose network it uses; "" unless that network is the project's own.
         addresses: Those of its own namespace; none if it shares another.
+        names: The host names under which the project's other containers find it.
+        chosen_ports: The host's endpoint for each published port that Docker chooses again at each start.
+        started_at: The time of its last start, as in RFC 3339. `finished_at` is that of its last exit.
+        stop_timeout_s: The time between its stop signal and SIGKILL.
+        secrets: The values in its environment that must not appear in a report.
     """
 
     id: str
@@ -57,6 +68,13 @@ class Container(NamedTuple):
     health_delay_s: float
     namespace: str
     addresses: list[str]
+    names: set[str]
+    chosen_ports: dict[str, Endpoint]
+    started_at: str
+    finished_at: str
+    has_restart_policy: bool
+    stop_timeout_s: int
+    secrets: list[str]
 
 
 def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]:
@@ -89,9 +107,34 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
             health_delay_s=delay_ns / 1e9,
             namespace=namespaces.get(shared or details["Id"], ""),
             addresses=list(filter(None, addresses)),
+            names=_host_names(details),
+            chosen_ports=_chosen_ports(details),
+            started_at=details["State"]["StartedAt"],
+            finished_at=details["State"]["FinishedAt"],
+            has_restart_policy=details["HostConfig"]["RestartPolicy"]["Name"] not in ("", "no"),
+            stop_timeout_s=details["Config"].get("StopTimeout", _STOP_TIMEOUT_S),
+            secrets=logs.secrets_in(details["Config"].get("Env") or []),
         )
         containers.append(container)
     return sorted(containers, key=lambda container: container.name)
+
+
+def _host_names(details: Mapping[str, Any]) -> set[str]:
+    names: set[str] = set()
+    for network_name, network in details["NetworkSettings"]["Networks"].items():
+        for name in (details["Name"].lstrip("/"), *(network.get("Aliases") or ())):
+            names.update((name.lower(), f"{name}.{network_name}".lower()))
+    return names
+
+
+def _chosen_ports(details: Mapping[str, Any]) -> dict[str, Endpoint]:
+    ports = {}
+    for port, requested in (details["HostConfig"].get("PortBindings") or {}).items():
+        fixed = {binding["HostPort"] for binding in requested or ()}
+        for binding in (details["NetworkSettings"].get("Ports") or {}).get(port) or ():
+            if port.endswith("/tcp") and binding["HostPort"] not in fixed:
+                ports[f"{binding['HostIp']} {port}"] = binding["HostIp"], int(binding["HostPort"])
+    return ports
 
 
 def _gaps(network: Mapping[str, Any]) -> int:
@@ -114,11 +157,16 @@ class Deployment(Cluster):
         is_interrupted: Set it to end the next wait. Nothing is cancelled, so no call to Docker is left half done.
     """
 
-    def __init__(self, engine: Engine, project: str) -> None:
+    def __init__(self, engine: Engine, project: str, image: str) -> None:
         super().__init__(engine, project, PEER_NETWORK)
         self.containers: list[Container] = []
         self.is_interrupted = False
-        self._image = ""
+        self.injectors = Injectors(image, project)
+        self.hooks = Hooks({})
+        self.forwarders = Forwarders()
+        self._image = image
+        self._usual_log_shapes: set[str] = set()
+        self._first_ports: dict[str, dict[str, Endpoint]] = {}
         self._unhealthy_before: set[str] = set()
 
     @property
@@ -144,10 +192,44 @@ class Deployment(Cluster):
             owners |= dict.fromkeys(container.addresses, owners.get(container.id, ""))
         return owners
 
-    def injectors(self, containers: Iterable[Container]) -> AbstractAsyncContextManager[Injectors]:
-        """Start fault injectors in the network namespaces of these containers."""
-        namespaces = [container.namespace for container in containers if container.namespace]
-        return injectors(self._image, self.project, namespaces)
+    async def attach_injectors(self) -> None:
+        """Start an injector in each of the application's namespaces that has none, as after a restart."""
+        for attempts_left in reversed(range(LOCK_ATTEMPTS)):
+            await self.refresh()
+            used = {container.namespace for container in self.containers if not container.role}
+            running = [container for container in self.containers if container.state == "running"]
+            namespaces = {container.id: container.started_at for container in running if container.id in used}
+            try:
+                await self.injectors.follow(namespaces)
+                return
+            except ComposeError:
+                # A container may have exited just now. Otherwise, the next attempt would fail in the same way.
+                await self.refresh()
+                if not attempts_left or all(container in self.containers for container in running):
+                    raise
+
+    async def remember_logs(self) -> None:
+        """Note what the containers log without any fault, which is no evidence of a weakness."""
+        for container in self.containers:
+            self._usual_log_shapes.update(logs.shape(line) for _, line in await self._log(container, 0.0))
+
+    async def _log(self, container: Container, since_s: float) -> list[tuple[str, str]]:
+        """Return the last lines of a container's log, each with its time; none if its driver cannot read them."""
+        try:
+            entries = await self.engine.logs(container.id, since_s=since_s, lines_max=_LOG_LINES_MAX)
+        except EngineError:
+            return []
+        return [entry.partition(" ")[::2] for entry in entries]
+
+    async def log_excerpt(self, container: Container, since_s: float, *, has_crashed: bool) -> list[str]:
+        """Return the telling lines of a container's log since a Unix time."""
+        entries = await self._log(container, since_s)
+        if has_crashed:
+            lines = [line for logged_at, line in entries if logged_at <= container.finished_at]
+        else:
+            lines = [line for _, line in entries if logs.shape(line) not in self._usual_log_shapes]
+        secrets = [secret for member in self.containers for secret in member.secrets]
+        return logs.excerpt(lines, secrets, has_crashed=has_crashed)
 
     def checkpoint(self) -> None:
         """Raise Interrupted if the user has asked to stop."""
@@ -172,6 +254,14 @@ class Deployment(Cluster):
                     f"the container {container.name} was removed; leave the project alone during a test"
                 )
         self.containers = [current[container.id] for container in self.containers]
+        for container in self.containers:
+            first = self._first_ports.setdefault(container.id, container.chosen_ports)
+            moves = {
+                first[port]: now
+                for port, now in container.chosen_ports.items()
+                if first.get(port, now) != now
+            }
+            await self.forwarders.update(moves)
 
     async def forget_jobs(self, affected: Collection[str] = ()) -> list[str]:
         """Stop tracking the containers that have exited successfully, because a migration job must not run again.
@@ -237,7 +327,7 @@ class Deployment(Cluster):
                     await placeholders.enter_async_context(idle_container(self._image, *options))
             yield
 
-    async def start(self, containers: Iterable[Container]) -> None:
+    async def start(self, containers: Collection[Container]) -> None:
         """Start containers in the order of their former addresses, which Docker then usually gives them again."""
 
         def order(container: Container) -> tuple[bool, list[bytes]]:
@@ -246,29 +336,57 @@ class Deployment(Cluster):
             ]
 
         for container in sorted(containers, key=order):
-            await self.engine.act(container.id, "start")
+            await self._act(container, "start")
+        for container in containers:
+            await self.rejoin(container)
+
+    async def resume_crashed(self, before: Collection[Container], spared: Collection[Container]) -> None:
+        """Restart the crashed containers that Docker's restart policy would start late, or without their hooks.
+
+        Its delay doubles with each crash, so the faults of earlier scenarios would prolong this one's recovery.
+        """
+        started_at = {container.id: container.started_at for container in before}
+        for container in self.containers:
+            lacks_hooks = container.service in self.hooks.services_with("post_start") and (
+                container.started_at != started_at[container.id]
+            )
+            if (container.state == "restarting" or lacks_hooks) and all(
+                container.id != one.id for one in spared
+            ):
+                await self._act(container, "restart")
+        await self.refresh()
+
+    async def stop(self, container: Container) -> None:
+        """Stop a container as a deployment would: with its stop signal, and SIGKILL after its grace period."""
+        await self.hooks.run("pre_stop", container.service, container.id)
+        await self.engine.act(container.id, "stop", t=str(min(container.stop_timeout_s, _STOP_TIMEOUT_S_MAX)))
 
     async def restart(self, service: str) -> None:
         """Restart a service gracefully."""
         for instance in self.instances(service):
-            await self.engine.act(instance.id, "restart")
+            await self._act(instance, "restart")
             await self.rejoin(instance)
+
+    async def _act(self, container: Container, action: str) -> None:
+        await self.engine.act(container.id, action)
+        await self.hooks.run("post_start", container.service, container.id)
 
     async def rejoin(self, owner: Container) -> None:
         """Restart the containers that are left in the former network namespace of a restarted one."""
         for guest in self.guests(owner):
-            await self.engine.act(guest.id, "restart")
+            await self._act(guest, "restart")
 
     # --- undoing faults ---------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def locked(self, image: str) -> AsyncIterator[None]:
+    async def locked(self) -> AsyncIterator[None]:
         """Find the running containers, and keep other tests away from them. When the block is left, undo all faults.
 
         The lock is a container that lists the others. It exits if this process is killed, and tells the next run what
         to restore.
         """
-        self._image = image
+        for listed in (await self.engine.containers([f"{PROJECT}={self.project}", SERVICE]))[:1]:
+            self.hooks = Hooks(listed["Labels"])
         await self._recover_killed_run()
         self.containers = [
             container for container in await self.inspect_all() if container.state == "running"
@@ -285,10 +403,12 @@ class Deployment(Cluster):
         name = f"raftmesh-test-lock.{self.project}"
         running = ",".join(container.id for container in self.containers)
         labels = (f"--label={LABEL}={self.project}", f"--label={_RUNNING_LABEL}={running}")
-        async with idle_container(image, f"--name={name}", "--network=none", *labels):
+        async with idle_container(self._image, f"--name={name}", "--network=none", *labels):
             try:
                 yield
             finally:
+                self.forwarders.close()
+                await self.injectors.follow({})
                 await self.restore()
                 await self.engine.remove(name)
 
@@ -307,7 +427,7 @@ class Deployment(Cluster):
                         network, container.id, [container.service, peer_alias(container.service)]
                     )
             if container.state == "exited":
-                await self.engine.act(container.id, "start")
+                await self._act(container, "start")
                 await self.rejoin(container)
 
     async def _recover_killed_run(self) -> None:

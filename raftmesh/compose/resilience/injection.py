@@ -7,19 +7,26 @@ import contextlib
 import hashlib
 import json
 import tempfile
-from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
 
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.project import docker, inspect_image
-from raftmesh.compose.resilience.injector import READY, Fault, Flow
+from raftmesh.compose.resilience.injector import READY, Fault, Sample
 
 LABEL = "io.raftmesh.test"
 RESPONSE_S = 120.0
-_LINE_BYTES_MAX = 1 << 20
-_SOURCES = ("dp/transparent_proxy/packet_queue.py", "raftmesh/compose/resilience/injector.py")
+_LINE_BYTES_MAX = 1 << 21
+_SOURCES = (
+    "dp/transparent_proxy/packet_queue.py",
+    "raftmesh/compose/resilience/connections.py",
+    "raftmesh/compose/resilience/injector.py",
+    "raftmesh/compose/resilience/replies.py",
+)
 _DOCKERFILE = """\
 USER 0
 RUN missing="$(command -v iptables >/dev/null || echo iptables) $(command -v python3 >/dev/null || echo python3)"; \\
@@ -115,41 +122,67 @@ async def idle_container(image: str, *options: str) -> AsyncIterator[None]:
         yield
 
 
+class _Injector(NamedTuple):
+    started_at: str
+    container: AttachedContainer
+    lifetime: contextlib.AsyncExitStack
+
+
 class Injectors:
-    """The injectors of some namespaces, by the ID of the container that owns each. All methods raise ComposeError."""
+    """The injectors of a project, by the ID of the container that owns each namespace. Methods raise ComposeError.
 
-    def __init__(self, containers: dict[str, AttachedContainer]) -> None:
-        self._containers = containers
+    They run for the whole test, so that a fault begins without delay, and finds the connections already known.
+    """
 
-    async def begin(self, fault: Fault) -> None:
-        """Install the rules of a fault. Call it only once."""
-        await self._exchange(json.dumps(fault))
+    def __init__(self, image: str, project: str) -> None:
+        self._image = image
+        self._project = project
+        self._injectors: dict[str, _Injector] = {}
+        self._exchange_lock = asyncio.Lock()
 
-    async def packets(self) -> Counter[tuple[str, Flow]]:
-        """Return the number of packets that the fault has met so far, by namespace and flow."""
-        return await self._exchange("report")
+    async def follow(self, namespaces: Mapping[str, str]) -> None:
+        """Keep one injector in each of these namespaces, and no others.
 
-    async def _exchange(self, line: str) -> Counter[tuple[str, Flow]]:
-        for container in self._containers.values():
-            container.send(line)
-        packets: Counter[tuple[str, Flow]] = Counter()
-        for namespace, container in self._containers.items():
-            for flow, count in json.loads(await container.receive()):
-                packets[namespace, Flow(*flow)] = count
-        return packets
+        Args:
+            namespaces: The start time of each container. With each start, it gets a new namespace.
+        """
+        async with self._exchange_lock:
+            work = []
+            for namespace, injector in list(self._injectors.items()):
+                if namespaces.get(namespace) != injector.started_at:
+                    work.append(self._injectors.pop(namespace).lifetime.aclose())
+            work += [
+                self._start(name, namespaces[name]) for name in namespaces.keys() - self._injectors.keys()
+            ]
+            # None may be left half started because another one fails.
+            for outcome in await asyncio.gather(*work, return_exceptions=True):
+                if outcome is not None:
+                    raise outcome
 
+    async def _start(self, namespace: str, started_at: str) -> None:
+        # The legacy iptables and our own replies need NET_RAW.
+        options = ("--rm", f"--label={LABEL}={self._project}", "--cap-add=NET_ADMIN", "--cap-add=NET_RAW")
+        async with contextlib.AsyncExitStack() as lifetime:
+            container = await lifetime.enter_async_context(
+                attached(*options, f"--network=container:{namespace}", self._image)
+            )
+            if await container.receive() != READY:
+                raise ComposeError(f"the image {self._image} does not run the fault injector; remove it")
+            self._injectors[namespace] = _Injector(started_at, container, lifetime.pop_all())
 
-@asynccontextmanager
-async def injectors(image: str, project: str, namespaces: Iterable[str]) -> AsyncIterator[Injectors]:
-    """Start an injector in each namespace. Their fault ends with the block. Raises ComposeError."""
-    # The legacy iptables needs NET_RAW.
-    options = ("--rm", f"--label={LABEL}={project}", "--cap-add=NET_ADMIN", "--cap-add=NET_RAW")
-    async with contextlib.AsyncExitStack() as stack:
-        containers = {}
-        for namespace in set(namespaces):
-            container = attached(*options, f"--network=container:{namespace}", image)
-            containers[namespace] = await stack.enter_async_context(container)
-        for started in containers.values():
-            if await started.receive() != READY:
-                raise ComposeError(f"the image {image} does not run the fault injector; remove it")
-        yield Injectors(containers)
+    async def begin(self, faults: Mapping[str, Fault], others: Fault | None = None) -> None:
+        """Replace the faults of some namespaces, and only observe the others unless they get a fault, too."""
+        await self._exchange(faults, others or Fault())
+
+    async def samples(self) -> dict[str, Sample]:
+        """Return the traffic of each namespace since the last `begin`."""
+        return await self._exchange({}, None)
+
+    async def _exchange(self, faults: Mapping[str, Fault], others: Fault | None) -> dict[str, Sample]:
+        async with self._exchange_lock:
+            for namespace, injector in self._injectors.items():
+                injector.container.send(json.dumps(faults.get(namespace, others)))
+            return {
+                namespace: msgspec.json.decode(await injector.container.receive(), type=Sample)
+                for namespace, injector in self._injectors.items()
+            }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+import textwrap
 from collections.abc import Mapping
 from html import escape
 from pathlib import Path
@@ -14,9 +14,10 @@ import msgspec
 
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.resilience.calls import Graph
-from raftmesh.compose.resilience.results import Accepted, Data, Effect, Report, Result, Status
+from raftmesh.compose.resilience.results import Accepted, Data, Finding, Report, Result, Status
 
-COLUMNS = ("SCENARIO", "RESULT", "EFFECT", "RECOVERY", "DATA")
+COLUMNS = ("SCENARIO", "RESULT", "EFFECT", "RECOVERY", "DATA", "FINDINGS")
+WIDTH = 120
 ACCEPTED_BYTES_MAX = 1 << 22
 _CHECK = "your check"
 # XML cannot contain these, not even escaped.
@@ -26,41 +27,66 @@ _ROW_PITCH = 84
 _COLUMN_GAP = 190
 
 
-def cells(result: Result) -> tuple[str, ...]:
-    """Return a result's texts for COLUMNS."""
+def cells(result: Result, report: Report) -> tuple[str, ...]:
+    """Return a result's texts for COLUMNS. The findings are given by their numbers."""
+    numbers = [
+        str(number)
+        for number, finding in enumerate(report.findings, 1)
+        if result.scenario in finding.scenarios
+    ]
+    findings = ", ".join(numbers) or "-"
     if result.effect is None:
-        return result.scenario, result.status, "-", "-", "-"
+        return result.scenario, result.status, "-", "-", "-", findings
     recovery = f"{result.recovery_seconds:.1f} s" if result.recovered else "none"
-    return result.scenario, result.status, result.effect, recovery, result.data
+    return result.scenario, result.status, result.effect, recovery, result.data, findings
+
+
+def worst_first(report: Report) -> list[Result]:
+    """Return the results in the order of their gravest findings, and then of their severity."""
+
+    def gravest(result: Result) -> int:
+        numbers = [
+            number for number, finding in enumerate(report.findings) if result.scenario in finding.scenarios
+        ]
+        return min(numbers, default=len(report.findings))
+
+    by_severity = sorted(report.results, key=lambda result: result.severity, reverse=True)
+    return sorted(by_severity, key=lambda result: (-result.status.rank, gravest(result)))
+
+
+def finding_lines(finding: Finding) -> list[str]:
+    """Return the indented text below a finding's title. Only its command is not wrapped, so that it can be copied."""
+    paragraphs = [("Impact:", finding.impact)]
+    paragraphs += [("" if number else "Evidence:", text) for number, text in enumerate(finding.evidence)]
+    paragraphs += [("" if number else "Logs:", text) for number, text in enumerate(finding.logs)]
+    paragraphs.append(("Remedy:", finding.remedy))
+    lines = []
+    for label, text in paragraphs:
+        lines += textwrap.wrap(
+            " ".join(text.split()),
+            WIDTH,
+            initial_indent=f"   {label:<10}",
+            subsequent_indent=" " * 15,
+            break_on_hyphens=False,
+        )
+    return [*lines, f"   {'Repeat:':<10}{finding.repeat}"]
 
 
 def summary(report: Report) -> list[str]:
-    """Return sentences that name the required services and the calls that hang, and count the results."""
-    required = set()
-    hanging = []
-    for result in report.results:
-        kind, _, target = result.scenario.partition(":")
-        if kind == "kill" and result.failed_checks:
-            required.add(target)
-        if kind == "hang" and result.effect is Effect.HANGS:
-            hanging.append(target.replace(":", " -> ", 1))
+    """Return sentences that name the required services and the untested scenarios, and then the verdict."""
+    required = [
+        row.target.service for row in report.results if row.target.fault == "kill" and row.failed_checks
+    ]
     lines = []
     if required:
         lines.append(f"The check fails if any of these is down: {', '.join(sorted(required))}.")
-    if hanging:
-        lines.append(f"These calls have no timeout, or one that is too long: {', '.join(sorted(hanging))}.")
-    counts = Counter(result.status for result in report.results)
-    if counts[Status.INCONCLUSIVE]:
-        lines.append("Some scenarios ran on data that was already damaged; add --reset to verify them.")
-    totals = [f"{counts[Status.PASSED]} passed", f"{counts[Status.FAILED]} failed"]
-    others = {
-        "accepted": counts[Status.ACCEPTED],
-        "inconclusive": counts[Status.INCONCLUSIVE],
-        "with an error": counts[Status.ERROR],
-        "not run": len(report.not_run),
-    }
-    totals += [f"{count} {word}" for word, count in others.items() if count]
-    return [*lines, ", ".join(totals)]
+    gaps: dict[str, list[str]] = {}
+    for result in report.results:
+        reason = result.error or result.untested
+        if reason or result.status is Status.INCONCLUSIVE:
+            gaps.setdefault(reason or result.reasons[0], []).append(result.scenario)
+    lines += [f"{', '.join(scenarios)}: {reason}." for reason, scenarios in gaps.items()]
+    return [*lines, report.verdict]
 
 
 def write_reports(report: Report, directory: Path) -> None:
@@ -88,7 +114,7 @@ def write_accepted(path: Path, accepted: Mapping[str, Accepted]) -> None:
 
 
 def junit(report: Report) -> str:
-    """Return a JUnit document with a test case for each scenario, and one for an early end."""
+    """Return a JUnit document with a failure for each new finding, and a test case for each scenario without one."""
     root = ElementTree.Element("testsuites")
     suite = ElementTree.SubElement(root, "testsuite", name=f"raftmesh compose test {report.project}")
 
@@ -97,19 +123,32 @@ def junit(report: Report) -> str:
             suite, "testcase", classname=report.project, name=name, time=str(seconds)
         )
 
-    for result in report.results:
-        case = add_case(result.scenario, result.seconds)
-        facts = [f"{column.lower()}: {cell}" for column, cell in zip(COLUMNS, cells(result), strict=True)]
-        text = "\n".join([result.description, *facts[1:], *result.details, result.repeat])
-        if result.status not in (Status.PASSED, Status.ACCEPTED):
-            tag = "failure" if result.status is Status.FAILED else "error"
-            ElementTree.SubElement(case, tag, message="; ".join(result.reasons)).text = text
-        else:
+    for finding in report.findings:
+        case = add_case(" ".join(finding.ids))
+        text = "\n".join(
+            [finding.title, *finding_lines(finding), f"   Scenarios: {', '.join(finding.scenarios)}"]
+        )
+        if finding.is_accepted:
             ElementTree.SubElement(case, "system-out").text = text
+        else:
+            ElementTree.SubElement(case, "failure", message=finding.title).text = text
+    for result in report.results:
+        if result.status is Status.FAILED:
+            continue
+        case = add_case(result.scenario, result.seconds)
+        facts = [
+            f"{column.lower()}: {cell}" for column, cell in zip(COLUMNS, cells(result, report), strict=True)
+        ]
+        text = "\n".join([result.description, *facts[1:], *result.details, result.repeat])
+        if result.status in (Status.PASSED, Status.ACCEPTED):
+            ElementTree.SubElement(case, "system-out").text = text
+        else:
+            ElementTree.SubElement(case, "error", message="; ".join(result.reasons)).text = text
     for name in report.not_run:
         ElementTree.SubElement(add_case(name), "skipped", message="the test ended early")
     if report.error:
         ElementTree.SubElement(add_case("the test is complete"), "error", message=report.error)
+    ElementTree.SubElement(suite, "system-out").text = report.verdict
     for attribute, tag in {
         "tests": "testcase",
         "failures": "failure",
@@ -129,7 +168,22 @@ def page(report: Report) -> str:
         project=escape(report.project),
         summary="".join(f"<p>{escape(line)}</p>" for line in (*summary(report), *notices)),
         graph=_drawing(report),
-        rows="\n".join(map(_row, report.results)),
+        findings="\n".join(map(_entry, report.findings)),
+        rows="\n".join(_row(result, report) for result in report.results),
+    )
+
+
+def _entry(finding: Finding) -> str:
+    links = ", ".join(f'<a href="#{escape(name)}">{escape(name)}</a>' for name in finding.scenarios)
+    logs = escape("\n".join(finding.logs))
+    return (
+        f'<li class="{"untested" if finding.is_accepted else "bad"}">'
+        f"<h3>{escape(finding.title)}{' (accepted)' if finding.is_accepted else ''}</h3>"
+        f"<p>{escape(finding.impact)}</p>"
+        + "".join(f"<p><b>Evidence:</b> {escape(evidence)}</p>" for evidence in finding.evidence)
+        + (f"<pre>{logs}</pre>" if logs else "")
+        + f"<p><b>Remedy:</b> {escape(finding.remedy)}</p><p><b>Scenarios:</b> {links}</p>"
+        + f"<code>{escape(finding.repeat)}</code></li>"
     )
 
 
@@ -139,13 +193,15 @@ def _headline(result: Result | None) -> tuple[str, str]:
         return "not tested", "untested"
     if result.data is Data.FAILED:
         return "damages data", "bad"
+    if result.symptoms.crashes:
+        return "crash", "bad"
     if not result.recovered:
         return "no recovery", "bad"
     return result.effect, result.effect.split()[0]
 
 
-def _row(result: Result) -> str:
-    name, *facts = map(escape, cells(result))
+def _row(result: Result, report: Report) -> str:
+    name, *facts = map(escape, cells(result, report))
     lines = [*result.reasons, *result.details]
     if result.checks:
         lines.append(

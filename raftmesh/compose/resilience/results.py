@@ -1,20 +1,19 @@
-"""Classifies the runs of a check, and decides which scenarios fail the test. Pure."""
+"""The observations and findings of a test, and the classification of a check's runs. Pure."""
 
 from __future__ import annotations
 
-import statistics
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, field
 
-from raftmesh.compose.resilience.calls import Graph
+from raftmesh.compose.resilience.calls import Graph, Link
 
 SLOWER_FACTOR = 1.25
 SLOWER_S = 0.4
-# One slow run among many is noise of the machine.
-SLOWER_SHARE = 1 / 3
+# A smaller share of slow runs is noise of the machine.
+SLOWER_SHARE = 1 / 5
 
 
 class _Ranked(StrEnum):
@@ -25,11 +24,12 @@ class _Ranked(StrEnum):
 
 
 class Effect(_Ranked):
-    """The user's experience during a fault."""
+    """The user's experience during a fault. With FAILS_SLOWLY, the check ran out of time, but no request did."""
 
     UNAFFECTED = "unaffected"
     SLOWER = "slower"
     FAILS_FAST = "fails fast"
+    FAILS_SLOWLY = "fails slowly"
     HANGS = "hangs"
 
 
@@ -49,11 +49,13 @@ UNVERIFIABLE = (Data.UNCHANGED, Data.UNKNOWN)
 class Status(_Ranked):
     """The judgement of a scenario.
 
-    ACCEPTED would fail without the accepted results, INCONCLUSIVE follows damage to the data, and ERROR was not tested.
+    FAILED shows a finding, and ACCEPTED only accepted ones. No traffic met the fault of NOT_TESTED, INCONCLUSIVE
+    follows damage to the data, and the fault of ERROR could not be injected.
     """
 
     PASSED = "passed"
     ACCEPTED = "accepted"
+    NOT_TESTED = "not tested"
     INCONCLUSIVE = "inconclusive"
     ERROR = "error"
     FAILED = "failed"
@@ -74,11 +76,69 @@ class Run(NamedTuple):
 
 
 class Accepted(Struct, frozen=True, forbid_unknown_fields=True):
-    """The worst result with which a scenario still passes."""
+    """The worst result with which a scenario still passes.
+
+    Attributes:
+        findings: The IDs of the findings that it showed. They are accepted in every scenario.
+    """
 
     effect: Effect
     recovered: bool
     data: Data
+    findings: list[str] = []
+
+
+class Target(Struct, frozen=True):
+    """A fault and its place.
+
+    Attributes:
+        fault: The first part of the scenario's name, such as `cut` or `kill-one`.
+        service: The disturbed service, or the callee of the disturbed call; "" for the control plane.
+        caller: The caller of the disturbed call; "" for a fault of a service.
+    """
+
+    fault: str = ""
+    service: str = ""
+    caller: str = ""
+    port: int = 0
+
+    @property
+    def link(self) -> Link:
+        """The caller, the callee and the port."""
+        return self.caller, self.service, self.port
+
+    @property
+    def action(self) -> str:
+        """The fault without its variant: `kill` for `kill-one`."""
+        return self.fault.partition("-")[0]
+
+    @property
+    def ends_service(self) -> bool:
+        """Whether the fault ends containers of the application."""
+        return bool(self.service) and self.action in ("kill", "lose", "stop")
+
+
+class Symptoms(Struct, rename="camel", omit_defaults=True):
+    """The signs of weaknesses in one scenario. Each text is a clause that states the evidence; "" if there is none.
+
+    Attributes:
+        crashes: How each service ended that the fault should not have ended.
+        unrecovered: The services that did not work again by themselves.
+        damage: The failure of the verification.
+        is_lost_at_rest: The service also loses data when it is killed while no check runs.
+    """
+
+    unbounded_wait: str = ""
+    multiplied_latency: str = ""
+    retry_storm: str = ""
+    no_failover: str = ""
+    ungraceful_shutdown: str = ""
+    no_restart_policy: str = ""
+    crashes: dict[str, str] = {}
+    unrecovered: list[str] = []
+    obstacle: str = ""
+    damage: str = ""
+    is_lost_at_rest: bool = False
 
 
 class Result(Struct, rename="camel"):
@@ -86,29 +146,40 @@ class Result(Struct, rename="camel"):
 
     Attributes:
         repeat: The shell command that runs only this scenario.
-        effect: None if the fault did not take effect.
-        checks: The number of checks that ran during the fault.
+        effect: That on the checks which began during the fault; None if the fault did not take effect.
+        checks: The number of those checks.
+        interrupted_checks: The number of checks that were running when the fault began.
         recovery_seconds: The time from the end of the fault until the check succeeded for good; None if the
             application did not recover by itself.
-        error: The reason why the scenario could not be tested.
+        untested: The reason why no traffic met the fault.
+        error: The reason why the fault could not be injected.
+        findings: The IDs of the findings that it shows.
         reasons: The reasons for a status other than `passed`.
         details: The output of failed commands, and other observations.
+        logs: The most telling lines that each service has logged since the fault began.
     """
 
     scenario: str
     description: str = ""
+    target: Target = Target()
     repeat: str = ""
     status: Status = Status.PASSED
     effect: Effect | None = None
     checks: int = 0
     failed_checks: int = 0
+    interrupted_checks: int = 0
+    failed_interrupted_checks: int = 0
     slowest_seconds: float = 0.0
     recovery_seconds: float | None = None
     data: Data = Data.NOT_VERIFIED
+    symptoms: Symptoms = field(default_factory=Symptoms)
     seconds: float = 0.0
+    untested: str = ""
     error: str = ""
+    findings: list[str] = []
     reasons: list[str] = []
     details: list[str] = []
+    logs: dict[str, list[str]] = {}
 
     @property
     def recovered(self) -> bool:
@@ -126,15 +197,51 @@ class Result(Struct, rename="camel"):
         )
 
 
+class Finding(Struct, rename="camel"):
+    """One cause of failures, with all the scenarios that show it.
+
+    Attributes:
+        subjects: The services or calls to change. With the kind, each gives an ID for the accepted results.
+        impact: The experience of the application's users.
+        scenarios: The names of those that show it, the clearest first.
+        essential_scenarios: Those that suffice to show it again.
+        logs: Lines of the containers' logs, each after its service's name.
+        repeat: The shell command that shows it again.
+    """
+
+    kind: str
+    subjects: list[str]
+    title: str
+    impact: str
+    remedy: str
+    evidence: list[str] = []
+    scenarios: list[str] = []
+    essential_scenarios: list[str] = []
+    logs: list[str] = []
+    repeat: str = ""
+    is_accepted: bool = False
+
+    @property
+    def ids(self) -> list[str]:
+        """The names under which it is accepted, such as `crash:web:db`."""
+        return [f"{self.kind}:{subject}" for subject in self.subjects]
+
+
 class Report(Struct, rename="camel"):
     """The outcome of a test.
 
     Attributes:
+        verdict: The last line of the command's output.
+        findings: The gravest first.
         error: The reason why the test ended early.
         not_run: The scenarios that were left at that time.
     """
 
     project: str = ""
+    verdict: str = ""
+    exit_status: int = 0
+    is_data_verified: bool = False
+    findings: list[Finding] = []
     graph: Graph = Graph()
     results: list[Result] = []
     warnings: list[str] = []
@@ -142,55 +249,12 @@ class Report(Struct, rename="camel"):
     not_run: list[str] = []
 
 
-def classify(usual: Sequence[Run], disturbed: Sequence[Run]) -> Effect:
-    """Return the worst effect among the runs during a fault, compared with those just before it."""
+def classify(usual_s: float, disturbed: Sequence[Run]) -> Effect:
+    """Return the worst effect among the runs during a fault, compared with the check's usual duration."""
     if any(run.has_timed_out for run in disturbed):
         return Effect.HANGS
     if any(run.failure for run in disturbed):
         return Effect.FAILS_FAST
-    usual_s = statistics.median(run.duration_s for run in usual)
     limit_s = max(usual_s * SLOWER_FACTOR, usual_s + SLOWER_S)
-    slow_s = sum(run.duration_s for run in disturbed if run.duration_s > limit_s)
-    total_s = disturbed[-1].started_s + disturbed[-1].duration_s - disturbed[0].started_s
-    return Effect.SLOWER if slow_s > total_s * SLOWER_SHARE else Effect.UNAFFECTED
-
-
-def judge(result: Result, accepted: Accepted | None, tolerated: Effect) -> tuple[Status, list[str]]:
-    """Return the status of a result, and the reasons for it.
-
-    Args:
-        tolerated: The worst effect with which the scenario passes unless it has an accepted result.
-    """
-    if result.error or result.effect is None:
-        return Status.ERROR, [result.error]
-    weaknesses = _regressions(result, Accepted(tolerated, recovered=True, data=Data.NOT_VERIFIED))
-    regressions = weaknesses if accepted is None else _regressions(result, accepted)
-    if regressions:
-        return Status.FAILED, regressions
-    # It is not to blame for the earlier damage, but it has not passed either.
-    if result.data in UNVERIFIABLE and (accepted is None or accepted.data is not Data.FAILED):
-        return Status.INCONCLUSIVE, ["the data cannot be verified after earlier damage; add --reset"]
-    return Status.ACCEPTED if weaknesses else Status.PASSED, weaknesses
-
-
-def _regressions(result: Result, limit: Accepted) -> list[str]:
-    assert result.effect is not None
-    reasons = []
-    if result.data is Data.FAILED and limit.data is not Data.FAILED:
-        reasons.append("the verification of the data failed")
-    if result.data is Data.NOT_VERIFIED and limit.data is Data.PASSED:
-        reasons.append("the accepted result has verified data, but --verify is missing")
-    if limit.recovered and not result.recovered:
-        reasons.append("the application did not recover by itself")
-    if result.effect.rank > limit.effect.rank:
-        reasons.append(f'the effect is "{result.effect}", but only "{limit.effect}" is accepted')
-    return reasons
-
-
-def accept(results: Sequence[Result], earlier: Mapping[str, Accepted]) -> dict[str, Accepted]:
-    """Return the accepted results by scenario, with those replaced that were tested now."""
-    accepted = dict(earlier)
-    for result in results:
-        if result.effect is not None and result.data not in UNVERIFIABLE:
-            accepted[result.scenario] = Accepted(result.effect, result.recovered, result.data)
-    return dict(sorted(accepted.items()))
+    slow_runs = sum(run.duration_s > limit_s for run in disturbed)
+    return Effect.SLOWER if slow_runs > len(disturbed) * SLOWER_SHARE else Effect.UNAFFECTED

@@ -1,206 +1,133 @@
-"""Observes an application, and runs its scenarios, each from a working state."""
+"""Runs the scenarios of a test, each from a working state, and judges the recovery and the data after each."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
-from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterable
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable
 from functools import partial
-from typing import NamedTuple
 
 from raftmesh.compose.docker_api import EngineError
 from raftmesh.compose.errors import ComposeError
-from raftmesh.compose.resilience.calls import Graph, Period, build_graph
-from raftmesh.compose.resilience.commands import Command, Shell
-from raftmesh.compose.resilience.deployment import Container, Deployment, Interrupted
-from raftmesh.compose.resilience.injector import Fault, Flow
-from raftmesh.compose.resilience.results import Data, Report, Result, Run, classify
-from raftmesh.compose.resilience.scenarios import NoEffect, Scenario
-from raftmesh.compose.resilience.verification import Verifier
+from raftmesh.compose.resilience.commands import Command
+from raftmesh.compose.resilience.deployment import Container, Interrupted
+from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
+from raftmesh.compose.resilience.findings import signature
+from raftmesh.compose.resilience.load import Unstable
+from raftmesh.compose.resilience.recovery import Watch, describe
+from raftmesh.compose.resilience.results import Data, Result, Run, Symptoms, Target
+from raftmesh.compose.resilience.scenarios import Scenario
+from raftmesh.compose.resilience.testbed import Testbed
+from raftmesh.compose.resilience.verification import SETTLE_S, Verifier
 
-PAUSE_S = 0.1
-# The check runs at least so often in each of the two periods of observation.
-OBSERVED_CHECKS = 10
-SETTLE_S = 5.0
-# After a relapse, a recovery needs so many times the usual successes.
-RELAPSE_FACTOR = 10
-
-
-@dataclass(frozen=True)
-class Settings:
-    """The user's commands and time limits for a resilience test.
-
-    Attributes:
-        excluded: The services that are neither disturbed nor restarted.
-    """
-
-    check: Command
-    verify: Command | None
-    reset: Command | None
-    duration_s: float
-    recovery_timeout_s: float
-    verify_delay_s: float
-    excluded: Collection[str]
-
-
-class Unstable(ComposeError):
-    """The check has failed while no fault was injected."""
-
-    def __init__(self, failure: str) -> None:
-        super().__init__(
-            f"the check is flaky: it succeeded, and then failed without any fault; make it reliable\n{failure}"
-        )
-
-
-class _Recovery(NamedTuple):
-    """The result of waiting for the application to recover.
-
-    Attributes:
-        seconds: The time until the check succeeded consistently; None if the application did not recover.
-        obstacle: The reason why it did not recover.
-    """
-
-    seconds: float | None
-    obstacle: str = ""
-
-
-class _Load:
-    """The checks of one scenario; see `scenarios.Load`."""
-
-    def __init__(self, shell: Shell, settings: Settings, replicas: int) -> None:
-        self.usual: list[Run] = []
-        self.disturbed: list[Run] = []
-        # Fewer successes may have missed a broken replica or connection.
-        self.successes_needed = 2 * replicas + 1
-        self._shell = shell
-        self._settings = settings
-
-    async def check(self) -> Run:
-        await asyncio.sleep(PAUSE_S)
-        return await self._shell.run(self._settings.check, is_recorded=self._settings.verify is not None)
-
-    async def warm_up(self, count: int = 0, seconds: float = 0.0) -> None:
-        end_s = time.monotonic() + seconds
-        self.usual = []
-        while len(self.usual) < max(count, self.successes_needed) or time.monotonic() < end_s:
-            run = await self.check()
-            if run.failure:
-                raise Unstable(run.failure)
-            self.usual.append(run)
-
-    async def measure(self, has_effect: Callable[[], Awaitable[object]] | None = None) -> None:
-        limit_s = max(self._settings.recovery_timeout_s, self._settings.duration_s)
-        deadline_s = time.monotonic() + limit_s
-        runs = [await self.check()]
-        while has_effect is not None and not await has_effect():
-            if time.monotonic() > deadline_s:
-                raise NoEffect(f"the fault did not take effect: the call was not made within {limit_s:g} s")
-            runs = [await self.check()]
-        end_s = runs[0].started_s + self._settings.duration_s
-        while time.monotonic() < end_s or self._may_get_worse(runs):
-            runs.append(await self.check())
-        self.disturbed += runs
-
-    async def measure_during(self, work: Awaitable[None]) -> None:
-        working = asyncio.ensure_future(work)
-        try:
-            while not working.done():
-                self.disturbed.append(await self.check())
-        finally:
-            await working
-
-    def _may_get_worse(self, runs: list[Run]) -> bool:
-        """Return whether a further check may reach a replica that behaves worse than those so far."""
-        return len(runs) <= self.successes_needed // 2 and not any(run.has_timed_out for run in runs)
+# After a relapse, a recovery needs this many bursts of successful checks.
+RELAPSE_BURSTS = 5
 
 
 class Runner:
-    """The scenario runner, which records its results in a report.
+    """The scenario runner, which records its results in the testbed's report.
 
     Its methods raise Interrupted, and ComposeError or EngineError if the test cannot continue.
     """
 
-    def __init__(self, deployment: Deployment, shell: Shell, settings: Settings, report: Report) -> None:
-        self._deployment = deployment
-        self._shell = shell
-        self._settings = settings
-        self._report = report
-        replicas = max(len(deployment.instances(service)) for service in deployment.services)
-        self._load = _Load(shell, settings, replicas)
-        self._verifier = Verifier(partial(shell.run, settings.verify)) if settings.verify else None
+    def __init__(self, bed: Testbed) -> None:
+        self._bed = bed
+        self._deployment = bed.deployment
+        self._settings = bed.settings
+        self._report = bed.report
+        verify = bed.settings.verify
+        self._verifier = Verifier(partial(self._run_script, verify)) if verify else None
         # Whether known damage, or a restart by us, may make the next verification fail.
         self._expects_damage = False
         # The services that the latest fault may have ended.
         self._affected: Collection[str] = ()
+        # The containers as they were before the latest fault, and its Unix time.
+        self._before: list[Container] = []
+        self._began_at_s = 0.0
 
     # --- without faults ---------------------------------------------------------------------------
 
-    async def observe(self) -> Graph:
-        """Require that the check succeeds reliably, and return the calls that it causes."""
-        deployment = self._deployment
+    async def observe(self) -> None:
+        """Require that the check succeeds reliably, and measure it and the calls that it causes."""
+        await self._deployment.forget_jobs()
+        await self._deployment.attach_injectors()
         await self._require_working()
-        own = [container for container in deployment.containers if not container.role]
-        periods = []
-        counted: Counter[tuple[str, Flow]] = Counter()
-        async with deployment.injectors(own) as injectors:
-            await injectors.begin(Fault("observe"))
-            for runs_check in (False, True, True):
-                began_s = time.monotonic()
-                if runs_check:
-                    await self._load.warm_up(OBSERVED_CHECKS, self._settings.duration_s)
-                else:
-                    await self._sleep(self._settings.duration_s)
-                packets = await injectors.packets()
-                periods.append(Period(time.monotonic() - began_s, packets - counted))
-                counted = packets
-        await deployment.forget_jobs()
-        return build_graph(deployment.services, deployment.owners(), periods[0], periods[1:])
-
-    async def _sleep(self, seconds: float) -> None:
-        end_s = time.monotonic() + seconds
-        while time.monotonic() < end_s:
-            self._deployment.checkpoint()
-            await asyncio.sleep(PAUSE_S)
+        await self._bed.observe()
+        await self._deployment.remember_logs()
 
     async def _require_working(self) -> None:
-        recovery = await self._await_recovery(self._settings.recovery_timeout_s)
-        if recovery.obstacle:
-            raise ComposeError(f"without any fault, {recovery.obstacle}")
+        """Wait for the application, which may just have been started."""
+        bed = self._bed
+        deadline_s = time.monotonic() + bed.limits.recovery_s
+        has_succeeded = False
+        while True:
+            await self._deployment.forget_jobs()
+            await self._deployment.attach_injectors()
+            run = await bed.load.check()
+            if run.failure:
+                obstacle = f"the check {'is flaky, and ' if has_succeeded else ''}fails with {run.failure}"
+            else:
+                has_succeeded = True
+                obstacle = await self._confirm(run)
+            if not obstacle:
+                return
+            unready = await self._deployment.unready()
+            if time.monotonic() > deadline_s + max(
+                (container.health_delay_s for container in unready), default=0
+            ):
+                raise ComposeError(f"without any fault, {obstacle}")
+            await bed.sleep(0.5)
+
+    async def _confirm(self, success: Run) -> str:
+        """Return why the application is not ready although a check has succeeded; "" if it is."""
+        load = self._bed.load
+        if not load.usual_s:
+            load.calibrate([success])
+        try:
+            if not load.is_long:
+                await load.warm_up()
+        except Unstable as error:
+            return f"the check is flaky, and fails with {error.failure}"
+        await self._deployment.forget_jobs()
+        return ", and ".join(map(describe, await self._deployment.unready(probes=True)))
+
+    async def _run_script(self, script: Command) -> Run:
+        limits = self._bed.limits
+        return await self._bed.shell.run(script._replace(timeout_s=limits.recovery_s + limits.check_s))
 
     async def _prepare_data(self) -> None:
         """Begin a scenario with a verification that succeeds, or whose failure is known."""
         verifier = self._verifier
-        timeout_s = self._settings.recovery_timeout_s
+        load = self._bed.load
+        timeout_s = self._bed.limits.recovery_s
         results = self._report.results
-        if self._expects_damage or not results:
+        is_unverified = self._expects_damage or not results
+        if is_unverified:
             await self._reset()
-        self._shell.begin_scenario()
-        if verifier is None:
+        self._bed.shell.begin_scenario()
+        # A test suite has just run to show the recovery, and runs again before the fault.
+        if load.is_long and not (verifier and is_unverified):
             return
-        await self._load.warm_up()
-        if await verifier.verify(timeout_s) is not Data.FAILED:
+        await load.warm_up()
+        if verifier is None or await verifier.verify(timeout_s, is_final=self._is_final) is not Data.FAILED:
             return
         if not results or (self._settings.reset and self._expects_damage):
             remedy = "repair the data, or give --reset a command that does"
             raise ComposeError(f"without any fault, the verification fails; {remedy}\n{verifier.failure}")
         if not self._expects_damage:
             results[-1].data = Data.FAILED
-            results[-1].details.append(
-                f"the verification passed at first, but then failed with {verifier.failure}"
-            )
+            results[-1].symptoms.damage = verifier.failure
+            results[-1].details.append("the verification passed at first, and failed before the next fault")
             self._expects_damage = True
         if self._settings.reset:
             await self._prepare_data()
         else:
-            await verifier.tolerate_damage(self._load.warm_up, timeout_s)
+            await verifier.tolerate_damage(load.warm_up, timeout_s)
 
     async def _reset(self) -> None:
         if self._settings.reset is None:
             return
-        if failure := (await self._shell.run(self._settings.reset)).failure:
+        if failure := (await self._run_script(self._settings.reset)).failure:
             raise ComposeError(f"--reset: the command failed with {failure}")
         await self._require_working()
 
@@ -209,131 +136,251 @@ class Runner:
     async def run(self, scenario: Scenario) -> Result:
         """Run a scenario, add its result to the report, and leave the application working."""
         began_s = time.monotonic()
-        result = Result(scenario.name, scenario.description)
+        result = Result(scenario.name, scenario.description, scenario.target)
+        if unused := self._earlier_without_traffic(scenario.target):
+            result.untested = unused.untested
+            self._report.results.append(result)
+            return result
         try:
-            try:
-                before = await self._inject(scenario, result)
-            except Unstable:
-                # Only a fault that broke the check can explain a relapse.
-                if not (self._report.results and self._report.results[-1].failed_checks):
-                    raise
-                await self._await_end_of_relapse()
-                before = await self._inject(scenario, result)
-            is_working = await self._judge_aftermath(scenario, result, before)
+            victims = await self._inject(scenario, result)
+            is_working = await self._judge_aftermath(scenario, result, victims)
             self._report.results.append(result)
             if not is_working:
                 await self._repair_all(scenario)
+            await self._judge_durability(scenario, result)
         except Interrupted:
             await self._clean_up(scenario)
             raise
         result.seconds = round(time.monotonic() - began_s, 1)
         return result
 
-    async def _await_end_of_relapse(self) -> None:
-        """Extend the previous scenario's recovery, after which a pool may still have had broken connections."""
-        previous = self._report.results[-1]
-        recovery = await self._await_recovery(self._settings.recovery_timeout_s, RELAPSE_FACTOR)
-        previous.details.append("the check seemed to have recovered, but then failed again")
-        if recovery.seconds is None or previous.recovery_seconds is None:
-            previous.recovery_seconds = None
-            await self._restart({call.caller for call in self._report.graph.calls})
-        else:
-            previous.recovery_seconds = round(previous.recovery_seconds + recovery.seconds, 1)
+    def _earlier_without_traffic(self, target: Target) -> Result | None:
+        for row in self._report.results:
+            if (
+                row.untested
+                and target.caller
+                and row.target.link == target.link
+                and row.target.fault != "error"
+            ):
+                return row
+        return None
 
     async def _inject(self, scenario: Scenario, result: Result) -> list[Container]:
-        """Record the effect of the fault, and return the containers as they were before it."""
-        load = self._load
-        for is_last_attempt in (not self._report.results, True):
-            await self._prepare_data()
-            self._expects_damage = False
-            await self._deployment.refresh()
-            before = self._deployment.containers
-            load.disturbed = []
-            self._affected = {*scenario.services, *scenario.clients}
+        """Record the effect of the fault, and return its victims."""
+        may_be_silenced = (
+            bool(self._report.results) and scenario.call is not None and not scenario.call.is_rare
+        )
+        relapses = 0
+        while True:
+            experiment = None
             try:
-                await scenario.play(load)
-            except Unstable:
-                raise
-            except (ComposeError, EngineError) as error:
-                if isinstance(error, NoEffect) and not is_last_attempt:
+                await self._prepare_data()
+                self._expects_damage = False
+                await self._deployment.attach_injectors()
+                self._before = self._deployment.containers
+                self._began_at_s = time.time()
+                self._affected = {*scenario.services, *scenario.clients}
+                experiment = Experiment(self._bed, scenario, result)
+                await experiment.run()
+            except Unstable as error:
+                relapses += 1
+                await self._explain_relapse(error, relapses)
+                continue
+            except NoTraffic as error:
+                if may_be_silenced:
                     # An earlier fault may have silenced the caller in a way that the check does not notice.
-                    result.details.append(f"{error}, so the callers were restarted for a second attempt")
+                    may_be_silenced = False
+                    result.details.append("no traffic met the first attempt, so the callers were restarted")
                     await self._restart(scenario.clients)
                     continue
+                result.untested = str(error)
+            except (ComposeError, EngineError) as error:
+                if experiment is None:
+                    raise
                 result.error = str(error)
-                return before
-            break
-        failures = [run.failure for run in load.disturbed if run.failure]
-        result.effect = classify(load.usual, load.disturbed)
-        result.checks = len(load.disturbed)
-        result.failed_checks = len(failures)
-        result.slowest_seconds = round(max(run.duration_s for run in load.disturbed), 2)
-        result.details += [f"during the fault, the check failed with {failure}" for failure in failures[-1:]]
-        return before
+                result.effect = None
+                result.symptoms = Symptoms()
+            assert experiment is not None
+            return experiment.victims
 
-    async def _judge_aftermath(self, scenario: Scenario, result: Result, before: list[Container]) -> bool:
-        """Record the recovery and the state of the data. Returns whether the application works again."""
-        timeout_s = self._settings.recovery_timeout_s
-        verifier = self._verifier
-        recovery = await self._await_recovery(timeout_s)
+    async def _explain_relapse(self, error: Unstable, count: int) -> None:
+        """Deal with a check that has failed before a fault, or raise the error if nothing explains that."""
+        bed = self._bed
+        previous = self._report.results[-1] if self._report.results else None
+        if count == 1 and previous and (previous.failed_checks or previous.failed_interrupted_checks):
+            # A pool may still have had broken connections.
+            recovery = await Watch(bed, previous.target).wait(bed.limits.recovery_s, bursts=RELAPSE_BURSTS)
+            previous.details.append("the check seemed to have recovered, but then failed again")
+            if recovery.seconds is None:
+                previous.recovery_seconds = None
+                previous.symptoms.unrecovered = sorted(recovery.suspects)
+                previous.symptoms.obstacle = recovery.obstacle
+                await self._restart({call.caller for call in self._report.graph.calls})
+            elif previous.recovery_seconds is not None:
+                previous.recovery_seconds = round(previous.recovery_seconds + recovery.seconds, 1)
+        elif error.is_concurrent and not bed.load.is_serial:
+            bed.fall_back_to_serial(error.failure)
+        else:
+            raise error
+
+    async def _judge_aftermath(self, scenario: Scenario, result: Result, victims: list[Container]) -> bool:
+        """Record the crashes, the recovery and the data. Returns whether the application works again."""
+        bed = self._bed
+        target = scenario.target
+        ended = victims if target.ends_service else []
+        ended = [*ended, *(guest for victim in ended for guest in self._deployment.guests(victim))]
+        await self._record_crashes(result, ended)
+        await self._deployment.resume_crashed(self._before, ended)
+        self._before = self._deployment.containers
+        started = {container.service for container in ended} | result.symptoms.crashes.keys()
+        watch = Watch(bed, target, affected=self._affected, started=started)
+        similar = [row for row in self._report.results if row.target.service == target.service]
+        known = {service for row in similar for service in row.symptoms.unrecovered}
+        began_s = time.monotonic()
+        recovery = await watch.wait(bed.limits.recovery_s, known=known)
         result.recovery_seconds = recovery.seconds
-        result.details += _changes(before, self._deployment.containers)
-        if recovery.obstacle:
-            result.details.append(
-                f"{timeout_s:g} s after the fault (--recovery-timeout), {recovery.obstacle}"
+        if (recovery.seconds or 0) > bed.limits.recovery_s:
+            self._report.warnings.append(
+                f"after {scenario.name}, the application needed {recovery.seconds:.0f} s to start; "
+                "if that is normal, raise --recovery-timeout"
             )
-        if verifier is not None:
-            await self._sleep(self._settings.verify_delay_s)
-            result.data = await verifier.verify(0 if recovery.obstacle else timeout_s)
-        if not recovery.obstacle and result.data is not Data.FAILED:
-            return True
+        if recovery.obstacle:
+            result.symptoms.unrecovered = sorted(recovery.suspects)
+            result.symptoms.obstacle = (
+                f"{time.monotonic() - began_s:.0f} s after the fault, {recovery.obstacle}"
+            )
+        await self._record_crashes(result, ended)
+        result.details += self._changed_addresses(victims)
+        await self._record_logs(result)
 
-        is_working = await self._restart(scenario.clients)
-        if verifier is not None and result.data is Data.FAILED:
-            failure = verifier.failure
-            result.data = await verifier.verify(timeout_s, settled_after_s=SETTLE_S)
-            if result.data is Data.FAILED:
-                result.details.append(f"the verification failed with {verifier.failure}")
-            else:
-                # Nothing was lost, but a worker that the check does not see had stopped working.
-                result.recovery_seconds = None
-                result.details.append(
-                    f"until the callers were restarted, the verification failed with {failure}"
-                )
+        if self._verifier is not None and not recovery.obstacle:
+            await bed.sleep(self._settings.verify_delay_s)
+            await self._verify(result, watch)
+            return await self._judge_damage(scenario, result) if result.data is Data.FAILED else True
+        if not recovery.obstacle:
+            return True
+        is_own_failure = target.ends_service and target.service in known
+        is_working = not is_own_failure and await self._restart(scenario.clients)
+        if not is_working and target.ends_service:
+            # Its callers are not to blame.
+            result.symptoms.unrecovered = [target.service]
+            is_working = await self._restart([target.service])
+        if self._verifier is not None and is_working:
+            await self._verify(result, watch)
+        elif self._verifier is not None:
+            result.details.append("the data was not verified, because the application did not work")
         return is_working
 
-    async def _await_recovery(self, timeout_s: float, factor: int = 1) -> _Recovery:
-        began_s = time.monotonic()
-        successes: list[Run] = []
-        obstacle = ""
-        has_succeeded = False
-        while True:
-            run = await self._load.check()
-            if run.failure:
-                successes = []
-                obstacle = f"the check {'is flaky, and ' if has_succeeded else ''}fails with {run.failure}"
-            else:
-                successes.append(run)
-                has_succeeded = True
-            is_late = time.monotonic() > began_s + timeout_s
-            if len(successes) < factor * self._load.successes_needed and not (run.failure and is_late):
-                continue
-            for job in await self._deployment.forget_jobs(self._affected):
-                if self._affected:
-                    self._report.warnings.append(
-                        f"{job} exited with status 0, and is taken for a finished job"
-                    )
-            unready = await self._deployment.unready(probes=True)
-            if successes and not unready:
-                return _Recovery(round(successes[0].started_s + successes[0].duration_s - began_s, 1))
-            if unready:
-                obstacle = ", and ".join([*map(_describe, unready), *([obstacle] if run.failure else [])])
-            # Docker's health check may not have run yet.
-            grace_s = max(
-                (container.health_delay_s for container in unready if container.state == "running"), default=0
+    async def _verify(self, result: Result, watch: Watch) -> None:
+        assert self._verifier is not None
+        timeout_s = self._bed.limits.recovery_s
+        result.data = await self._verifier.verify(
+            timeout_s, is_final=partial(self._is_final, target=result.target), is_starting=watch.is_starting
+        )
+        result.symptoms.damage = self._verifier.failure if result.data is Data.FAILED else ""
+        self._expects_damage |= result.data is Data.FAILED
+        if result.data is Data.PASSED and self._verifier.waited_s > timeout_s:
+            self._report.warnings.append(
+                f"after {result.scenario}, the data was only right after {self._verifier.waited_s:.0f} s; "
+                "raise --recovery-timeout"
             )
-            if time.monotonic() > began_s + timeout_s + grace_s:
-                return _Recovery(None, obstacle)
+
+    def _is_final(self, failure: str, target: Target | None = None) -> bool:
+        """Return whether a verification's failure would outlast the whole time limit."""
+        if not self._report.graph.has_background_work and self._settings.recovery_timeout_s is None:
+            return True
+        for row in self._report.results if target else ():
+            is_related = target is not None and target.service in (row.target.service, row.target.caller)
+            if is_related and row.symptoms.damage and signature(row.symptoms.damage) == signature(failure):
+                return True
+        return False
+
+    async def _judge_damage(self, scenario: Scenario, result: Result) -> bool:
+        """Find out whether a stuck worker only delays the data. Returns whether the application works."""
+        assert self._verifier is not None
+        failure = result.symptoms.damage
+        clients = set(scenario.clients) - set(self._settings.excluded)
+        if not clients or self._is_final(failure, scenario.target):
+            return True
+        is_working = await self._restart(clients)
+        result.data = await self._verifier.verify(self._bed.limits.recovery_s, is_final=lambda _: True)
+        if result.data is not Data.FAILED:
+            callers = self._report.graph.direct_callers_of(scenario.target.service)
+            workers = callers & self._report.graph.workers
+            result.recovery_seconds = None
+            result.symptoms.damage = ""
+            result.symptoms.unrecovered = (
+                [scenario.target.caller] if scenario.call else sorted(workers or callers)
+            )
+            result.symptoms.obstacle = (
+                f"until the callers were restarted, the verification failed with {failure}"
+            )
+        return is_working
+
+    async def _judge_durability(self, scenario: Scenario, result: Result) -> None:
+        """Kill a service at rest, if the damage of its kill under load may also be due to its calls' faults."""
+        service = scenario.target.service
+        others = [row for row in self._report.results[:-1] if row.data is Data.FAILED]
+        is_ambiguous = any(service in (row.target.service, row.target.caller) for row in others)
+        if scenario.target.fault != "kill" or result.data is not Data.FAILED or not is_ambiguous:
+            return
+        if self._verifier is None or not self._report.graph.direct_callers_of(service):
+            return
+        await self._prepare_data()
+        instances = self._deployment.instances(service)
+        try:
+            for instance in instances:
+                await self._deployment.engine.act(instance.id, "kill")
+        finally:
+            await self._deployment.start(instances)
+        watch = Watch(self._bed, scenario.target, affected=self._affected, started=[service])
+        recovery = await watch.wait(self._bed.limits.recovery_s, known=result.symptoms.unrecovered)
+        if recovery.obstacle and not await self._restart(scenario.clients):
+            await self._repair_all(scenario)
+        # The verification had succeeded before the kill, so no work was left to finish.
+        data = await self._verifier.verify(self._bed.limits.recovery_s, is_final=lambda _: True)
+        if data is Data.FAILED:
+            result.symptoms.is_lost_at_rest = True
+            result.symptoms.damage = self._verifier.failure
+            result.details.append("the verification also failed after a kill while no check was running")
+
+    # --- evidence ---------------------------------------------------------------------------------
+
+    async def _record_crashes(self, result: Result, ended: Collection[Container]) -> None:
+        await self._deployment.refresh()
+        earlier = {container.id: container for container in self._before}
+        for container in self._deployment.containers:
+            service = container.service
+            if service not in self._affected or container.role or service in result.symptoms.crashes:
+                continue
+            is_restarted = (
+                container.state == "restarting" or container.started_at != earlier[container.id].started_at
+            )
+            if (is_restarted or container.state == "exited") and all(container.id != one.id for one in ended):
+                ending = (
+                    f"{container.name} exited, and Docker restarted it"
+                    if is_restarted
+                    else describe(container)
+                )
+                result.symptoms.crashes[service] = ending
+                result.logs[service] = await self._deployment.log_excerpt(
+                    container, self._began_at_s, has_crashed=True
+                )
+
+    async def _record_logs(self, result: Result) -> None:
+        for container in self._deployment.containers:
+            if container.service in self._affected and not result.logs.get(container.service):
+                lines = await self._deployment.log_excerpt(container, self._began_at_s, has_crashed=False)
+                if lines:
+                    result.logs[container.service] = lines
+
+    def _changed_addresses(self, victims: Collection[Container]) -> list[str]:
+        current = {container.id: container.addresses for container in self._deployment.containers}
+        return [
+            f"{victim.name} came back with another address"
+            for victim in victims
+            if current.get(victim.id) and current[victim.id] != victim.addresses
+        ]
 
     # --- repairs ----------------------------------------------------------------------------------
 
@@ -341,11 +388,14 @@ class Runner:
         """Start what has exited, restart these services, and return whether the application then works."""
         self._expects_damage = True
         await self._deployment.restore()
-        for service in self._report.graph.callees_first(services):
-            if service not in self._settings.excluded:
-                self._deployment.checkpoint()
-                await self._deployment.restart(service)
-        return not (await self._await_recovery(self._settings.recovery_timeout_s)).obstacle
+        services = [
+            name for name in self._report.graph.callees_first(services) if name not in self._settings.excluded
+        ]
+        for service in services:
+            self._deployment.checkpoint()
+            await self._deployment.restart(service)
+        watch = Watch(self._bed, Target(), affected=self._affected, started=services)
+        return not (await watch.wait(self._bed.limits.recovery_s)).obstacle
 
     async def _repair_all(self, scenario: Scenario) -> None:
         """Restart also the callees. That is the last resort, because they may keep data in memory."""
@@ -367,26 +417,9 @@ class Runner:
         with contextlib.suppress(Interrupted):
             await self._deployment.forget_jobs(self._affected)
             await self._deployment.restore()
-            if (await self._await_recovery(SETTLE_S)).obstacle and not await self._restart(scenario.clients):
+            watch = Watch(self._bed, Target(), affected=self._affected)
+            recovery = await watch.wait(SETTLE_S + 3 * self._bed.load.crowded_s)
+            if recovery.obstacle and not await self._restart(scenario.clients):
                 self._report.warnings.append(
                     "the faults are undone, but the check still fails; restart the application"
                 )
-
-
-def _describe(container: Container) -> str:
-    if container.state == "exited":
-        return f"{container.name} has exited with status {container.exit_code}"
-    return f"{container.name} is {container.health if container.state == 'running' else container.state}"
-
-
-def _changes(before: list[Container], after: list[Container]) -> list[str]:
-    """Return the side effects of a fault that may explain its result."""
-    changes = []
-    earlier = {container.id: container for container in before}
-    for new in after:
-        old = earlier[new.id]
-        if new.restarts > old.restarts:
-            changes.append(f"{new.name} exited, and Docker restarted it")
-        if new.addresses and new.addresses != old.addresses and not new.role:
-            changes.append(f"{new.name} came back with another address")
-    return changes

@@ -1,4 +1,4 @@
-"""One whole test: finds the project, announces its scenarios, shows the progress, and judges the results."""
+"""One whole test: finds the project, announces its scenarios, and shows the progress."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,21 +21,25 @@ from raftmesh.compose.project import engine_socket
 from raftmesh.compose.resilience.calls import EXTERNAL
 from raftmesh.compose.resilience.commands import Shell
 from raftmesh.compose.resilience.deployment import Deployment, Interrupted
+from raftmesh.compose.resilience.experiment import NO_DEPS_HINT
 from raftmesh.compose.resilience.injection import build_injector_image
-from raftmesh.compose.resilience.results import Accepted, Data, Effect, Report, Result, judge
-from raftmesh.compose.resilience.runner import Runner, Settings
+from raftmesh.compose.resilience.results import Data, Report, Result
+from raftmesh.compose.resilience.runner import Runner
 from raftmesh.compose.resilience.scenarios import (
-    CONTROL_PLANE_FAULTS,
     Scenario,
     application_scenarios,
     control_plane_scenarios,
     select,
 )
+from raftmesh.compose.resilience.settings import Settings
+from raftmesh.compose.resilience.testbed import Testbed, showing_progress
+from raftmesh.compose.resilience.verdict import INTERRUPTED
 
-INTERRUPTED = "it was interrupted"
-# The initial estimate of a scenario's time beyond its fault, and its weight as a number of measured scenarios.
-_OVERHEAD_S = 10.0
-_ESTIMATE_WEIGHT = 5
+# A scenario waits for the check before, during and after its fault.
+_CHECKS_PER_SCENARIO = 3
+# The initial estimate of its further time beyond its fault, and its weight as a number of measured scenarios.
+_OVERHEAD_S = 6.0
+_ESTIMATE_WEIGHT = 12
 
 
 @dataclass(frozen=True)
@@ -44,22 +48,21 @@ class Plan:
 
     patterns: Sequence[str]
     tests_control_plane: bool
-    latency_s: float
     base_image: str
     is_dry_run: bool
 
 
 async def run_test(project: str, plan: Plan, settings: Settings) -> Report:
     """Test a project, print the progress, and return the unjudged results. An early end sets `Report.error`."""
-    report = Report(project)
+    report = Report(project, is_data_verified=settings.verify is not None)
+    print(f"Measuring the check, and observing the project {project!r} without faults.", flush=True)
     try:
         async with Engine(engine_socket()) as engine:
-            deployment = Deployment(engine, project)
-            image = build_injector_image(plan.base_image)
+            deployment = Deployment(engine, project, build_injector_image(plan.base_image))
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
                 if signal.getsignal(number) is not signal.SIG_IGN:
                     asyncio.get_running_loop().add_signal_handler(number, _interrupt, deployment)
-            async with deployment.locked(image):
+            async with deployment.locked():
                 await _run_scenarios(deployment, plan, settings, report)
     except Interrupted:
         report.error = INTERRUPTED
@@ -73,35 +76,44 @@ async def run_test(project: str, plan: Plan, settings: Settings) -> Report:
 
 async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings, report: Report) -> None:
     known = sorted({container.service for container in await deployment.inspect_all() if not container.role})
-    for service in settings.excluded:
-        if service not in (*known, EXTERNAL):
-            raise ComposeError(
-                f"--exclude {service}: is not a service of this project; use one of {', '.join(known)}"
-            )
+    for flag, services in {"--exclude": settings.excluded, "--optional": settings.optional}.items():
+        for service in services:
+            if service not in (*known, EXTERNAL):
+                raise ComposeError(
+                    f"{flag} {service}: is not a service of this project; use one of {', '.join(known)}"
+                )
     scenarios = control_plane_scenarios(deployment) if plan.tests_control_plane else []
     with tempfile.TemporaryDirectory(prefix="raftmesh-test-") as directory:
-        runner = Runner(deployment, Shell(Path(directory, "checks"), deployment.checkpoint), settings, report)
-        print(f"Observing the calls of the project {deployment.project!r}, without faults.", flush=True)
-        report.graph = await runner.observe()
+        bed = Testbed(deployment, Shell(Path(directory, "checks"), deployment.checkpoint), settings, report)
+        runner = Runner(bed)
+        with showing_progress(bed.load):
+            await runner.observe()
         report.warnings += [*report.graph.untested, *await _limitations(deployment)]
         if not report.graph.entry_points and all(call.is_background for call in report.graph.calls):
             report.warnings.append(
                 "the check causes no TCP traffic in this project; does it call the right address?"
             )
-        scenarios = scenarios or application_scenarios(deployment, report.graph, plan.latency_s)
+        scenarios = scenarios or application_scenarios(deployment, report.graph, settings.latency_s)
         scenarios = select(scenarios, plan.patterns, settings.excluded)
         report.not_run = [scenario.name for scenario in scenarios]
         _announce(report, scenarios, plan)
+        _announce_precautions(bed)
         if plan.is_dry_run:
             return
         async with deployment.fixed_addresses():
-            await _run_with_progress(runner, scenarios, settings)
+            try:
+                await _run_with_progress(runner, scenarios, bed)
+            finally:
+                for (_, former), (_, current) in deployment.forwarders.moves.items():
+                    report.warnings.append(f"the published port {former} has changed, and is now {current}")
+        report.warnings = list(dict.fromkeys(report.warnings))
 
 
-async def _run_with_progress(runner: Runner, scenarios: Sequence[Scenario], settings: Settings) -> None:
+async def _run_with_progress(runner: Runner, scenarios: Sequence[Scenario], bed: Testbed) -> None:
     began_s = time.monotonic()
+    expected_s = _CHECKS_PER_SCENARIO * bed.load.crowded_s + bed.settings.duration_s + _OVERHEAD_S
     for done, scenario in enumerate(scenarios):
-        spent_s = time.monotonic() - began_s + _ESTIMATE_WEIGHT * (settings.duration_s + _OVERHEAD_S)
+        spent_s = time.monotonic() - began_s + _ESTIMATE_WEIGHT * expected_s
         left_min = math.ceil(spent_s / (done + _ESTIMATE_WEIGHT) * (len(scenarios) - done) / 60)
         print(
             f"[{done + 1}/{len(scenarios)}, about {left_min} min left] {scenario.name}: ",
@@ -153,11 +165,38 @@ def _announce(report: Report, scenarios: Sequence[Scenario], plan: Plan) -> None
             print(f"  {scenario.name}: {scenario.description}")
 
 
+def _announce_precautions(bed: Testbed) -> None:
+    limits = bed.limits
+    print(
+        f"A response may take {limits.call_s:g} s, the check {limits.check_s:g} s, "
+        f"and a recovery {limits.recovery_s:g} s."
+    )
+    deployment = bed.deployment
+    notes = [*bed.report.warnings, *deployment.hooks.warnings]
+    bed.report.warnings += deployment.hooks.warnings
+    for service in deployment.hooks.services_with("post_start"):
+        notes.append(
+            f"the test runs the post_start hook of {service} after each start; a restart policy does not"
+        )
+    for service in sorted(
+        {container.service for container in deployment.containers if container.chosen_ports}
+    ):
+        notes.append(
+            f"Docker publishes {service} at another port after each start; the test forwards the first one"
+        )
+    words = " ".join(bed.settings.check.arguments).split()
+    if {"compose", "run"} <= set(words) and "--no-deps" not in words:
+        notes.append(NO_DEPS_HINT)
+    for note in notes:
+        print(f"Note: {note}", flush=True)
+
+
 def _outcome(result: Result) -> str:
-    if result.effect is None:
-        return result.error
-    words = [str(result.effect)]
-    if not result.recovered:
+    words = [str(result.effect or result.error or "not tested")]
+    words += [f"{service} crashed" for service in result.symptoms.crashes]
+    if result.symptoms.unbounded_wait:
+        words.append("no timeout")
+    if result.symptoms.unrecovered:
         words.append("no recovery")
     if result.data is Data.FAILED:
         words.append("the verification failed")
@@ -168,14 +207,3 @@ def _interrupt(deployment: Deployment) -> None:
     deployment.is_interrupted = True
     with contextlib.suppress(OSError):  # The terminal may be gone.
         print("\nInterrupted; restoring the application.", file=sys.stderr)
-
-
-def judge_report(report: Report, accepted: Mapping[str, Accepted]) -> None:
-    """Give each result its status, and sort the worst first."""
-    for result in report.results:
-        # No request may fail because of the control plane.
-        tolerated = Effect.SLOWER if result.scenario in CONTROL_PLANE_FAULTS else Effect.HANGS
-        result.status, result.reasons = judge(result, accepted.get(result.scenario), tolerated)
-        if accepted and result.scenario not in accepted:
-            report.warnings.append(f"{result.scenario} has no accepted result; add it with --update-accepted")
-    report.results.sort(key=lambda result: result.severity, reverse=True)

@@ -8,6 +8,9 @@ from collections.abc import Awaitable, Callable
 from raftmesh.compose.resilience.results import Data, Run
 
 PAUSE_S = 1.0
+SETTLE_S = 4.0
+# While the application makes progress, a time limit is extended up to this many times its length.
+PATIENCE_FACTOR = 4
 
 
 class Verifier:
@@ -18,28 +21,39 @@ class Verifier:
 
     Attributes:
         failure: That of the last run; "" if it succeeded.
+        waited_s: The duration of the last `verify`.
     """
 
     def __init__(self, verify: Callable[[], Awaitable[Run]]) -> None:
         self.failure = ""
+        self.waited_s = 0.0
         self._verify = verify
         self._known_failure = ""
         self._is_blind = False
 
-    async def verify(self, within_s: float, *, settled_after_s: float = float("inf")) -> Data:
+    async def verify(
+        self,
+        within_s: float,
+        *,
+        is_final: Callable[[str], bool] = lambda _: False,
+        is_starting: Callable[[], Awaitable[bool]] | None = None,
+    ) -> Data:
         """Wait until the data shows no new damage, and return the last result.
 
         Args:
-            settled_after_s: Give up early when the failure has been the same for so long.
+            within_s: The time limit. It is extended while the failure keeps changing, because a queue is draining.
+            is_final: Whether a failure that has stayed the same for a few seconds needs no further wait.
+            is_starting: Whether a service has yet to begin its work, which also extends the limit.
         """
         clock = asyncio.get_running_loop().time
-        deadline_s = clock() + within_s
-        changed_s = clock()
+        began_s = clock()
+        changed_s = began_s
         while True:
             failure = (await self._verify()).failure
-            if failure != self.failure:
+            if failure != self.failure or (failure and is_starting and await is_starting()):
                 changed_s = clock()
             self.failure = failure
+            self.waited_s = clock() - began_s
             if not failure:
                 self._known_failure = ""
                 self._is_blind = False
@@ -48,9 +62,12 @@ class Verifier:
                 return Data.UNKNOWN
             if failure == self._known_failure:
                 return Data.UNCHANGED
-            if clock() >= min(deadline_s, changed_s + settled_after_s):
+            is_settled = clock() >= changed_s + SETTLE_S
+            if is_settled and (self.waited_s >= within_s or is_final(failure)):
                 return Data.FAILED
-            await asyncio.sleep(PAUSE_S)
+            if self.waited_s >= PATIENCE_FACTOR * within_s:
+                return Data.FAILED
+            await asyncio.sleep(min(PAUSE_S, 0.1 + self.waited_s / 2))
 
     async def tolerate_damage(self, run_checks: Callable[[], Awaitable[object]], within_s: float) -> None:
         """Accept the last verification failure as the baseline, and test whether it stays constant without faults."""

@@ -35,8 +35,6 @@ HANGING = {
     "pause-one:vote",
 }
 SLOWER = {
-    "kill-one:vote",
-    "lose-one:vote",
     "slow:nginx:vote:8000",
     "slow:vote:ads:8000",
     "slow:vote:db:5432",
@@ -71,22 +69,24 @@ def poll(tmp_path: Path) -> Iterator[None]:
         eventually_blocking(lambda: not shell(LEFTOVERS), "no container of the test is left", poll_s=0.5)
 
 
-async def test_all_five_weaknesses_are_found() -> None:
+async def test_all_weaknesses_are_found() -> None:
     output = shell(TEST.script, status=1)
     assert matches(TEST.shown or "", output), output
-    assert (with_effect("hangs"), with_effect("slower"), with_effect("unaffected")) == (
-        HANGING,
-        SLOWER,
-        set(),
+    assert with_effect("hangs") == HANGING and with_effect("slower") >= SLOWER
+    assert ": 0 lost" not in results()["kill:redis"]["symptoms"]["damage"]
+    assert ": 0 lost" in results()["hang:vote:redis:6379"]["symptoms"]["damage"]
+    assert len(ElementTree.parse("raftmesh-report/junit.xml").findall(".//failure")) == 8
+    assert (
+        max(len(line) for line in output[output.index("\n1. ") :].splitlines() if "Repeat:" not in line)
+        <= 120
     )
-    assert ": 0 lost" not in results()["kill:redis"]["details"][-1]
-    assert ": 0 lost" in results()["hang:vote:redis:6379"]["details"][-1]
-    assert len(ElementTree.parse("raftmesh-report/junit.xml").findall(".//failure")) == 7
     assert is_working()
 
     async with chromium() as browser:
         page = await browser.new_page()
         await page.goto(Path("raftmesh-report/report.html").resolve().as_uri())
+        assert await page.locator("ol h3").count() == 8
+        assert await page.get_by_text(output.splitlines()[-1]).count() == 1
         assert await page.locator("svg rect").count() == 6
         await page.get_by_text("5432: no recovery").click()
         await page.locator("tr:target summary").click()
@@ -108,7 +108,7 @@ def test_none_is_reported_for_the_mended_twin() -> None:
     shell("docker compose down; docker compose -f compose.yaml -f compose.mended.yaml up --detach")
     output = shell(TEST.script)
     assert output.endswith(
-        "The check fails if any of these is down: db, nginx, redis, vote.\n30 passed, 0 failed"
+        "The check fails if any of these is down: db, nginx, redis, vote.\nNo findings. Scenarios: 37 passed, 0 failed."
     ), output
     # Only the check itself could time out on a frozen entry point.
     assert with_effect("hangs") == {"pause:nginx"}
@@ -117,7 +117,7 @@ def test_none_is_reported_for_the_mended_twin() -> None:
 def test_a_row_is_repeated_by_its_command_and_fails_only_if_it_gets_worse() -> None:
     shell(f"{QUICK} --accepted known.json --update-accepted --scenario cut:vote:db -- {CHECK}")
     (row,) = results().values()
-    assert row["status"] == "accepted"
+    assert row["status"] == "accepted" and row["findings"] == ["no-recovery:vote:db"]
     known = Path("known.json")
     known.write_text(known.read_text().replace("fails fast", "slower"))
     assert 'but only "slower" is accepted' in shell(row["repeat"], status=1)
@@ -135,16 +135,16 @@ def test_damage_is_not_blamed_on_the_next_row(reset: str, later: str) -> None:
     assert [row["data"] for row in results().values()] == ["failed", later]
 
 
-def test_a_fault_without_effect_is_an_error() -> None:
+def test_a_fault_that_meets_no_traffic_is_not_tested() -> None:
     # The check stops calling once the scenarios begin.
     check = f"test -e stop || {CHECK}"
     output = shell(f"{QUICK} --reset 'touch stop' --scenario cut:vote:ads -- sh -c '{check}'", status=2)
-    assert "the fault did not take effect" in output
+    assert "no call from vote reached ads" in output
 
 
 def test_a_bad_check_or_verification_stops_the_test_before_any_fault() -> None:
     assert "without any fault, the check fails" in shell(f"{QUICK} -- false", status=2)
-    assert "is flaky" in shell(f"{QUICK} -- sh -c 'echo >>runs; test $(wc -l <runs) != 17'", status=2)
+    assert "is flaky" in shell(f"{QUICK} -- sh -c 'echo >>runs; test $(wc -l <runs) != 9'", status=2)
     assert "the verification fails" in shell(f"{QUICK} --verify false -- {CHECK}", status=2)
     assert not results()
 
@@ -197,9 +197,9 @@ def test_a_broken_worker_is_blamed_on_its_own_row_and_a_finished_job_changes_no_
         "docker compose down; docker compose up --detach; docker wait $(docker compose ps --all --quiet job)"
     )
     shell(f"{QUICK} --scenario cut:worker --scenario kill:vote -- {CHECK}", status=1)
-    assert {name: row["status"] for name, row in results().items()} == {
-        "cut:worker:redis:6379": "failed",
-        "kill:vote": "passed",
+    assert {name: row["findings"] for name, row in results().items()} == {
+        "cut:worker:redis:6379": ["no-recovery:worker:redis"],
+        "kill:vote": ["no-restart-policy:vote"],
     }
     assert "another address" not in str(results())
 

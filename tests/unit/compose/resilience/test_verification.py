@@ -53,3 +53,23 @@ def test_data_loss_from_an_earlier_scenario_does_not_fail_later_scenarios(
         return results
 
     assert run(play()) == [Data.PASSED, Data.FAILED, *later]
+
+
+@pytest.mark.parametrize(
+    ("queued", "lost", "is_final", "data", "waited_s"),
+    [
+        (50, 0, False, Data.PASSED, range(31, 60)),
+        (0, 1, False, Data.FAILED, range(30, 32)),
+        (0, 1, True, Data.FAILED, range(4, 6)),
+        (999, 0, False, Data.FAILED, range(120, 122)),
+    ],
+)
+def test_the_wait_lasts_while_a_queue_drains_and_ends_when_the_verdict_is_known(
+    queued: int, lost: int, is_final: bool, data: Data, waited_s: range
+) -> None:
+    poll = Poll("{missing} lost")
+    poll.queued = queued
+    poll.lost = lost
+    verifier = Verifier(poll.verify)
+    assert run(verifier.verify(30, is_final=lambda _: is_final)) is data
+    assert int(verifier.waited_s) in waited_s

@@ -1,0 +1,449 @@
+"""Injects the fault of one scenario under load, records its symptoms, and removes it as soon as they are known."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import time
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+
+from raftmesh.compose import faults
+from raftmesh.compose.errors import ComposeError
+from raftmesh.compose.resilience import symptoms
+from raftmesh.compose.resilience.calls import EXTERNAL, Call, count_packets, waits_of
+from raftmesh.compose.resilience.deployment import Container
+from raftmesh.compose.resilience.injector import Fault, Sample
+from raftmesh.compose.resilience.load import PHASES, POLL_S, Slowdown
+from raftmesh.compose.resilience.results import Effect, Result, Run, classify
+from raftmesh.compose.resilience.scenarios import CALL_FAULTS, Scenario
+from raftmesh.compose.resilience.testbed import Testbed
+
+IDLE_S = 1.0
+# Before a service or a call is interrupted, its responses are late by this much. So each step between two calls lasts
+# long enough for one of the checks to be in it. Workers get the maximum, so that their queue is not empty.
+STEP_S = 0.2
+STEP_S_MAX = 0.4
+# The limits for the sum of these delays, in the requests of one call and of one check.
+CALL_STEPS_S_MAX = 1.2
+STEPS_S_MAX = 2.0
+# A timeout that equals the limit still passes.
+_TIMEOUT_MARGIN_S = 0.4
+_HANG_MARGIN_S = 0.7
+_KILLED = 128 + signal.SIGKILL
+NO_DEPS_HINT = "if the check uses `docker compose run`, add --no-deps, or Compose starts the service again"
+
+Samples = Mapping[str, Sample]
+
+
+class NoTraffic(ComposeError):
+    """A fault was injected, but no traffic met it."""
+
+
+class Experiment:
+    """One attempt at a scenario.
+
+    Attributes:
+        victims: The containers that the fault has frozen, ended or cut off.
+    """
+
+    def __init__(self, bed: Testbed, scenario: Scenario, result: Result) -> None:
+        self.victims: list[Container] = []
+        self._bed = bed
+        self._deployment = bed.deployment
+        self._injectors = bed.deployment.injectors
+        self._load = bed.load
+        self._graph = bed.report.graph
+        self._scenario = scenario
+        self._target = scenario.target
+        self._result = result
+        self._earlier = [row for row in bed.report.results if row.target.service == scenario.target.service]
+        self._slowed: dict[str, Fault] = {}
+        self._was_in_use = False
+        self._dropped_requests = 0
+        self._began_s = 0.0
+        self._expects_hang = self._is_hang_known()
+
+    async def run(self) -> None:
+        """Inject the fault, fill in the result, and remove the fault.
+
+        Raises:
+            NoTraffic: The fault tested nothing.
+            Unstable: The check failed before the fault.
+            ComposeError: The fault could not be injected. It can also raise EngineError.
+        """
+        scenario = self._scenario
+        try:
+            if scenario.mesh_fault is not None:
+                await self._disturb_mesh(scenario.mesh_fault(self._deployment))
+            elif scenario.call is not None:
+                await self._disturb_call(scenario.call)
+            else:
+                await self._disturb_service()
+            await self._injectors.begin({})
+            await self._load.settle()
+            interrupted = self._load.runs(self._load.interrupted)
+            self._result.interrupted_checks = len(self._load.interrupted)
+            self._result.failed_interrupted_checks = sum(bool(run.failure) for run in interrupted)
+        finally:
+            await self._load.forget()
+            await self._injectors.begin({})
+
+    # --- under any fault --------------------------------------------------------------------------
+
+    def _is_hang_known(self) -> bool:
+        target = self._target
+        if target.action not in ("pause", "lose"):
+            return False
+        if target.action == "pause" and target.service in self._graph.entry_points:
+            return True
+        return any(row.symptoms.unbounded_wait and row.effect is Effect.HANGS for row in self._earlier)
+
+    async def _is_hung(self, age_s: float) -> bool:
+        if self._expects_hang:
+            return age_s >= self._load.crowded_s + self._bed.settings.duration_s
+        limit_s = self._bed.limits.call_s + _HANG_MARGIN_S
+        return age_s >= limit_s and self._longest_request_s(await self._injectors.samples()) >= limit_s
+
+    def _longest_request_s(self, samples: Samples) -> float:
+        owners = self._deployment.owners()
+        waits = [wait for name in self._graph.entry_points for wait in waits_of(samples, owners, name)]
+        # A serial check may have sent its request just before the fault.
+        return symptoms.longest_response_s(waits, -self._load.crowded_s - STEPS_S_MAX)
+
+    async def _measure(self, is_met: Callable[[Samples, Sequence[Run]], bool], patience_s: float) -> None:
+        """Run waves of checks until traffic has met the fault, and record the last. Raises NoTraffic."""
+        self._began_s = time.monotonic()
+        while True:
+            runs = await self._load.wave(self._bed.settings.duration_s, self._is_hung)
+            samples = await self._injectors.samples()
+            if is_met(samples, runs):
+                self._record(runs, samples)
+                return
+            if self._elapsed_s() >= patience_s:
+                source = f"from {self._target.caller} " if self._target.caller else ""
+                raise NoTraffic(
+                    f"no call {source}reached {self._target.service} in {self._elapsed_s():.0f} s, so this was not "
+                    "tested; make the check use it, raise --duration, or omit it with --exclude"
+                )
+
+    def _elapsed_s(self) -> float:
+        return time.monotonic() - self._began_s
+
+    def _record(self, runs: Sequence[Run], samples: Samples) -> None:
+        result = self._result
+        failures = [run.failure for run in runs if run.failure]
+        result.effect = classify(self._load.undisturbed_s(self._bed.settings.duration_s), runs)
+        if result.effect is Effect.HANGS and not self._expects_hang:
+            owners = self._deployment.owners()
+            responds = any(
+                sample.sent for name, sample in samples.items() if owners[name] in self._graph.entry_points
+            )
+            if responds and self._longest_request_s(samples) < self._bed.limits.call_s:
+                result.effect = Effect.FAILS_SLOWLY
+        result.checks = len(runs)
+        result.failed_checks = len(failures)
+        result.slowest_seconds = round(max(run.duration_s for run in runs), 2)
+        result.details += [f"during the fault, the check failed with {failure}" for failure in failures[-1:]]
+
+    async def _slow_down(self, calls: Sequence[Call]) -> Slowdown | None:
+        """Delay the responses of some calls; None if nothing is delayed."""
+        load = self._load
+        if not calls or load.is_long:
+            return None
+        # A slow check reaches each step less often.
+        step_s = min(max(STEP_S, load.usual_s / 2), STEP_S_MAX)
+        steps = {call: max(1.0, self._bed.baseline.requests.get(call.link, 0)) for call in calls}
+        delays_s = {call: min(step_s, CALL_STEPS_S_MAX / steps[call]) for call in calls}
+        of_workers = [call for call in calls if call.caller in self._graph.workers]
+        total_s = sum(delays_s[call] * steps[call] for call in calls if call not in of_workers)
+        for call in calls:
+            delays_s[call] = (
+                STEP_S_MAX if call in of_workers else delays_s[call] / max(1, total_s / STEPS_S_MAX)
+            )
+        # The second attempt is for an application whose timeouts are shorter than the delays.
+        for share in (1.0, 0.2):
+            for caller in {call.caller for call in calls}:
+                ports = [(call.port, share * delays_s[call]) for call in calls if call.caller == caller]
+                fault = Fault("slow", is_inverted=True, port_latencies_s=ports)
+                self._slowed |= dict.fromkeys(self._namespaces(caller), fault)
+            await self._injectors.begin(self._slowed)
+            run = await load.check()
+            if not run.failure:
+                completions = PHASES // 2 if of_workers else 1
+                return Slowdown(run.duration_s, share * max(delays_s.values()), completions)
+        self._slowed = {}
+        await self._injectors.begin({})
+        return Slowdown(load.usual_s, load.usual_s, completions=0)
+
+    def _namespaces(self, service: str) -> list[str]:
+        return [instance.namespace for instance in self._deployment.instances(service) if instance.namespace]
+
+    def _addresses(self, service: str) -> list[str]:
+        """Return the current addresses of a service, or those of the whole project for EXTERNAL."""
+        owners = self._deployment.owners()
+        addresses = [address for container in self._deployment.containers for address in container.addresses]
+        return [address for address in addresses if service in (EXTERNAL, owners[address])]
+
+    # --- the faults of a call ---------------------------------------------------------------------
+
+    async def _disturb_call(self, call: Call) -> None:
+        action = next(action for action in CALL_FAULTS if action == self._target.fault)
+        fault = Fault(
+            action,
+            call.port,
+            addresses=self._addresses(call.callee),
+            is_inverted=call.callee == EXTERNAL,
+            is_one_way=call.is_one_way,
+            latency_s=self._bed.settings.latency_s,
+        )
+        callers = self._namespaces(call.caller)
+        slowdown = await self._slow_down([call]) if action == "cut" else None
+        await self._load.strike(lambda: self._injectors.begin(dict.fromkeys(callers, fault)), slowdown)
+        launched = self._load.launched
+
+        def hits(samples: Samples) -> int:
+            return sum(samples[namespace].hits for namespace in callers if namespace in samples)
+
+        await self._measure(lambda samples, _: hits(samples) > 0, self._bed.limits.recovery_s)
+        if action == "slow":
+            await self._judge_latency(call, fault)
+            return
+        if action != "hang":
+            baseline = self._bed.baseline
+            checks = self._load.launched - launched + min(PHASES, len(self._load.interrupted))
+            expected = baseline.requests.get(call.link, 0) * checks
+            expected += baseline.idle_requests.get(call.link, 0) * self._elapsed_s()
+            attempts = hits(await self._injectors.samples())
+            self._result.symptoms.retry_storm = symptoms.retry_storm(
+                call, attempts=attempts, expected=expected, seconds=self._elapsed_s()
+            )
+        await self._judge_timeout(call)
+
+    async def _judge_timeout(self, call: Call) -> None:
+        """Keep the fault until the caller has given up its requests, or one of them has reached the limit."""
+        limit_s = self._bed.limits.call_s + _TIMEOUT_MARGIN_S
+        # A worker with a timeout would always have a new request.
+        began_before_s = self._elapsed_s()
+        while True:
+            caller = symptoms.CallerState(
+                call,
+                waits=await self._bed.waits(call.caller),
+                usual_s=self._bed.baseline.crowded_response_s.get(call.caller, 0.0),
+                has_failed_checks=bool(self._result.failed_checks),
+            )
+            self._result.symptoms.unbounded_wait = caller.unbounded_wait(limit_s)
+            if self._result.symptoms.unbounded_wait or not caller.may_be_unbounded(limit_s, began_before_s):
+                return
+            if self._elapsed_s() > began_before_s + limit_s:
+                return
+            await self._bed.sleep(2 * POLL_S)
+
+    async def _judge_latency(self, call: Call, fault: Fault) -> None:
+        """Measure one request without others, behind which it may have queued."""
+        usual_s = self._bed.baseline.response_s.get(call.caller, 0.0)
+
+        async def evidence(latency_s: float) -> str:
+            delayed_s = symptoms.longest_response_s(await self._bed.waits(call.caller))
+            return symptoms.multiplied_latency(
+                call, usual_s=usual_s, delayed_s=delayed_s, latency_s=latency_s
+            )
+
+        is_cut_short = bool(self._result.failed_checks)
+        if call.is_subscription or not (is_cut_short or await evidence(fault.latency_s)):
+            return
+        # With less delay, no timeout hides the length of the request.
+        fault = fault._replace(latency_s=fault.latency_s / 5 if is_cut_short else fault.latency_s)
+        await self._injectors.begin({})
+        await self._load.settle()
+        # The first may still meet the backlog, or open a connection.
+        for _ in range(2):
+            await self._injectors.begin(dict.fromkeys(self._namespaces(call.caller), fault))
+            await self._load.check()
+            self._result.symptoms.multiplied_latency = await evidence(fault.latency_s)
+            if not self._result.symptoms.multiplied_latency:
+                return
+
+    # --- the faults of a service ------------------------------------------------------------------
+
+    async def _disturb_service(self) -> None:
+        target = self._target
+        instances = self._deployment.instances(target.service)
+        if not instances:
+            raise ComposeError("the service has finished meanwhile; omit it with --exclude")
+        if target.fault == "kill" and not all(instance.has_restart_policy for instance in instances):
+            self._result.symptoms.no_restart_policy = f"{target.service} has no restart policy"
+        async with contextlib.AsyncExitStack() as undo:
+            if target.fault == "lose-idle":
+                # A peer that is still sending would retransmit, and so learn of the loss. An idle one waits for ever.
+                await self._bed.sleep(IDLE_S)
+                await self._begin(instances, undo)
+            else:
+                workers = self._graph.direct_callers_of(target.service) & self._graph.workers
+                calls = [call for call in self._graph.calls if call.caller in (target.service, *workers)]
+                slowdown = await self._slow_down(calls) if target.ends_service else None
+                await self._load.strike(lambda: self._begin(instances, undo), slowdown)
+            if target.action == "stop":
+                await self._judge_shutdown()
+            is_called = any(call.callee == target.service for call in self._graph.calls)
+            is_unused = not is_called or any(row.untested for row in self._earlier)
+            await self._measure(self._is_service_met, 0.0 if is_unused else self._bed.limits.recovery_s)
+            if self._expects_failover(instances):
+                await self._judge_failover()
+            await self._require_state()
+
+    async def _begin(self, instances: Sequence[Container], undo: contextlib.AsyncExitStack) -> None:
+        """Choose the victims, begin their fault, and add its removal to a stack."""
+        deployment = self._deployment
+        action = self._target.action
+        self._choose_victims(instances, await self._injectors.samples())
+        if action == "pause":
+            await self._injectors.begin({})
+            pauses = [
+                undo.enter_async_context(faults.paused(deployment.engine, one.id)) for one in self.victims
+            ]
+            await _all_of(pauses)
+            return
+        namespaces = [victim.namespace for victim in self.victims]
+        if action == "partition":
+            peers = [
+                address
+                for name in self._graph.peers_of(self._target.service)
+                for address in self._addresses(name)
+            ]
+            await self._injectors.begin(dict.fromkeys(namespaces, Fault("isolate", addresses=peers)))
+            return
+        # A name that the survivors have, too, still resolves.
+        ended = {victim.id for victim in self.victims}
+        names = {name for victim in self.victims for name in victim.names}
+        names -= {name for other in deployment.containers if other.id not in ended for name in other.names}
+        others = Fault(missing_names=sorted(names))
+        own = {
+            name: fault._replace(missing_names=others.missing_names) for name, fault in self._slowed.items()
+        }
+        if action == "lose":
+            own |= dict.fromkeys(namespaces, Fault("isolate", is_inverted=True))
+        await self._injectors.begin(own, others)
+        undo.push_async_callback(deployment.start, self.victims)
+        if action == "stop":
+            await _all_of([deployment.stop(victim) for victim in self.victims])
+        else:
+            await _all_of([deployment.engine.act(victim.id, "kill") for victim in self.victims])
+        self._dropped_requests = symptoms.dropped_requests(await self._bed.waits(self._target.service))
+        # The other replicas and the workers are no longer slowed down.
+        await self._injectors.begin(
+            {name: fault for name, fault in own.items() if fault.action == "isolate"}, others
+        )
+
+    def _choose_victims(self, instances: Sequence[Container], samples: Samples) -> None:
+        """Choose all replicas, or the one that is most in use."""
+        owners = self._deployment.owners()
+        peers = self._graph.peers_of(self._target.service)
+
+        def use(instance: Container) -> tuple[int, int]:
+            flows = samples.get(instance.namespace, Sample()).flows
+            flows = [(flow, count) for flow, count in flows if owners.get(flow.peer) not in peers]
+            return sum(count for flow, count in flows if flow.kind == "incoming"), sum(
+                count for _, count in flows
+            )
+
+        is_single = self._target.fault.endswith("-one") or self._target.action == "partition"
+        self.victims = [max(instances, key=use)] if is_single else list(instances)
+        self._was_in_use = any(use(victim) > (0, 0) for victim in self.victims)
+
+    def _is_service_met(self, samples: Samples, runs: Sequence[Run]) -> bool:
+        service = self._target.service
+        own = {victim.namespace for victim in self.victims}
+        if any(run.failure for run in runs):
+            return True
+        if self._target.action == "partition":
+            return any(samples[namespace].hits for namespace in own if namespace in samples)
+        if service in self._graph.workers:
+            return self._was_in_use or any(
+                call.caller == service and not call.is_rare for call in self._graph.calls
+            )
+        if any(sample.hits for namespace, sample in samples.items() if namespace not in own):
+            return True
+        owners = self._deployment.owners()
+        # Callers that have left a replica in use have met its fault.
+        if not self._was_in_use:
+            owners = {key: name for key, name in owners.items() if name != service}
+            owners |= {key: service for victim in self.victims for key in (victim.id, *victim.addresses)}
+        peers = self._graph.peers_of(service)
+        callers = {
+            caller for caller, callee, _ in count_packets(samples, owners, "request") if callee == service
+        }
+        callers |= {peer for name, peer, _ in count_packets(samples, owners, "incoming") if name == service}
+        return bool(callers - (peers & {service}))
+
+    def _expects_failover(self, instances: Sequence[Container]) -> bool:
+        service = self._target.service
+        has_others = len(self.victims) < len(instances) or bool(self._graph.peers_of(service) - {service})
+        # The check's own client cannot choose another replica.
+        return has_others and service not in self._graph.entry_points
+
+    async def _judge_failover(self) -> None:
+        """Keep the fault until a whole wave of checks succeeds, or the time for a failover has passed."""
+        result = self._result
+        is_known = any(row.symptoms.no_failover for row in self._earlier)
+        limit_s = 0.0 if is_known else self._bed.limits.call_s
+        failed = result.failed_checks
+        checks = result.checks
+        wave_began_s = 0.0
+        self._expects_hang |= result.effect is Effect.HANGS
+        while failed and wave_began_s < limit_s - self._bed.settings.duration_s:
+            wave_began_s = self._elapsed_s()
+            runs = await self._load.wave(self._bed.settings.duration_s, self._is_hung)
+            failed = sum(bool(run.failure) for run in runs)
+            checks = len(runs)
+        if failed:
+            result.symptoms.no_failover = (
+                f"{self._elapsed_s():.0f} s after the fault of {self.victims[0].name}, "
+                f"{failed} of {checks} new checks still {'hung' if self._expects_hang else 'failed'}"
+            )
+        elif result.failed_checks:
+            result.details.append(f"the failover took up to {wave_began_s:.0f} s")
+
+    async def _judge_shutdown(self) -> None:
+        (victim,) = self.victims
+        exit_code = (await self._deployment.engine.inspect(victim.id))["State"]["ExitCode"]
+        await self._load.settle()
+        failed = sum(bool(run.failure) for run in self._load.runs(self._load.interrupted))
+        dropped = self._dropped_requests
+        if exit_code == _KILLED:
+            evidence = f"{victim.name} did not exit on its stop signal, and was killed after {victim.stop_timeout_s} s"
+        elif dropped and failed:
+            evidence = f"{victim.name} exited with status {exit_code}, and cut off {dropped} of its requests"
+        else:
+            return
+        self._result.symptoms.ungraceful_shutdown = evidence
+
+    async def _require_state(self) -> None:
+        expected = "paused" if self._target.action == "pause" else "exited"
+        for victim in () if self._target.action == "partition" else self.victims:
+            state = (await self._deployment.engine.inspect(victim.id))["State"]["Status"]
+            if state != expected:
+                raise ComposeError(
+                    f"the fault did not last: {victim.name} is {state}, and not {expected}; {NO_DEPS_HINT}"
+                )
+
+    # --- the faults of the mesh -------------------------------------------------------------------
+
+    async def _disturb_mesh(self, fault: contextlib.AbstractAsyncContextManager[object]) -> None:
+        load = self._load
+        async with contextlib.AsyncExitStack() as stack:
+            await load.during(stack.enter_async_context(fault))
+            if not self._scenario.services:
+                await load.during(self._bed.sleep(self._bed.settings.duration_s))
+            await load.during(stack.aclose())
+        await load.during(self._deployment.settled())
+        await load.settle(is_patient=True)
+        self._expects_hang = True
+        self._record(load.runs(load.disturbed), {})
+
+
+async def _all_of(work: Sequence[Awaitable[object]]) -> None:
+    """Act on all victims at once. If one action fails, the others still finish, so that they can be undone."""
+    for outcome in await asyncio.gather(*work, return_exceptions=True):
+        if isinstance(outcome, BaseException):
+            raise outcome

@@ -1,0 +1,262 @@
+"""Derives the findings of a test from the symptoms of its scenarios: one for each cause. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+
+from raftmesh.compose.resilience.calls import Graph
+from raftmesh.compose.resilience.results import Data, Effect, Finding, Result
+from raftmesh.compose.resilience.weaknesses import DATA_KINDS, WEAKNESSES
+
+EVIDENCE_MAX = 2
+LOG_LINES_MAX = 4
+_EXIT_STATUS = re.compile(r"^exit status \d+:? ?")
+_NONZERO = re.compile(r"[\w.-]*[1-9][\w.-]*")
+
+
+@dataclass
+class Cause:
+    """A weakness of a service, or of its calls to a callee.
+
+    Attributes:
+        shown_by: Each scenario that shows it, with its evidence.
+    """
+
+    kind: str
+    service: str
+    callee: str = ""
+    shown_by: list[tuple[Result, str]] = field(default_factory=list)
+
+    def involves(self, service: str) -> bool:
+        """Return whether it concerns a service, or a fault of a call to that service shows it."""
+        callees = [result.target.service for result, _ in self.shown_by if result.target.caller]
+        return service in (self.service, self.callee, *callees)
+
+
+class _Causes:
+    def __init__(self) -> None:
+        self.all: list[Cause] = []
+
+    def get(self, kind: str, service: str, callee: str = "") -> Cause:
+        """Return a cause, which is added if it is new."""
+        for cause in self.all:
+            if (cause.kind, cause.service, cause.callee) == (kind, service, callee):
+                return cause
+        self.all.append(Cause(kind, service, callee))
+        return self.all[-1]
+
+    def of_kind(self, *kinds: str) -> list[Cause]:
+        return [cause for cause in self.all if cause.kind in kinds]
+
+
+def signature(failure: str) -> frozenset[str]:
+    """Return the shape of a verification's output, in which only zero differs from other numbers and IDs."""
+    words = _NONZERO.sub("#", _EXIT_STATUS.sub("", failure)).split()
+    return frozenset(map(" ".join, zip(words, [*words[1:], ""], strict=False))) - {"# #", "#, #,", "#, #"}
+
+
+def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[str] = ()) -> list[Cause]:
+    """Return the causes of all symptoms.
+
+    Args:
+        optional: The services without which the check should succeed.
+    """
+    causes = _Causes()
+    for result in results:
+        _add_direct_symptoms(causes, result, optional)
+    # A fault of one call is more precise than a fault of a whole service, so it names the cause.
+    precise_first = sorted(
+        results, key=lambda result: (not result.target.caller, result.target.action == "lose")
+    )
+    for result in precise_first:
+        _add_missing_recovery(causes, result)
+    damaged = [result for result in results if result.data is Data.FAILED]
+    for result in sorted(damaged, key=lambda result: _damage_order(result, graph)):
+        cause = _cause_of_damage(causes, result, damaged, graph)
+        cause.shown_by.append((result, f"the verification failed with {result.symptoms.damage}"))
+    for result in results:
+        _add_hang(causes, result)
+    return causes.all
+
+
+def _add_direct_symptoms(causes: _Causes, result: Result, optional: Collection[str]) -> None:
+    target = result.target
+    symptoms = result.symptoms
+    of_call = {
+        "missing-timeout": symptoms.unbounded_wait,
+        "multiplied-latency": symptoms.multiplied_latency,
+        "retry-storm": symptoms.retry_storm,
+    }
+    of_service = {
+        "missing-failover": symptoms.no_failover,
+        "ungraceful-shutdown": symptoms.ungraceful_shutdown,
+        "no-restart-policy": symptoms.no_restart_policy,
+    }
+    if result.failed_checks and target.service in optional:
+        of_service["required-dependency"] = f"{result.failed_checks} of {result.checks} checks failed"
+    if result.failed_checks and not target.service:
+        of_service["control-plane"] = "; ".join(result.details)
+    for kind, evidence in of_call.items():
+        if evidence:
+            causes.get(kind, target.caller, target.service).shown_by.append((result, evidence))
+    for kind, evidence in of_service.items():
+        if evidence:
+            causes.get(kind, target.service or "raftmesh").shown_by.append((result, evidence))
+    for service, evidence in symptoms.crashes.items():
+        # It may also crash because the fault has reached it through another service.
+        known = [cause for cause in causes.of_kind("crash") if cause.service == service]
+        indirect = [cause for cause in known if cause.callee == target.caller]
+        callee = target.caller if service == target.service and target.caller else target.service
+        (indirect[0] if indirect else causes.get("crash", service, callee)).shown_by.append(
+            (result, evidence)
+        )
+
+
+def _add_missing_recovery(causes: _Causes, result: Result) -> None:
+    target = result.target
+    # The crash is the cause, and its remedy is the same.
+    if result.symptoms.crashes:
+        return
+    unrecovered = result.symptoms.unrecovered
+    kinds = ["no-recovery"]
+    if target.action == "lose":
+        # Nobody closes the connections of a lost host, so a caller without a timeout waits for ever.
+        kinds.append("missing-timeout")
+    known = [cause for kind in kinds for cause in causes.of_kind(kind) if cause.callee == target.service]
+    explanations = [cause for cause in known if cause.service in unrecovered]
+    if explanations:
+        explanations[0].shown_by.append((result, result.symptoms.obstacle))
+        return
+    for service in unrecovered:
+        if service == target.service and not target.caller:
+            cause = causes.get("failed-restart", service)
+        else:
+            cause = causes.get("no-recovery", service, target.service or "the control plane")
+        cause.shown_by.append((result, result.symptoms.obstacle))
+
+
+def _damage_order(result: Result, graph: Graph) -> tuple[int, int]:
+    """Return a key that puts failed calls before late ones and these before services, each with the callees first."""
+    target = result.target
+    if target.caller:
+        stage = 0 if target.action in ("cut", "error") else 1
+    else:
+        stage = 2 if target.fault == "kill" else 3
+    return stage, -len(graph.callers_of(target.caller or target.service))
+
+
+def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result], graph: Graph) -> Cause:
+    target = result.target
+    shape = signature(result.symptoms.damage)
+    known = causes.of_kind(*DATA_KINDS)
+    alike = [
+        cause for cause in known if any(signature(row.symptoms.damage) == shape for row, _ in cause.shown_by)
+    ]
+    is_among_peers = target.action == "partition" or target.caller in graph.peers_of(target.service)
+    if is_among_peers:
+        # The members of a cluster may be services of their own.
+        return causes.get("split-brain", min({target.service, *graph.peers_of(target.service)}))
+    if target.caller:
+        return _cause_of_damage_by_call(causes, result, damaged, alike)
+    if result.symptoms.is_lost_at_rest:
+        return causes.get("lost-data", target.service)
+    makes_calls = any(call.caller == target.service != call.callee for call in graph.calls)
+    candidates = [cause for cause in alike if cause.involves(target.service)]
+    if target.ends_service:
+        candidates = [
+            cause for cause in known if cause.kind == "lost-data" and cause.service == target.service
+        ] + candidates
+    if not makes_calls:
+        # Had it lost data by itself, it would also have done so at rest.
+        candidates += [cause for cause in known if cause.involves(target.service)]
+    if candidates:
+        return candidates[0]
+    if target.ends_service or not graph.direct_callers_of(target.service):
+        return causes.get("interrupted-write" if makes_calls else "lost-data", target.service or "raftmesh")
+    return causes.get(
+        "unsafe-retry", " or ".join(sorted(graph.direct_callers_of(target.service))), target.service
+    )
+
+
+def _cause_of_damage_by_call(
+    causes: _Causes, result: Result, damaged: Sequence[Result], alike: Sequence[Cause]
+) -> Cause:
+    target = result.target
+    shape = signature(result.symptoms.damage)
+    for cause in alike:
+        is_same_call = cause.service == target.caller and cause.callee in (target.service, "")
+        # A verification without output gives no reason to join the damage of different calls.
+        if is_same_call or (shape and cause.service in (target.caller, target.service)):
+            return cause
+    if target.action not in ("cut", "error"):
+        return causes.get("unsafe-retry", target.caller, target.service)
+    for other in damaged:
+        is_caller_ended = other.target.ends_service and other.target.service == target.caller
+        if is_caller_ended and signature(other.symptoms.damage) == shape:
+            return causes.get("interrupted-write", target.caller)
+    return causes.get("unhandled-failure", target.caller, target.service)
+
+
+def _add_hang(causes: _Causes, result: Result) -> None:
+    """Attribute the hang of a frozen or lost service to the missing timeouts of its callers."""
+    if result.effect is not Effect.HANGS or result.target.caller:
+        return
+    for cause in causes.of_kind("missing-timeout"):
+        if cause.callee == result.target.service and all(row is not result for row, _ in cause.shown_by):
+            cause.shown_by.append((result, "the check hung"))
+
+
+def describe(causes: Sequence[Cause]) -> list[Finding]:
+    """Return the findings for some causes, the gravest first. Services without a restart policy share one."""
+    findings = []
+    for kind, weakness in WEAKNESSES.items():
+        of_kind = sorted((cause for cause in causes if cause.kind == kind), key=subject_of)
+        groups = [of_kind] if kind == "no-restart-policy" and of_kind else [[cause] for cause in of_kind]
+        for group in groups:
+            names = {"service": ", ".join(cause.service for cause in group), "callee": group[0].callee}
+            shown_by = [entry for cause in group for entry in cause.shown_by]
+            finding = Finding(
+                kind=kind,
+                subjects=[subject_of(cause) for cause in group],
+                title=weakness.title.format_map(names),
+                impact=weakness.impact.format_map(names),
+                remedy=weakness.remedy.format_map(names),
+                evidence=_evidence(shown_by),
+                scenarios=list(dict.fromkeys(result.scenario for result, _ in shown_by)),
+                essential_scenarios=[name for cause in group for name in _essential_scenarios(cause)],
+                logs=[] if kind == "no-restart-policy" else _log_lines(group[0]),
+            )
+            findings.append(finding)
+    return findings
+
+
+def subject_of(cause: Cause) -> str:
+    """Return the place of a cause in its ID: `web`, or `web:db` for a call."""
+    return f"{cause.service}:{cause.callee}" if cause.callee else cause.service
+
+
+def _essential_scenarios(cause: Cause) -> list[str]:
+    """Return the first scenario of a cause and, if it takes that to tell the cause, the first that ends its service."""
+    results = [result for result, _ in cause.shown_by]
+    endings = [row for row in results if row.target.ends_service and row.target.service == cause.service]
+    essential = [results[0], *(endings[:1] if cause.kind == "interrupted-write" else ())]
+    return list(dict.fromkeys(result.scenario for result in essential))
+
+
+def _evidence(shown_by: Sequence[tuple[Result, str]]) -> list[str]:
+    by_shape: dict[frozenset[str], str] = {}
+    for result, evidence in shown_by:
+        by_shape.setdefault(signature(evidence), f"{result.scenario}: {evidence}")
+    return list(by_shape.values())[:EVIDENCE_MAX]
+
+
+def _log_lines(cause: Cause) -> list[str]:
+    """Return the logs of a cause's clearest scenario, those of the service to change first."""
+    result, _ = cause.shown_by[0]
+    services = [cause.service]
+    if cause.kind != "crash":
+        services += [service for service in result.logs if service != cause.service]
+    lines = [f"{service} | {line}" for service in services for line in result.logs.get(service, [])]
+    return lines[:LOG_LINES_MAX]

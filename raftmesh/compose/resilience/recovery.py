@@ -1,0 +1,216 @@
+"""Waits until an application works again after a fault, and tells which services do not."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from raftmesh.compose.resilience.calls import count_packets
+from raftmesh.compose.resilience.deployment import Container
+from raftmesh.compose.resilience.injector import Sample
+from raftmesh.compose.resilience.load import Load
+from raftmesh.compose.resilience.results import Target
+from raftmesh.compose.resilience.testbed import Testbed
+from raftmesh.compose.resilience.verification import PATIENCE_FACTOR, SETTLE_S
+
+POLL_S = 0.3
+PAUSE_S_MAX = 1.0
+
+
+class Recovery(NamedTuple):
+    """The result of waiting for the application to recover.
+
+    Attributes:
+        seconds: The time until it worked consistently; None if it did not.
+        obstacle: The reason why it did not.
+        suspects: The services that seem to be the cause.
+    """
+
+    seconds: float | None
+    obstacle: str = ""
+    suspects: Collection[str] = ()
+
+
+class _Probe:
+    """Runs the check until it succeeds consistently.
+
+    Attributes:
+        failure: Why the check does not work yet; "" if it does.
+        working_s: The time of its first success after its last failure, on the monotonic clock.
+    """
+
+    def __init__(self, load: Load, bursts: int) -> None:
+        self.failure = "the check has no result"
+        self.working_s = 0.0
+        self.is_confirmed = asyncio.Event()
+        self._load = load
+        self._bursts = bursts
+
+    async def run(self) -> None:
+        """Keep checking, at a slowing pace, because idle workers would not show whether they work."""
+        pause_s = 0.1
+        has_succeeded = False
+        while True:
+            runs = [await self._load.check()]
+            if self.failure and not runs[0].failure:
+                has_succeeded = True
+                self.working_s = time.monotonic()
+                # One run of a test suite already makes many requests.
+                for _ in range(self._bursts - self._load.is_long):
+                    runs += await self._load.burst()
+            if failures := [run.failure for run in runs if run.failure]:
+                self.failure = (
+                    f"the check {'is flaky, and ' if has_succeeded else ''}fails with {failures[-1]}"
+                )
+            else:
+                self.failure = ""
+                self.is_confirmed.set()
+            await asyncio.sleep(pause_s if self.failure else PAUSE_S_MAX)
+            pause_s = min(1.3 * pause_s, PAUSE_S_MAX)
+
+
+class Watch:
+    """The state of an application after one fault or repair.
+
+    Args:
+        affected: The services that the fault may have ended, which are therefore no finished jobs.
+        started: The services that we have started again.
+    """
+
+    def __init__(
+        self, bed: Testbed, target: Target, *, affected: Collection[str] = (), started: Collection[str] = ()
+    ) -> None:
+        self._bed = bed
+        self._graph = bed.report.graph
+        self._target = target
+        self._affected = affected
+        self._started = started
+        self._started_service = target.service if target.ends_service else None
+
+    async def wait(self, timeout_s: float, *, bursts: int = 1, known: Collection[str] = ()) -> Recovery:
+        """Wait until the check succeeds, all containers are ready, and the workers make their calls.
+
+        Args:
+            bursts: How many bursts of checks must confirm the first success.
+            known: The services that did not recover from a similar fault. They only get a few seconds.
+        """
+        bed = self._bed
+        began_s = time.monotonic()
+        deadline_s = began_s + timeout_s
+        probe = _Probe(bed.load, bursts)
+        probing = asyncio.ensure_future(probe.run())
+        confirmed = asyncio.ensure_future(probe.is_confirmed.wait())
+        # Workers and containers that were seen to be not ready prolong the recovery.
+        unready_s = began_s
+        try:
+            while True:
+                await asyncio.wait(
+                    [task for task in (probing, confirmed) if task is probing or not task.done()],
+                    timeout=POLL_S,
+                    return_when=asyncio.FIRST_COMPLETED,
+                )
+                if probing.done():
+                    probing.result()
+                unready = await self._unready(probes=not probe.failure)
+                samples = await bed.deployment.injectors.samples()
+                starting = self._starting(samples)
+                silent = self._silent_callers(samples)
+                obstacles = [
+                    *map(describe, unready),
+                    *(f"{name} is still starting" for name in sorted(starting)),
+                ]
+                for worker in sorted(silent & self._graph.workers - starting):
+                    obstacles.append(f"{worker} has not resumed its calls to {self._target.service}")
+                now_s = time.monotonic()
+                if not obstacles and not probe.failure:
+                    return Recovery(round(max(probe.working_s, unready_s) - began_s, 1))
+                if obstacles:
+                    unready_s = now_s
+                if starting:
+                    deadline_s = min(
+                        max(deadline_s, now_s + timeout_s / 2), began_s + PATIENCE_FACTOR * timeout_s
+                    )
+                suspects = self._suspects(unready, starting, silent, is_check_failing=bool(probe.failure))
+                is_known = not starting and (suspects <= set(known) or self._started_service in known)
+                is_repeated = is_known and now_s > began_s + SETTLE_S + 3 * bed.load.crowded_s
+                if is_repeated or _is_hopeless(unready, now_s - deadline_s):
+                    return Recovery(None, ", and ".join(filter(None, [*obstacles, probe.failure])), suspects)
+        finally:
+            probing.cancel()
+            confirmed.cancel()
+            await asyncio.gather(probing, confirmed, return_exceptions=True)
+
+    async def is_starting(self) -> bool:
+        """Return whether a service that we have started has yet to begin its work."""
+        return bool(self._starting(await self._bed.deployment.injectors.samples()))
+
+    async def _unready(self, *, probes: bool) -> list[Container]:
+        deployment = self._bed.deployment
+        for job in await deployment.forget_jobs(self._affected):
+            if self._affected:
+                self._bed.report.warnings.append(
+                    f"{job} exited with status 0, and is taken for a finished job"
+                )
+        await deployment.attach_injectors()
+        return await deployment.unready(probes=probes)
+
+    def _starting(self, samples: Mapping[str, Sample]) -> set[str]:
+        """Return the started services that do not listen yet or, if they are workers, have made no call."""
+        starting = set()
+        for service in self._started:
+            instances = self._bed.deployment.instances(service)
+            own = [samples[instance.namespace] for instance in instances if instance.namespace in samples]
+            ports = self._bed.baseline.ports.get(service, set())
+            if ports and any(ports.isdisjoint(sample.listening_ports) for sample in own):
+                starting.add(service)
+            is_regular = any(call.caller == service and not call.is_rare for call in self._graph.calls)
+            if service in self._graph.workers and is_regular and not any(sample.flows for sample in own):
+                starting.add(service)
+        return starting
+
+    def _silent_callers(self, samples: Mapping[str, Sample]) -> set[str]:
+        """Return the callers whose regular calls to the target have had no response since the fault ended."""
+        owners = self._bed.deployment.owners()
+        silent = set()
+        for call in self._graph.calls:
+            if call.callee != self._target.service or self._target.caller not in ("", call.caller):
+                continue
+            traffic = count_packets(samples, owners, "request" if call.is_one_way else "response")
+            # After a failover, another service may have taken the callee's place.
+            is_active = any((caller, port) == (call.caller, call.port) for caller, _, port in traffic)
+            if not (is_active or call.is_rare or call.caller == call.callee):
+                silent.add(call.caller)
+        return silent
+
+    def _suspects(
+        self, unready: Collection[Container], starting: set[str], silent: set[str], *, is_check_failing: bool
+    ) -> set[str]:
+        target = self._target
+        if target.caller:
+            return {target.caller}
+        broken = {container.service for container in unready}
+        if target.service in broken | starting:
+            return {target.service}
+        callers = self._graph.direct_callers_of(target.service)
+        # While the check fails, workers may only be silent because they get no jobs.
+        if is_check_failing and callers - self._graph.workers:
+            callers -= self._graph.workers
+        return (silent | broken) & callers or broken or callers or {target.service}
+
+
+def _is_hopeless(unready: Collection[Container], overdue_s: float) -> bool:
+    # Nothing starts a container that has exited.
+    if any(container.state == "exited" for container in unready):
+        return True
+    # Docker's health check may not have run yet.
+    running = [container for container in unready if container.state == "running"]
+    return overdue_s > max((container.health_delay_s for container in running), default=0)
+
+
+def describe(container: Container) -> str:
+    """Return a clause about a container that is not ready."""
+    if container.state == "exited":
+        return f"{container.name} has exited with status {container.exit_code}"
+    return f"{container.name} is {container.health if container.state == 'running' else container.state}"

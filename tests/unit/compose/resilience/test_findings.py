@@ -1,0 +1,109 @@
+"""Unit tests of raftmesh/compose/resilience/findings.py."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftmesh.compose.resilience.calls import Call, Graph
+from raftmesh.compose.resilience.findings import describe, find_causes, signature
+from raftmesh.compose.resilience.results import Data, Effect, Result, Symptoms, Target
+
+LINKS = [("nginx", "web"), ("web", "db"), ("web", "pay"), ("web", "kv"), ("kv", "kv")]
+GRAPH = Graph(calls=[Call(caller, callee, 80) for caller, callee in LINKS], entry_points=["nginx"])
+LOST = "exit status 1: 3 lost, 0 doubled"
+DOUBLED = "exit status 1: 0 lost, 12 doubled"
+
+
+def row(name: str, effect: Effect = Effect.FAILS_FAST, **symptoms: Any) -> Result:
+    fault, *caller, service = name.split(":")
+    return Result(
+        name,
+        target=Target(fault, service, "".join(caller)),
+        effect=effect,
+        failed_checks=int(effect.rank >= Effect.FAILS_FAST.rank),
+        data=Data.FAILED if "damage" in symptoms else Data.PASSED,
+        symptoms=Symptoms(**symptoms),
+    )
+
+
+def findings(*results: Result, optional: str = "") -> dict[str, list[str]]:
+    found = describe(find_causes(results, GRAPH, optional.split()))
+    return {" ".join(finding.ids): finding.scenarios for finding in found}
+
+
+def test_what_must_fail_is_no_finding_unless_the_service_is_optional() -> None:
+    results = row("pause:nginx", Effect.HANGS), row("kill:db"), row("cut:web:pay")
+    assert findings(*results) == {}
+    assert findings(*results, optional="pay") == {"required-dependency:pay": ["cut:web:pay"]}
+
+
+def test_each_cause_has_one_finding_and_the_gravest_comes_first() -> None:
+    found = findings(
+        row("hang:web:db", Effect.HANGS, unbounded_wait="it waited"),
+        row("pause:db", Effect.HANGS),
+        row("kill:db", crashes={"web": "it exited"}, unrecovered=["web"], no_restart_policy="none"),
+        row("kill:web", no_restart_policy="none"),
+        row("lose:db", Effect.HANGS, unrecovered=["web"]),
+        row("stop:db", crashes={"web": "it exited"}),
+    )
+    assert list(found.items()) == [
+        ("crash:web:db", ["kill:db", "stop:db"]),
+        ("missing-timeout:web:db", ["hang:web:db", "lose:db", "pause:db"]),
+        ("no-restart-policy:db no-restart-policy:web", ["kill:db", "kill:web"]),
+    ]
+
+
+def test_a_missing_recovery_is_blamed_on_the_caller_that_a_fault_of_its_call_has_shown() -> None:
+    found = findings(
+        row("cut:web:db", unrecovered=["web"]),
+        row("kill:db", unrecovered=["web", "worker"]),
+        row("kill:pay", unrecovered=["pay"]),
+    )
+    assert found == {"no-recovery:web:db": ["cut:web:db", "kill:db"], "failed-restart:pay": ["kill:pay"]}
+
+
+@pytest.mark.parametrize(
+    ("damage", "expected"),
+    [
+        ({"kill:db": LOST, "lose:db": LOST}, ["lost-data:db"]),
+        ({"kill:web": LOST}, ["interrupted-write:web"]),
+        (
+            {"cut:web:db": LOST, "hang:web:db": LOST, "kill:db": LOST, "kill:web": LOST},
+            ["interrupted-write:web"],
+        ),
+        ({"error:web:pay": LOST, "kill:pay": LOST}, ["unhandled-failure:web:pay"]),
+        (
+            {
+                "hang:nginx:web": DOUBLED,
+                "hang:web:pay": DOUBLED,
+                "pause:pay": DOUBLED,
+                "kill-one:web": DOUBLED,
+            },
+            ["unsafe-retry:web:pay"],
+        ),
+        (
+            {"cut:web:db": LOST, "hang:web:pay": DOUBLED, "kill:web": LOST},
+            ["interrupted-write:web", "unsafe-retry:web:pay"],
+        ),
+        ({"cut:kv:kv": LOST, "partition:kv": LOST}, ["split-brain:kv"]),
+    ],
+)
+def test_damage_is_named_by_the_faults_that_cause_it(damage: dict[str, str], expected: list[str]) -> None:
+    assert list(findings(*(row(name, damage=failure) for name, failure in damage.items()))) == expected
+
+
+def test_a_loss_at_rest_is_a_cause_of_its_own() -> None:
+    found = findings(
+        row("hang:web:db", damage=DOUBLED),
+        row("kill:db", damage=LOST, is_lost_at_rest=True),
+        row("lose:db", damage="exit status 1: 3 lost, 1 doubled"),
+    )
+    assert found == {"lost-data:db": ["kill:db", "lose:db"], "unsafe-retry:web:db": ["hang:web:db"]}
+
+
+def test_the_signature_of_a_verification_ignores_amounts_but_not_zero() -> None:
+    assert signature(LOST) == signature("exit status 2: 170 lost, 0 doubled") != signature(DOUBLED)
+    assert signature("exit status 1: missing a7f 9c2") == signature("exit status 1: missing 31d")
+    assert not signature("exit status 1")

@@ -1,0 +1,25 @@
+"""Unit tests of raftmesh/compose/resilience/logs.py."""
+
+from __future__ import annotations
+
+from raftmesh.compose.resilience.logs import excerpt, secrets_in
+
+
+def test_an_excerpt_has_each_error_once_and_no_stack_frames() -> None:
+    lines = [
+        "GET / 200",
+        "12:00:01 query 7 failed",
+        "    at Pool.error (pool.js:3)",
+        "12:00:02 query 8 failed",
+    ]
+    assert excerpt(lines, []) == ["12:00:01 query 7 failed"]
+
+
+def test_the_last_lines_explain_a_crash_even_without_an_error() -> None:
+    assert excerpt(["one", "two", "three", "bye"], [], has_crashed=True) == ["two", "three", "bye"]
+
+
+def test_secrets_are_masked() -> None:
+    secrets = secrets_in(["API_KEY=swordfish", "MODE=production"])
+    line = "error in production: swordfish, postgres://app:tiger@db/, password=tiger"
+    assert excerpt([line], secrets) == ["error in production: ***, postgres://app:***@db/, password=***"]
