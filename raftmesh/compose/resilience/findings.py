@@ -159,7 +159,7 @@ def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result],
         # The members of a cluster may be services of their own.
         return causes.get("split-brain", min({target.service, *graph.peers_of(target.service)}))
     if target.caller:
-        return _cause_of_damage_by_call(causes, result, damaged, alike)
+        return _cause_of_damage_by_call(causes, result, damaged, alike, graph)
     if result.symptoms.is_lost_at_rest:
         return causes.get("lost-data", target.service)
     makes_calls = any(call.caller == target.service != call.callee for call in graph.calls)
@@ -168,6 +168,9 @@ def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result],
         candidates = [
             cause for cause in known if cause.kind == "lost-data" and cause.service == target.service
         ] + candidates
+    if target.action == "pause" and shape:
+        # The requests that it has held up arrive at the other services all at once, and may time out there.
+        candidates += alike
     if not makes_calls:
         # Had it lost data by itself, it would also have done so at rest.
         candidates += [cause for cause in known if cause.involves(target.service)]
@@ -181,7 +184,7 @@ def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result],
 
 
 def _cause_of_damage_by_call(
-    causes: _Causes, result: Result, damaged: Sequence[Result], alike: Sequence[Cause]
+    causes: _Causes, result: Result, damaged: Sequence[Result], alike: Sequence[Cause], graph: Graph
 ) -> Cause:
     target = result.target
     shape = signature(result.symptoms.damage)
@@ -190,13 +193,25 @@ def _cause_of_damage_by_call(
         # A verification without output gives no reason to join the damage of different calls.
         if is_same_call or (shape and cause.service in (target.caller, target.service)):
             return cause
-    if target.action not in ("cut", "error"):
-        return causes.get("unsafe-retry", target.caller, target.service)
-    for other in damaged:
-        is_caller_ended = other.target.ends_service and other.target.service == target.caller
-        if is_caller_ended and signature(other.symptoms.damage) == shape:
+    endings = [
+        other.target
+        for other in damaged
+        if other.target.ends_service
+        and other.target.service == target.caller
+        and signature(other.symptoms.damage) == shape
+    ]
+    if target.action in ("cut", "error"):
+        if endings:
             return causes.get("interrupted-write", target.caller)
-    return causes.get("unhandled-failure", target.caller, target.service)
+        return causes.get("unhandled-failure", target.caller, target.service)
+    # The end of a service also causes retries: on its other replicas, or of a worker's job with its HTTP calls.
+    if target.caller in graph.workers:
+        may_be_retried = any(call.is_http for call in graph.calls if call.link == target.link)
+    else:
+        may_be_retried = any(ending.fault.endswith("-one") for ending in endings)
+    if endings and not may_be_retried:
+        return causes.get("interrupted-write", target.caller)
+    return causes.get("unsafe-retry", target.caller, target.service)
 
 
 def _add_hang(causes: _Causes, result: Result) -> None:

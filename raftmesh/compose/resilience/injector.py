@@ -272,7 +272,8 @@ class _Injection:
             if self._queue in readable and (packet := self._queue.receive()):
                 self._treat(packet)
             if self._cut_queue in readable and (packet := self._cut_queue.receive()):
-                self._hits += is_opening(packet) or packet.has_data
+                # Even the acknowledgement of an earlier response shows the caller that its connection is broken.
+                self._hits += not packet.flags & FIN
                 self._connections.deliver(packet._replace(flags=RST), time.monotonic(), is_served=False)
                 self._cut_queue.decide(packet.id, Verdict.REPEAT, RESET_MARK)
             self._release(time.monotonic())

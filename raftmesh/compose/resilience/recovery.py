@@ -26,11 +26,13 @@ class Recovery(NamedTuple):
         seconds: The time until it worked consistently; None if it did not.
         obstacle: The reason why it did not.
         suspects: The services that seem to be the cause.
+        is_concurrent: The check only fails while others run beside it.
     """
 
     seconds: float | None
     obstacle: str = ""
     suspects: Collection[str] = ()
+    is_concurrent: bool = False
 
 
 class _Probe:
@@ -44,6 +46,7 @@ class _Probe:
     def __init__(self, load: Load, bursts: int) -> None:
         self.failure = "the check has no result"
         self.working_s = 0.0
+        self.succeeds_alone = False
         self.is_confirmed = asyncio.Event()
         self._load = load
         self._bursts = bursts
@@ -54,7 +57,8 @@ class _Probe:
         has_succeeded = False
         while True:
             runs = [await self._load.check()]
-            if self.failure and not runs[0].failure:
+            self.succeeds_alone = not runs[0].failure
+            if self.failure and self.succeeds_alone:
                 has_succeeded = True
                 self.working_s = time.monotonic()
                 # One run of a test suite already makes many requests.
@@ -136,7 +140,8 @@ class Watch:
                 is_known = not starting and (suspects <= set(known) or self._started_service in known)
                 is_repeated = is_known and now_s > began_s + SETTLE_S + 3 * bed.load.crowded_s
                 if is_repeated or _is_hopeless(unready, now_s - deadline_s):
-                    return Recovery(None, ", and ".join(filter(None, [*obstacles, probe.failure])), suspects)
+                    obstacle = ", and ".join(filter(None, [*obstacles, probe.failure]))
+                    return Recovery(None, obstacle, suspects, probe.succeeds_alone and not obstacles)
         finally:
             probing.cancel()
             confirmed.cancel()
@@ -157,7 +162,7 @@ class Watch:
         return await deployment.unready(probes=probes)
 
     def _starting(self, samples: Mapping[str, Sample]) -> set[str]:
-        """Return the started services that do not listen yet or, if they are workers, have made no call."""
+        """Return the started services that do not respond yet or, if they are workers, have made no call."""
         starting = set()
         for service in self._started:
             instances = self._bed.deployment.instances(service)
@@ -165,6 +170,11 @@ class Watch:
             ports = self._bed.baseline.ports.get(service, set())
             if ports and any(ports.isdisjoint(sample.listening_ports) for sample in own):
                 starting.add(service)
+            # Some servers listen long before their workers have started.
+            if any(
+                not sample.sent and any(flow.kind == "incoming" for flow, _ in sample.flows) for sample in own
+            ):
+                starting.update({service} - {call.callee for call in self._graph.calls if call.is_one_way})
             is_regular = any(call.caller == service and not call.is_rare for call in self._graph.calls)
             if service in self._graph.workers and is_regular and not any(sample.flows for sample in own):
                 starting.add(service)

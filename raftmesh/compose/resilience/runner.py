@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import Collection, Iterable
@@ -9,6 +10,7 @@ from functools import partial
 
 from raftmesh.compose.docker_api import EngineError
 from raftmesh.compose.errors import ComposeError
+from raftmesh.compose.faults import paused
 from raftmesh.compose.resilience.commands import Command
 from raftmesh.compose.resilience.deployment import Container, Interrupted
 from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
@@ -259,16 +261,25 @@ class Runner:
             return await self._judge_damage(scenario, result) if result.data is Data.FAILED else True
         if not recovery.obstacle:
             return True
-        is_own_failure = target.ends_service and target.service in known
-        is_working = not is_own_failure and await self._restart(scenario.clients)
-        if not is_working and target.ends_service:
-            # Its callers are not to blame.
-            result.symptoms.unrecovered = [target.service]
-            is_working = await self._restart([target.service])
+        is_working = await self._repair(scenario, result, is_own_failure=target.service in known)
         if self._verifier is not None and is_working:
             await self._verify(result, watch)
         elif self._verifier is not None:
             result.details.append("the data was not verified, because the application did not work")
+        return is_working
+
+    async def _repair(self, scenario: Scenario, result: Result, *, is_own_failure: bool) -> bool:
+        """Restart the suspects of a missing recovery, correct the blame, and return whether the application works."""
+        target = scenario.target
+        was_serial = self._bed.load.is_serial
+        is_working = not (is_own_failure and target.ends_service) and await self._restart(scenario.clients)
+        if is_working and self._bed.load.is_serial and not was_serial:
+            result.symptoms.unrecovered = []
+            result.error = "the recovery is unknown, because the check fails beside itself; add --serial"
+        if not is_working and target.ends_service:
+            # Its callers are not to blame.
+            result.symptoms.unrecovered = [target.service]
+            is_working = await self._restart([target.service])
         return is_working
 
     async def _verify(self, result: Result, watch: Watch) -> None:
@@ -327,22 +338,32 @@ class Runner:
         if self._verifier is None or not self._report.graph.direct_callers_of(service):
             return
         await self._prepare_data()
-        instances = self._deployment.instances(service)
-        try:
-            for instance in instances:
-                await self._deployment.engine.act(instance.id, "kill")
-        finally:
-            await self._deployment.start(instances)
+        workers = self._report.graph.direct_callers_of(service) & self._report.graph.workers
+        await self._kill_at_rest(service, workers - set(self._settings.excluded))
         watch = Watch(self._bed, scenario.target, affected=self._affected, started=[service])
         recovery = await watch.wait(self._bed.limits.recovery_s, known=result.symptoms.unrecovered)
         if recovery.obstacle and not await self._restart(scenario.clients):
             await self._repair_all(scenario)
-        # The verification had succeeded before the kill, so no work was left to finish.
-        data = await self._verifier.verify(self._bed.limits.recovery_s, is_final=lambda _: True)
+        data = await self._verifier.verify(self._bed.limits.recovery_s, is_final=lambda _: not workers)
         if data is Data.FAILED:
             result.symptoms.is_lost_at_rest = True
             result.symptoms.damage = self._verifier.failure
             result.details.append("the verification also failed after a kill while no check was running")
+
+    async def _kill_at_rest(self, service: str, workers: Collection[str]) -> None:
+        """Kill and start a service while no check runs. Its workers are frozen, so that its queues are not empty."""
+        deployment = self._deployment
+        instances = deployment.instances(service)
+        async with contextlib.AsyncExitStack() as undo:
+            for worker in (instance for name in workers for instance in deployment.instances(name)):
+                await undo.enter_async_context(paused(deployment.engine, worker.id))
+            if workers:
+                # A check that waits for its job would only end at its time limit.
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._bed.load.burst(), SETTLE_S + 2 * self._bed.load.crowded_s)
+            undo.push_async_callback(deployment.start, instances)
+            for instance in instances:
+                await deployment.engine.act(instance.id, "kill")
 
     # --- evidence ---------------------------------------------------------------------------------
 
@@ -395,7 +416,12 @@ class Runner:
             self._deployment.checkpoint()
             await self._deployment.restart(service)
         watch = Watch(self._bed, Target(), affected=self._affected, started=services)
-        return not (await watch.wait(self._bed.limits.recovery_s)).obstacle
+        recovery = await watch.wait(self._bed.limits.recovery_s)
+        if recovery.is_concurrent and not self._bed.load.is_serial:
+            # Our own load may be too much for this machine.
+            self._bed.fall_back_to_serial(recovery.obstacle)
+            recovery = await watch.wait(self._bed.limits.recovery_s)
+        return not recovery.obstacle
 
     async def _repair_all(self, scenario: Scenario) -> None:
         """Restart also the callees. That is the last resort, because they may keep data in memory."""

@@ -96,9 +96,8 @@ def _service_scenarios(deployment: Deployment, graph: Graph, kind: str, service:
     if kind == "partition" and not graph.peers_of(service):
         return []
     calls = [call for call in graph.calls if call.callee == service != call.caller]
-    if kind == "lose-idle" and not any(
-        call.is_subscription or call.caller in graph.workers for call in calls
-    ):
+    polls = [call for call in calls if call.caller in graph.workers and not call.is_http]
+    if kind == "lose-idle" and not (polls or any(call.is_subscription for call in calls)):
         return []
     # The guests of a container that has ended lose their network, and are restarted.
     guests = {

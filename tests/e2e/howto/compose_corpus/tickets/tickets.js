@@ -8,7 +8,7 @@ const LOCK = "/tmp/payments.lock";
 const app = express();
 
 async function call(url, options = {}) {
-  const response = await fetch(url, { ...options, signal: AbortSignal.timeout(1200) });
+  const response = await fetch(url, { ...options, signal: AbortSignal.timeout(2000) });
   const text = await response.text();
   if (!response.ok) throw new Error(`${url} failed with ${response.status}`);
   return text;
@@ -37,7 +37,7 @@ function charge(ticket) {
 
 const roles = {
   api() {
-    const timeouts = MENDED ? { query_timeout: 1500, connectionTimeoutMillis: 1500 } : {};
+    const timeouts = MENDED ? { query_timeout: 2000, connectionTimeoutMillis: 2000 } : {};
     const pool = new Pool({ host: "db", user: "postgres", ...timeouts });
     if (MENDED) pool.on("error", (error) => console.error(`an idle connection failed: ${error.message}`));
     app.get("/", async (request, response) => {
