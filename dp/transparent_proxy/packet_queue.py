@@ -6,7 +6,6 @@ the fault injector runs without raftmesh's dependencies.
 
 from __future__ import annotations
 
-import ipaddress
 import socket
 import struct
 from collections.abc import Iterator
@@ -155,30 +154,35 @@ def _parse(packet_id: int, headers: bytes, *, length: int, is_incoming: bool) ->
     # The sender decides how short a packet is.
     headers = headers.ljust(_HEADER_BYTES, b"\0")
     if headers[0] >> 4 == 4:
+        family = socket.AF_INET
         protocol, source, destination = struct.unpack_from("9xB2x4s4s", headers)
         offset = (headers[0] & 0x0F) * 4
     else:
+        family = socket.AF_INET6
         protocol, source, destination = struct.unpack_from("6xBx16s16s", headers)
         offset = 40
-    packet = Packet(
-        id=packet_id,
-        is_incoming=is_incoming,
-        protocol=protocol,
-        source=str(ipaddress.ip_address(source)),
-        destination=str(ipaddress.ip_address(destination)),
+    ip_fields = (
+        packet_id,
+        is_incoming,
+        protocol,
+        socket.inet_ntop(family, source),
+        socket.inet_ntop(family, destination),
     )
     if protocol not in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
-        return packet
+        return Packet(*ip_fields)
     source_port, destination_port, sequence, acknowledged, data_offset, flags = struct.unpack_from(
         "!HHIIBB", headers, offset
     )
-    start = offset + (8 if protocol == socket.IPPROTO_UDP else (data_offset >> 4) * 4)
-    packet = packet._replace(
+    is_tcp = protocol == socket.IPPROTO_TCP
+    start = offset + ((data_offset >> 4) * 4 if is_tcp else 8)
+    return Packet(
+        *ip_fields,
         source_port=source_port,
         destination_port=destination_port,
+        flags=flags if is_tcp else 0,
+        has_data=length > start or not is_tcp,
+        acknowledged=acknowledged if is_tcp else 0,
+        sequence=sequence if is_tcp else 0,
         size=max(0, length - start),
         payload=headers[start:length],
     )
-    if protocol == socket.IPPROTO_UDP:
-        return packet._replace(has_data=True)
-    return packet._replace(flags=flags, sequence=sequence, acknowledged=acknowledged, has_data=length > start)

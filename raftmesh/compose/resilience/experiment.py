@@ -22,7 +22,7 @@ from raftmesh.compose.resilience.testbed import Testbed
 IDLE_S = 1.0
 # Before a service or a call is interrupted, its responses are late by this much. So each step between two calls lasts
 # long enough for one of the checks to be in it. Workers get the maximum, so that their queue is not empty.
-STEP_S = 0.2
+STEP_S = 0.3
 STEP_S_MAX = 0.4
 # The limits for the sum of these delays, in the requests of one call and of one check.
 CALL_STEPS_S_MAX = 1.2
@@ -133,7 +133,7 @@ class Experiment:
     def _record(self, runs: Sequence[Run], samples: Samples) -> None:
         result = self._result
         failures = [run.failure for run in runs if run.failure]
-        result.effect = classify(self._load.undisturbed_s(self._bed.settings.duration_s), runs)
+        result.effect = classify(self._load.in_wave_s, runs)
         if result.effect is Effect.HANGS and not self._expects_hang:
             owners = self._deployment.owners()
             responds = any(
@@ -154,7 +154,11 @@ class Experiment:
         # A slow check reaches each step less often.
         step_s = min(max(STEP_S, load.usual_s / 2), STEP_S_MAX)
         steps = {call: max(1.0, self._bed.baseline.requests.get(call.link, 0)) for call in calls}
-        delays_s = {call: min(step_s, CALL_STEPS_S_MAX / steps[call]) for call in calls}
+        delays_s = {}
+        for call in calls:
+            # The checks cannot occupy all steps of a long loop, so its time is left to the other calls.
+            budget_s = CALL_STEPS_S_MAX if steps[call] <= PHASES else STEP_S_MAX
+            delays_s[call] = min(step_s, budget_s / steps[call])
         of_workers = [call for call in calls if call.caller in self._graph.workers]
         total_s = sum(delays_s[call] * steps[call] for call in calls if call not in of_workers)
         for call in calls:

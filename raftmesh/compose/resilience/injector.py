@@ -16,7 +16,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -103,6 +103,7 @@ class Sample(NamedTuple):
         flows: The number of packets by flow.
         hits: The number of packets and lookups that met the fault.
         sent: The number of TCP packets with data that the namespace has sent.
+        listening_ports: Its servers' TCP ports. Once it has served a request, those that were ever called count.
     """
 
     flows: Sequence[tuple[Flow, int]] = ()
@@ -112,10 +113,21 @@ class Sample(NamedTuple):
     listening_ports: Sequence[int] = ()
 
 
-def cut_rules(fault: Fault, *, ipv6: bool) -> list[str]:
-    """Return the iptables rules that reset the connections of a fault; none unless it is a cut."""
-    if fault.action != "cut":
-        return []
+def rules(fault: Fault, *, ipv6: bool) -> dict[str, list[str]]:
+    """Return the iptables rules that queue the packets for a fault, by the name of their chain."""
+    queued = [f"-p tcp {_ENQUEUE}", f"-p udp {_ENQUEUE}"]
+    if fault.action != "isolate" and not fault.is_one_way:
+        # Nearly half of all packets only acknowledge others.
+        queued.insert(0, f"-p tcp --tcp-flags ALL ACK -m length --length 0:{72 if ipv6 else 52} -j RETURN")
+    return {
+        "INPUT": queued,
+        "POSTROUTING": queued,
+        "LOOKUP": [] if ipv6 else [f"-d {_RESOLVER} -p udp --dport 53 {_ENQUEUE}"],
+        "OUTPUT": _cut_rules(fault, ipv6=ipv6) if fault.action == "cut" else [],
+    }
+
+
+def _cut_rules(fault: Fault, *, ipv6: bool) -> list[str]:
     addresses = [address for address in fault.addresses if (":" in address) == ipv6]
     reset = f"-p tcp -m mark --mark {RESET_MARK} -j REJECT --reject-with tcp-reset"
     # The caller's own resets pass, so that the callee learns of the end, too.
@@ -182,28 +194,30 @@ class _Firewall:
 
     def __init__(self, *, ipv6: bool) -> None:
         self._ipv6 = ipv6
-        self._cut: list[str] = []
+        self._rules: dict[str, list[str]] = {}
         self._program = "ip6tables" if ipv6 else "iptables"
         if subprocess.run([self._program, "--list-rules"], capture_output=True).returncode:
             # This kernel has no nftables.
             self._program += "-legacy"
 
-    def install(self) -> None:
-        rules: Mapping[str, list[str]] = {
-            "INPUT": [f"-p tcp {_ENQUEUE}", f"-p udp {_ENQUEUE}"],
-            "POSTROUTING": [f"-p tcp {_ENQUEUE}", f"-p udp {_ENQUEUE}"],
-            "LOOKUP": [] if self._ipv6 else [f"-d {_RESOLVER} -p udp --dport 53 {_ENQUEUE}"],
-        }
-        for name, (table, insertion, hook) in _JUMPS.items():
-            commands = [*_chain(name, rules.get(name, [])), f"{insertion} {hook} -j RAFTMESH-TEST-{name}"]
-            if error := self._restore(table, commands):
-                raise OSError(error)
-
     def switch(self, fault: Fault) -> None:
-        rules = cut_rules(fault, ipv6=self._ipv6)
-        if rules != self._cut and (error := self._restore("filter", _chain("OUTPUT", rules))):
-            raise OSError(error)
-        self._cut = rules
+        """Create the chains, or replace the rules that differ from those of the former fault."""
+        commands: dict[str, list[str]] = {"mangle": [], "filter": []}
+        for name, lines in rules(fault, ipv6=self._ipv6).items():
+            table, insertion, hook = _JUMPS[name]
+            chain = f"RAFTMESH-TEST-{name}"
+            if lines != self._rules.get(name):
+                commands[table] += [
+                    f":{chain} - [0:0]",
+                    f"-F {chain}",
+                    *(f"-A {chain} {line}" for line in lines),
+                ]
+            if name not in self._rules:
+                commands[table].append(f"{insertion} {hook} -j {chain}")
+            self._rules[name] = lines
+        for table, lines in commands.items():
+            if lines and (error := self._restore(table, lines)):
+                raise OSError(error)
 
     def remove(self) -> None:
         for name, (table, _, hook) in _JUMPS.items():
@@ -216,12 +230,6 @@ class _Firewall:
             [f"{self._program}-restore", "--noflush"], input=text, capture_output=True, text=True
         )
         return f"{self._program}: {done.stderr}" if done.returncode else ""
-
-
-def _chain(name: str, rules: list[str]) -> list[str]:
-    """Return the commands that create a chain, or replace its rules."""
-    chain = f"RAFTMESH-TEST-{name}"
-    return [f":{chain} - [0:0]", f"-F {chain}", *(f"-A {chain} {rule}" for rule in rules)]
 
 
 def _send(packet: bytes, destination: str) -> None:
@@ -242,9 +250,10 @@ class _Injection:
         self._held: list[tuple[float, Packet]] = []
         # The connections on which we have responded in place of the server, the oldest first.
         self._taken_over: dict[Key, None] = {}
-        self._begin(Fault())
+        self._has_served = False
 
-    def _begin(self, fault: Fault) -> None:
+    def begin(self, fault: Fault) -> None:
+        """Replace the fault, and count the traffic anew."""
         for firewall in self._firewalls:
             firewall.switch(fault)
         # Without the withheld packets, the recovery would wait for TCP's back-off.
@@ -281,12 +290,12 @@ class _Injection:
                 if not (line := sys.stdin.readline()):
                     return
                 if fields := json.loads(line):
-                    self._begin(Fault(*fields))
+                    self.begin(Fault(*fields))
                 print(json.dumps(self._sample()), flush=True)
 
     def _sample(self) -> Sample:
         # The kernel needs some milliseconds for that, in which no packet gets its verdict.
-        if time.monotonic() > self._ports_read_s + _PORTS_INTERVAL_S and self._fault.action == "observe":
+        if time.monotonic() > self._ports_read_s + _PORTS_INTERVAL_S and not self._has_served:
             self._ports_read_s = time.monotonic()
             self._listening_ports = _listening_ports()
         return Sample(
@@ -294,7 +303,7 @@ class _Injection:
             waits=self._connections.waits(time.monotonic()),
             hits=self._hits,
             sent=self._sent,
-            listening_ports=sorted(self._listening_ports),
+            listening_ports=sorted(self._server_ports if self._has_served else self._listening_ports),
         )
 
     def finish(self) -> None:
@@ -320,6 +329,7 @@ class _Injection:
             self._count(flow_of(packet, self._server_ports))
             self._sent += packet.has_data and not packet.is_incoming
             if self._is_served(packet):
+                self._has_served |= packet.has_data and not packet.is_incoming
                 self._deliver(packet)
             elif packet.is_incoming:
                 self._treat_response(packet)
@@ -412,8 +422,7 @@ def main() -> None:
         firewall.remove()
     injection = _Injection(firewalls)
     try:
-        for firewall in firewalls:
-            firewall.install()
+        injection.begin(Fault())
         print(READY, flush=True)
         injection.serve()
     finally:

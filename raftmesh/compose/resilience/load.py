@@ -64,7 +64,6 @@ class Load:
 
     Attributes:
         usual_s: The duration of one check without a fault.
-        crowded_s: The same while others run beside it.
         is_serial: The check cannot run beside itself.
         interrupted: The checks that were running when the latest fault began.
         disturbed: Those of its latest wave, which began after it.
@@ -72,15 +71,26 @@ class Load:
 
     def __init__(self, check: Callable[[], Awaitable[Run]], *, replicas: int, is_serial: bool) -> None:
         self.usual_s = 0.0
-        self.crowded_s = 0.0
         self.is_serial = is_serial
         self.interrupted: Group = []
         self.disturbed: Group = []
         self.launched = 0
+        self._burst_factor = 1.0
+        self._wave_factor = 1.0
         self._check = check
         self._replicas = replicas
         self._began_s: dict[asyncio.Task[Run], float] = {}
         self._hung: dict[asyncio.Task[Run], Run] = {}
+
+    @property
+    def crowded_s(self) -> float:
+        """The duration of a check without a fault, while one runs in each of its phases."""
+        return self._burst_factor * self.usual_s
+
+    @property
+    def in_wave_s(self) -> float:
+        """The duration of a check without a fault, at the pace of a wave."""
+        return self._wave_factor * self.usual_s
 
     @property
     def is_long(self) -> bool:
@@ -114,9 +124,7 @@ class Load:
             if runs[-1].failure:
                 raise Unstable(runs[-1].failure)
         # The machine may have become busier or quieter since the first measurement.
-        crowding = self.crowded_s / self.usual_s if self.usual_s else 1.0
-        self.usual_s = statistics.median(run.duration_s for run in runs)
-        self.crowded_s = crowding * self.usual_s
+        self.usual_s = _median_s(runs)
         return runs
 
     async def burst(self) -> list[Run]:
@@ -129,10 +137,10 @@ class Load:
         finally:
             await self._cancel(group)
 
-    def calibrate(self, alone: Sequence[Run], crowded: Sequence[Run] = ()) -> None:
-        """Take the usual durations from successful checks."""
-        self.usual_s = statistics.median(run.duration_s for run in alone)
-        self.crowded_s = max(self.usual_s, statistics.median(run.duration_s for run in crowded or alone))
+    def calibrate(self, *, burst: Sequence[Run], wave: Sequence[Run]) -> None:
+        """Learn from successful checks how much they slow each other down."""
+        self._burst_factor = max(1.0, _median_s(burst) / self.usual_s)
+        self._wave_factor = max(1.0, _median_s(wave) / self.usual_s)
 
     # --- during a fault ---------------------------------------------------------------------------
 
@@ -163,12 +171,14 @@ class Load:
             if failures and not slowdown:
                 raise Unstable(failures[0], is_concurrent=True)
             # Docker needs a moment to act, in which the phases must stay occupied.
-            count_max = len(group) + RUNNING_MAX
+            count_max = len(group) + PHASES
             await begin()
         finally:
             launcher.cancel()
 
-    async def wave(self, seconds: float, is_hung: Callable[[float], Awaitable[bool]]) -> list[Run]:
+    async def wave(
+        self, seconds: float, is_hung: Callable[[float], Awaitable[bool]] | None = None
+    ) -> list[Run]:
         """Start checks at an even pace for some time, and return them when all have ended, or one hangs.
 
         Args:
@@ -187,7 +197,7 @@ class Load:
             while (running := _running(group)) or not launcher.done():
                 if any(run.has_timed_out for run in self.runs(group)):
                     break
-                if running and await is_hung(_now() - self._began_s[running[0]]):
+                if running and is_hung and await is_hung(_now() - self._began_s[running[0]]):
                     for task in _running(group):
                         self._hung[task] = self._unfinished(task)
                     break
@@ -195,11 +205,6 @@ class Load:
         finally:
             launcher.cancel()
         return self.runs(group)
-
-    def undisturbed_s(self, wave_s: float) -> float:
-        """Return how long a check of a wave would take without the fault."""
-        are_overlapping = self.usual_s > 2 * wave_s / CHECKS_PER_WAVE
-        return self.crowded_s if are_overlapping else self.usual_s
 
     async def during(self, work: Awaitable[object]) -> None:
         """Run checks until some work is done, and count them as disturbed."""
@@ -258,6 +263,10 @@ class Load:
         for task in group:
             task.cancel()
         await asyncio.gather(*group, return_exceptions=True)
+
+
+def _median_s(runs: Sequence[Run]) -> float:
+    return statistics.median(run.duration_s for run in runs)
 
 
 def _running(group: Group) -> Group:

@@ -83,8 +83,7 @@ class Runner:
     async def _confirm(self, success: Run) -> str:
         """Return why the application is not ready although a check has succeeded; "" if it is."""
         load = self._bed.load
-        if not load.usual_s:
-            load.calibrate([success])
+        load.usual_s = success.duration_s
         try:
             if not load.is_long:
                 await load.warm_up()

@@ -13,7 +13,7 @@ from raftmesh.compose.resilience.commands import Shell
 from raftmesh.compose.resilience.connections import Wait
 from raftmesh.compose.resilience.deployment import Deployment
 from raftmesh.compose.resilience.injector import Sample
-from raftmesh.compose.resilience.load import POLL_S, Load
+from raftmesh.compose.resilience.load import POLL_S, Load, Unstable
 from raftmesh.compose.resilience.results import Report, Run
 from raftmesh.compose.resilience.settings import FIRST_CHECK_TIMEOUT_S, Settings
 
@@ -88,7 +88,6 @@ class Testbed:
         began_s = time.monotonic()
         runs = await load.warm_up(BUSY_S)
         alone = await self._end_period(began_s)
-        load.calibrate(runs)
         self.limits = self.settings.limits(usual_s=max(run.duration_s for run in runs))
         print(
             f"The check takes {load.usual_s:.2f} s. Observing the calls without it, and under load.",
@@ -100,14 +99,17 @@ class Testbed:
         idle = await self._end_period(began_s)
 
         began_s = time.monotonic()
-        crowd = await load.burst()
-        if failures := [run.failure for run in crowd if run.failure]:
+        burst = await load.burst()
+        wave = burst if load.is_long else await load.wave(BUSY_S)
+        await load.forget()
+        if failures := [run.failure for run in (*burst, *wave) if run.failure]:
+            if load.is_serial:
+                raise Unstable(failures[0])
             self.fall_back_to_serial(failures[0])
-            crowd = await load.warm_up()
-        if time.monotonic() < began_s + BUSY_S:
-            await load.warm_up(began_s + BUSY_S - time.monotonic())
+            await load.warm_up(BUSY_S)
+        else:
+            load.calibrate(burst=burst, wave=wave)
         crowded = await self._end_period(began_s)
-        load.calibrate(runs, crowd)
 
         await deployment.forget_jobs()
         owners = deployment.owners()

@@ -28,8 +28,8 @@ WEAKNESSES = {
     "unhandled-failure": Weakness(
         "The data is wrong after a call from {service} to {callee} fails",
         "Work is reported as done, or is taken from its queue, although a part of it has failed.",
-        "Check the result of the call, including its HTTP status. If it fails, then retry, roll back, or fail the "
-        "whole request.",
+        "Check the result of the call, including its HTTP status. If it fails, then retry it, or fail the whole "
+        "request and roll back its other writes, as with a transaction.",
     ),
     "unsafe-retry": Weakness(
         "The data is wrong after a response from {callee} to {service} is late",

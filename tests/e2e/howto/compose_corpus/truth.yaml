@@ -2,7 +2,7 @@
 # With its mended.env, an application has none. Never change an entry to match a result.
 shop:
   interrupted-write:web: An order and its payment are written without a transaction.
-  multiplied-latency:web:prices: Each of ten items is priced by a call of its own.
+  multiplied-latency:web:prices: Each of six items is priced by a call of its own.
   lost-data:queue: Redis has no append-only file.
   missing-timeout:worker:mailer: requests has no timeout by default.
   unhandled-failure:worker:mailer: The status of the response is ignored.

@@ -29,7 +29,7 @@ async def phases_at_the_fault(duration_s: float, *, is_serial: bool) -> list[int
         phases.extend(int((clock() - began_s) / duration_s * PHASES) for began_s in running)
 
     load = Load(check, replicas=1, is_serial=is_serial)
-    load.calibrate(await load.warm_up())
+    await load.warm_up()
     await load.strike(begin)
     await load.forget()
     return sorted(phases)

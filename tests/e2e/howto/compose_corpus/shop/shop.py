@@ -16,7 +16,7 @@ from psycopg2 import extensions
 
 MENDED = bool(os.environ.get("MENDED"))
 TIMEOUT_S = 2
-ITEMS = [f"item-{number}" for number in range(10)]
+ITEMS = [f"item-{number}" for number in range(6)]
 SCHEMA = """
     CREATE TABLE IF NOT EXISTS orders (id text, created timestamptz DEFAULT now());
     CREATE TABLE IF NOT EXISTS payments (id text, amount int)
