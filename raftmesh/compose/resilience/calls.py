@@ -80,6 +80,12 @@ class Graph(Struct, frozen=True, rename="camel"):
             call.is_background or call.is_rare or call.is_subscription for call in self.calls
         )
 
+    def is_store(self, service: str) -> bool:
+        """Return whether a service is like a database or a broker: it calls no other, and gets calls without HTTP."""
+        if any(call.caller == service and call.callee not in self.peers_of(service) for call in self.calls):
+            return False
+        return any(call.callee == service and not call.is_http for call in self.calls)
+
     def direct_callers_of(self, service: str) -> set[str]:
         """Return the other services that call a service themselves."""
         return {call.caller for call in self.calls if call.callee == service} - {service}

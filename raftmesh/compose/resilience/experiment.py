@@ -151,20 +151,8 @@ class Experiment:
         load = self._load
         if not calls or load.is_long:
             return None
-        # A slow check reaches each step less often.
-        step_s = min(max(STEP_S, load.usual_s / 2), STEP_S_MAX)
-        steps = {call: max(1.0, self._bed.baseline.requests.get(call.link, 0)) for call in calls}
-        delays_s = {}
-        for call in calls:
-            # The checks cannot occupy all steps of a long loop, so its time is left to the other calls.
-            budget_s = CALL_STEPS_S_MAX if steps[call] <= PHASES else STEP_S_MAX
-            delays_s[call] = min(step_s, budget_s / steps[call])
-        of_workers = [call for call in calls if call.caller in self._graph.workers]
-        total_s = sum(delays_s[call] * steps[call] for call in calls if call not in of_workers)
-        for call in calls:
-            delays_s[call] = (
-                STEP_S_MAX if call in of_workers else delays_s[call] / max(1, total_s / STEPS_S_MAX)
-            )
+        delays_s = self._delays_s(calls)
+        has_workers = any(call.caller in self._graph.workers for call in calls)
         # The second attempt is for an application whose timeouts are shorter than the delays.
         for share in (1.0, 0.2):
             for caller in {call.caller for call in calls}:
@@ -174,11 +162,37 @@ class Experiment:
             await self._injectors.begin(self._slowed)
             run = await load.check()
             if not run.failure:
-                completions = PHASES // 2 if of_workers else 1
-                return Slowdown(run.duration_s, share * max(delays_s.values()), completions)
+                step_s = share * max(delays_s.values())
+                if not has_workers:
+                    return Slowdown(run.duration_s, step_s, completions=1)
+                # A worker is only in one step at a time. So `kill` meets it in its first, and `lose` in its second.
+                steps = 1.5 if self._target.action == "lose" else 0.5
+                return Slowdown(run.duration_s, step_s, completions=PHASES // 2, lead_s=steps * step_s)
         self._slowed = {}
         await self._injectors.begin({})
         return Slowdown(load.usual_s, load.usual_s, completions=0)
+
+    def _delays_s(self, calls: Sequence[Call]) -> dict[Call, float]:
+        """Return the delay for each response of some calls."""
+        baseline = self._bed.baseline
+        # A slow check reaches each step less often.
+        step_s = min(max(STEP_S, self._load.usual_s / 2), STEP_S_MAX)
+        delays_s = {}
+        total_s = 0.0
+        for call in calls:
+            if call.caller not in self._graph.workers:
+                steps = max(1.0, baseline.requests.get(call.link, 0))
+                # The checks cannot occupy all steps of a long loop, so its time is left to the other calls.
+                delays_s[call] = min(step_s, (CALL_STEPS_S_MAX if steps <= PHASES else STEP_S_MAX) / steps)
+                total_s += steps * delays_s[call]
+        delays_s = {call: delay_s / max(1, total_s / STEPS_S_MAX) for call, delay_s in delays_s.items()}
+        # A worker should be found at its work, and not while it waits for the next job.
+        of_workers = [call for call in calls if call not in delays_s]
+        polls = [call for call in of_workers if call.is_subscription or call.link in baseline.idle_requests]
+        busy = {call.caller for call in of_workers if call not in polls}
+        for call in of_workers:
+            delays_s[call] = 0.0 if call in polls and call.caller in busy else STEP_S_MAX
+        return delays_s
 
     def _namespaces(self, service: str) -> list[str]:
         return [instance.namespace for instance in self._deployment.instances(service) if instance.namespace]

@@ -177,7 +177,10 @@ def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result],
     if candidates:
         return candidates[0]
     if target.ends_service or not graph.direct_callers_of(target.service):
-        return causes.get("interrupted-write" if makes_calls else "lost-data", target.service or "raftmesh")
+        return causes.get(
+            "lost-data" if graph.is_store(target.service) else "interrupted-write",
+            target.service or "raftmesh",
+        )
     return causes.get(
         "unsafe-retry", " or ".join(sorted(graph.direct_callers_of(target.service))), target.service
     )

@@ -33,11 +33,13 @@ class Slowdown(NamedTuple):
         check_s: The resulting duration of a check.
         step_s: The delay of one step, in which at least one check should be when the fault begins.
         completions: The number of checks that must have ended before that.
+        lead_s: The time for which checks must have run before that.
     """
 
     check_s: float
     step_s: float
     completions: int
+    lead_s: float = 0.0
 
 
 class Unstable(ComposeError):
@@ -160,6 +162,7 @@ class Load:
         pace_s = check_s / PHASES
         if slowdown:
             pace_s = max(min(pace_s, _PACE_PER_STEP * slowdown.step_s), check_s / RUNNING_MAX)
+            pace_s = max(pace_s, slowdown.lead_s / PHASES)
         completions = slowdown.completions if slowdown else 0
         count_max = math.inf
         launcher = asyncio.ensure_future(self._launch(group, pace_s, lambda: len(group) >= count_max))

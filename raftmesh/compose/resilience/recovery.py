@@ -207,7 +207,10 @@ class Watch:
         # While the check fails, workers may only be silent because they get no jobs.
         if is_check_failing and callers - self._graph.workers:
             callers -= self._graph.workers
-        return (silent | broken) & callers or broken or callers or {target.service}
+        if suspects := (silent | broken) & callers or broken:
+            return suspects
+        # The restart of a sidecar also ends the service's own calls.
+        return callers if callers and target.action != "restart" else {target.service or "the application"}
 
 
 def _is_hopeless(unready: Collection[Container], overdue_s: float) -> bool:

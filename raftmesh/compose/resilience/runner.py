@@ -328,16 +328,17 @@ class Runner:
         return is_working
 
     async def _judge_durability(self, scenario: Scenario, result: Result) -> None:
-        """Kill a service at rest, if the damage of its kill under load may also be due to its calls' faults."""
+        """Kill a service at rest, to tell whether its kill under load has lost data or has interrupted a write."""
         service = scenario.target.service
         others = [row for row in self._report.results[:-1] if row.data is Data.FAILED]
         is_ambiguous = any(service in (row.target.service, row.target.caller) for row in others)
-        if scenario.target.fault != "kill" or result.data is not Data.FAILED or not is_ambiguous:
+        graph = self._report.graph
+        if self._verifier is None or scenario.target.fault != "kill" or result.data is not Data.FAILED:
             return
-        if self._verifier is None or not self._report.graph.direct_callers_of(service):
+        if service in graph.workers or (graph.is_store(service) and not is_ambiguous):
             return
         await self._prepare_data()
-        workers = self._report.graph.direct_callers_of(service) & self._report.graph.workers
+        workers = graph.direct_callers_of(service) & graph.workers
         await self._kill_at_rest(service, workers - set(self._settings.excluded))
         watch = Watch(self._bed, scenario.target, affected=self._affected, started=[service])
         recovery = await watch.wait(self._bed.limits.recovery_s, known=result.symptoms.unrecovered)
