@@ -276,9 +276,11 @@ class Runner:
             result.symptoms.unrecovered = []
             result.error = "the recovery is unknown, because the check fails beside itself; add --serial"
         if not is_working and target.ends_service:
-            # Its callers are not to blame.
-            result.symptoms.unrecovered = [target.service]
             is_working = await self._restart([target.service])
+            if not is_working and await self._restart(scenario.clients):
+                return True
+            # No restart of its callers has helped, so they are not to blame.
+            result.symptoms.unrecovered = [target.service]
         return is_working
 
     async def _verify(self, result: Result, watch: Watch) -> None:
