@@ -171,9 +171,8 @@ class Watch:
             if ports and any(ports.isdisjoint(sample.listening_ports) for sample in own):
                 starting.add(service)
             # Some servers listen long before their workers have started.
-            if any(
-                not sample.sent and any(flow.kind == "incoming" for flow, _ in sample.flows) for sample in own
-            ):
+            waits = [wait for sample in own if not sample.sent for wait in sample.waits]
+            if any(wait.is_served and wait.outcome == "open" for wait in waits):
                 starting.update({service} - {call.callee for call in self._graph.calls if call.is_one_way})
             is_regular = any(call.caller == service and not call.is_rare for call in self._graph.calls)
             if service in self._graph.workers and is_regular and not any(sample.flows for sample in own):
