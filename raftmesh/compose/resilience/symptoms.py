@@ -16,7 +16,7 @@ from raftmesh.compose.resilience.connections import Wait
 ROUND_TRIPS_MAX = 6.5
 HTTP_ROUND_TRIPS_MAX = 3.5
 RETRY_FACTOR_MAX = 8
-RETRIES_PER_S_MAX = 50
+RETRIES_PER_S_MAX = 25
 # A response that takes this much longer than any without a fault has waited for a deadline.
 _LATE_S = 0.1
 _UNANSWERED_S = 1.0
