@@ -110,11 +110,7 @@ class Watch:
         unready_s = began_s
         try:
             while True:
-                await asyncio.wait(
-                    [task for task in (probing, confirmed) if task is probing or not task.done()],
-                    timeout=POLL_S,
-                    return_when=asyncio.FIRST_COMPLETED,
-                )
+                await asyncio.wait([probing if confirmed.done() else confirmed], timeout=POLL_S)
                 if probing.done():
                     probing.result()
                 unready = await self._unready(probes=not probe.failure)
