@@ -8,7 +8,6 @@ services:
   web:
     <<: *program
     command: sh -c '${EXEC:-} gunicorn --bind :8000 --threads 32 shop:app; exit'
-    stop_grace_period: 5s
     ports: ["127.0.0.1:${WEB_PORT:-8080}:8000"]
   prices:
     <<: *program
