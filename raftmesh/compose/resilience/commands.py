@@ -110,5 +110,10 @@ class Shell:
 
 
 def _tail(output: IO[bytes]) -> str:
-    output.seek(max(0, output.tell() - FAILURE_BYTES_MAX))
-    return output.read(FAILURE_BYTES_MAX).decode(errors="replace").strip()
+    """Return the end of an output, from the beginning of a line, or else of a word."""
+    start = max(0, output.tell() - FAILURE_BYTES_MAX)
+    output.seek(start)
+    text = output.read(FAILURE_BYTES_MAX).decode(errors="replace").strip()
+    if not start:
+        return text
+    return text.partition("\n")[2] or text.partition(" ")[2] or text

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
@@ -11,9 +12,11 @@ from raftmesh.compose.resilience.results import Data, Effect, Finding, Result
 from raftmesh.compose.resilience.weaknesses import DATA_KINDS, WEAKNESSES
 
 EVIDENCE_MAX = 2
+EVIDENCE_LENGTH_MAX = 200
 LOG_LINES_MAX = 4
 _EXIT_STATUS = re.compile(r"^exit status \d+:? ?")
 _NONZERO = re.compile(r"[\w.-]*[1-9][\w.-]*")
+_LIST = re.compile(r"#(?:\W+#)+")
 
 
 @dataclass
@@ -30,9 +33,9 @@ class Cause:
     shown_by: list[tuple[Result, str]] = field(default_factory=list)
 
     def involves(self, service: str) -> bool:
-        """Return whether it concerns a service, or a fault of a call to that service shows it."""
-        callees = [result.target.service for result, _ in self.shown_by if result.target.caller]
-        return service in (self.service, self.callee, *callees)
+        """Return whether it concerns a service, or the fault of a call from or to that service shows it."""
+        calls = [result.target for result, _ in self.shown_by if result.target.caller]
+        return service in (self.service, self.callee) or any(service in call.link for call in calls)
 
 
 class _Causes:
@@ -53,8 +56,9 @@ class _Causes:
 
 def signature(failure: str) -> frozenset[str]:
     """Return the shape of a verification's output, in which only zero differs from other numbers and IDs."""
-    words = _NONZERO.sub("#", _EXIT_STATUS.sub("", failure)).split()
-    return frozenset(map(" ".join, zip(words, [*words[1:], ""], strict=False))) - {"# #", "#, #,", "#, #"}
+    lines = _NONZERO.sub("#", _EXIT_STATUS.sub("", failure)).splitlines()
+    # A list of IDs has the same shape at any length, whether it is one line or many.
+    return frozenset(_LIST.sub("#", line).strip() for line in lines) - {""}
 
 
 def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[str] = ()) -> list[Cause]:
@@ -207,11 +211,13 @@ def _cause_of_damage_by_call(
         if endings:
             return causes.get("interrupted-write", target.caller)
         return causes.get("unhandled-failure", target.caller, target.service)
-    # The end of a service also causes retries: on its other replicas, or of a worker's job with its HTTP calls.
+    # The end of a service also causes retries: by its callers, or of a worker's job with its HTTP calls.
     if target.caller in graph.workers:
         may_be_retried = any(call.is_http for call in graph.calls if call.link == target.link)
     else:
-        may_be_retried = any(ending.fault.endswith("-one") for ending in endings)
+        may_be_retried = any(ending.fault.endswith("-one") for ending in endings) or any(
+            (other.target.action, other.target.service) == ("hang", target.caller) for other in damaged
+        )
     if endings and not may_be_retried:
         return causes.get("interrupted-write", target.caller)
     return causes.get("unsafe-retry", target.caller, target.service)
@@ -266,7 +272,8 @@ def _essential_scenarios(cause: Cause) -> list[str]:
 def _evidence(shown_by: Sequence[tuple[Result, str]]) -> list[str]:
     by_shape: dict[frozenset[str], str] = {}
     for result, evidence in shown_by:
-        by_shape.setdefault(signature(evidence), f"{result.scenario}: {evidence}")
+        shortened = textwrap.shorten(evidence, EVIDENCE_LENGTH_MAX, placeholder=" …")
+        by_shape.setdefault(signature(evidence), f"{result.scenario}: {shortened}")
     return list(by_shape.values())[:EVIDENCE_MAX]
 
 

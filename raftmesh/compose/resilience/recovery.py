@@ -132,6 +132,8 @@ class Watch:
                     deadline_s = min(
                         max(deadline_s, now_s + timeout_s / 2), began_s + PATIENCE_FACTOR * timeout_s
                     )
+                # Other callers may only be silent because one that is known to break no longer calls them.
+                silent = silent & set(known) or silent
                 suspects = self._suspects(unready, starting, silent, is_check_failing=bool(probe.failure))
                 is_known = not starting and (suspects <= set(known) or self._started_service in known)
                 is_repeated = is_known and now_s > began_s + SETTLE_S + 3 * bed.load.crowded_s
@@ -200,7 +202,7 @@ class Watch:
             return {target.service}
         callers = self._graph.direct_callers_of(target.service)
         # While the check fails, workers may only be silent because they get no jobs.
-        if is_check_failing and callers - self._graph.workers:
+        if is_check_failing and (silent or callers) - self._graph.workers:
             callers -= self._graph.workers
         if suspects := (silent | broken) & callers or broken:
             return suspects

@@ -18,6 +18,7 @@ from raftmesh.compose.resilience.results import Report, Run
 from raftmesh.compose.resilience.settings import FIRST_CHECK_TIMEOUT_S, Settings
 
 BUSY_S = 2.0
+AFTERMATH_S = 1.0
 IDLE_S = 3.0
 PROGRESS_S = 5.0
 
@@ -94,6 +95,10 @@ class Testbed:
             flush=True,
         )
 
+        # The work that the last check has caused must not be taken for polling.
+        began_s = time.monotonic()
+        await self.sleep(AFTERMATH_S)
+        aftermath = await self._end_period(began_s)
         began_s = time.monotonic()
         await self.sleep(IDLE_S)
         idle = await self._end_period(began_s)
@@ -113,7 +118,7 @@ class Testbed:
 
         await deployment.forget_jobs()
         owners = deployment.owners()
-        graph = build_graph(deployment.services, owners, idle, [alone, crowded], first)
+        graph = build_graph(deployment.services, owners, idle, [alone, crowded], first, aftermath)
         self.report.graph = graph
         self.baseline = _baseline(owners, alone=alone, checks=len(runs), idle=idle, crowded=crowded)
         response_s = max((self.baseline.crowded_response_s[name] for name in graph.entry_points), default=0.0)

@@ -106,4 +106,7 @@ def test_a_loss_at_rest_is_a_cause_of_its_own() -> None:
 def test_the_signature_of_a_verification_ignores_amounts_but_not_zero() -> None:
     assert signature(LOST) == signature("exit status 2: 170 lost, 0 doubled") != signature(DOUBLED)
     assert signature("exit status 1: missing a7f 9c2") == signature("exit status 1: missing 31d")
+    assert signature("exit status 1: a7f is pending\n9c2 is pending") == signature(
+        "exit status 1: 31d is pending"
+    )
     assert not signature("exit status 1")
