@@ -154,14 +154,17 @@ def test_a_bad_check_or_verification_stops_the_test_before_any_fault() -> None:
     [("lose:db", "SIGINT"), ("hang:vote:ads", "SIGKILL"), ("pause:ads", "SIGKILL"), ("kill:ads", "SIGKILL")],
 )
 def test_no_fault_outlasts_an_interruption(scenario: str, ending: str) -> None:
-    # The first failed check holds the fault.
-    check = "curl -fsS -m 3 http://localhost:$WEB_PORT/ || { mkdir failed && sleep 40; false; }"
+    # The failed checks hold the fault.
+    check = (
+        "curl -fsS -m 3 http://localhost:$WEB_PORT/ || { touch failed; test -e ending || sleep 40; false; }"
+    )
     command = (
         f"exec env --default-signal {QUICK} --check-timeout 40s --scenario {scenario} -- sh -c '{check}'"
     )
     with subprocess.Popen(["bash", "-c", command]) as process:
         eventually_blocking(Path("failed").exists)
         assert "another test" in shell(f"{QUICK} -- true", status=2)
+        Path("ending").touch()
         process.send_signal(signal.Signals[ending])
     if ending == "SIGINT":
         assert process.returncode == 130
