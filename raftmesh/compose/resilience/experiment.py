@@ -237,6 +237,10 @@ class Experiment:
                 call, attempts=attempts, expected=expected, seconds=self._elapsed_s()
             )
         await self._judge_timeout(call)
+        # The interrupted checks may have taken all pooled connections, so that only they met the missing timeout.
+        is_stalled = self._longest_request_s(await self._injectors.samples()) >= self._bed.limits.call_s
+        if self._result.symptoms.unbounded_wait and is_stalled:
+            self._result.effect = Effect.HANGS
 
     async def _judge_timeout(self, call: Call) -> None:
         """Keep the fault until the caller has given up its requests, or one of them has reached the limit."""
