@@ -119,9 +119,11 @@ def rules(fault: Fault, *, ipv6: bool) -> dict[str, list[str]]:
     if fault.action != "isolate" and not fault.is_one_way:
         # Nearly half of all packets only acknowledge others.
         queued.insert(0, f"-p tcp --tcp-flags ALL ACK -m length --length 0:{72 if ipv6 else 52} -j RETURN")
+    # The kernel does not queue the reset of a firewall's REJECT, but drops it. The overlay refuses closed ports so.
+    refusal = "-p tcp --tcp-flags RST RST -m conntrack ! --ctstatus CONFIRMED -j RETURN"
     return {
         "INPUT": queued,
-        "POSTROUTING": queued,
+        "POSTROUTING": queued if fault.action == "isolate" else [refusal, *queued],
         "LOOKUP": [] if ipv6 else [f"-d {_RESOLVER} -p udp --dport 53 {_ENQUEUE}"],
         "OUTPUT": _cut_rules(fault, ipv6=ipv6) if fault.action == "cut" else [],
     }
