@@ -443,7 +443,9 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
     help="remove the proxy even if calls would fail, or no control plane responds",
 )
 @click.option(
-    "--deregister", is_flag=True, hidden=True, help="only send the deferred deregistration on standard input"
+    "--deregister",
+    is_flag=True,
+    help="only send a deferred deregistration from standard input; a unit runs this after a forced removal",
 )
 @output_option()
 def uninstall(yes: bool, deregister: bool, output: str) -> None:

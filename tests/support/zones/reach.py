@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from mesh.proxies.ingress_addresses import PROBE_SNI
+
 Json = dict[str, Any]
 _OWN = ("admin", "readiness", "localhost", "self_inbound")
 
@@ -32,6 +34,8 @@ def server_names(config: Mapping[str, Json]) -> Json:
     for listener in config["Listener"].values():
         for chain in listener["filterChains"]:
             for name in chain.get("filterChainMatch", {}).get("serverNames", ()):
+                if name == PROBE_SNI:
+                    continue  # the ingress responds itself (ADR 274)
                 cluster = chain["filters"][-1]["typedConfig"].get("cluster", "")
                 found[name] = "terminated" if "transportSocket" in chain else reached[cluster]["endpoints"]
     return dict(sorted(found.items()))
