@@ -84,7 +84,10 @@ class Workload:
         self._stopping = asyncio.Event()
         self._give_up = asyncio.Event()
         self._api = ApiClient(headers=headers, timeout_s=REQUEST_S, connect_s=CONNECT_S)
-        self._patient_api = ApiClient(headers=headers, timeout_s=PATIENT_REQUEST_S, connect_s=CONNECT_S)
+        # Its writes have no request ID. If one were sent again, a refused connection would hide that it was applied.
+        self._patient_api = ApiClient(
+            headers=headers, timeout_s=PATIENT_REQUEST_S, connect_s=CONNECT_S, resends=False
+        )
         self._clients: list[asyncio.Task[None]] = []
         self._watchers: dict[str, Watcher] = {}
         self._watching: list[asyncio.Task[None]] = []

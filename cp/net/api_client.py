@@ -1,6 +1,6 @@
 """An asynchronous client of the control plane's HTTP API, for the demo, fault injection and benchmarks.
 
-Each call sends one request to one replica, without retries or failover, because a test has to know which replica
+Each call sends one request to one replica, without failover, because a test has to know which replica
 responded. The command line and users' programs use raftmesh/client, which does fail over.
 """
 
@@ -42,6 +42,7 @@ class ApiClient:
         timeout_s: float | None = 60.0,
         read_timeout_s: float | None = None,
         connect_s: float = CONNECT_S,
+        resends: bool = True,
     ) -> None:
         """Configure the client. Its connection pool is opened by `async with`.
 
@@ -51,7 +52,9 @@ class ApiClient:
             timeout_s: The time limit for a whole request, including the response body.
             read_timeout_s: The longest pause between two parts of a response.
             connect_s: The time limit for opening a connection.
+            resends: Whether aiohttp may send a GET, PUT or DELETE again if the connection closes before its response.
         """
+        self._resends = resends
         self._headers = dict(headers or {})
         if token:
             self._headers["Authorization"] = f"Bearer {token}"
@@ -66,6 +69,7 @@ class ApiClient:
         self._session = aiohttp.ClientSession(
             connector=connector, timeout=self._timeout, headers=self._headers
         )
+        self._session._retry_connection = self._resends  # aiohttp has no public switch for this
         return self
 
     async def __aexit__(self, *_: object) -> None:
