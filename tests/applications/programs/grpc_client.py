@@ -1,6 +1,7 @@
 """A grpcio client for grpc_server.py: grpc_client.py TARGET FUNCTION [KEY=VALUE ...]. The pairs are metadata."""
 
 import contextlib
+import faulthandler
 import os
 import queue
 import signal
@@ -93,6 +94,8 @@ def open_chats():
 
 def let_server_end():
     """Send the metadata `ending` on streams that stay open, and return their distinct results."""
+    # If it hangs, the test's message should say where: in a stream that never ends, or in the exit of grpcio.
+    faulthandler.dump_traceback_later(115, exit=True)
     results = set()
     for call, outbox in open_chats():
         outbox.put(dict(metadata)["ending"].encode())
