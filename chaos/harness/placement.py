@@ -196,7 +196,7 @@ class TwoZones(contextlib.AsyncExitStack):
         caller = await self._add_proxy(zone, f"caller-{zone.name}")
         caller.options += ["--concurrency=2", f"--work-dir={caller.work_dir}"]
         caller.document["networking"]["outbound"] = [
-            {"port": port, "backendRef": _backend_ref(*cell)}
+            {"port": port, "backendRef": backend_ref(*cell)}
             for port, cell in enumerate(CELLS, FIRST_OUTBOUND_PORT)
             if cell in self.cells and _caller_zone(cell) == zone.name
         ]
@@ -211,7 +211,8 @@ def _port(case: Case) -> int:
     return _FIRST_INBOUND_PORT + CASES.index(case)
 
 
-def _backend_ref(case: Case, placement: Placement) -> dict[str, Any]:
+def backend_ref(case: Case, placement: Placement) -> dict[str, Any]:
+    """Return the reference by which a cell's caller reaches its service."""
     if placement in MULTI_ZONE:
         return {"kind": "MeshMultiZoneService", "labels": {DISPLAY_NAME: str(case)}, "port": _port(case)}
     return {"kind": "MeshService", "labels": {DISPLAY_NAME: str(case), ZONE: "west"}, "port": _port(case)}

@@ -12,6 +12,7 @@ from functools import partial
 import pytest
 import yaml
 
+from chaos.builders import policy, secret
 from chaos.harness.clusters import Cluster
 from chaos.harness.faulty_applications import MISSING_PATH
 from chaos.harness.machines import LoadBalancer
@@ -26,13 +27,16 @@ from chaos.harness.placement import (
     Cell,
     Placement,
     TwoZones,
+    backend_ref,
     harmed_percent,
 )
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, STREAM_PATH, Proxy, get
 from chaos.harness.traffic import request
 from chaos.waiting import eventually
-from mesh.resource import ORIGIN
+from mesh.resource import ORIGIN, SERVICE_TAG
+from tests.generated_outages.certificates import Authority
 from tests.support.howto.pages import yaml_in
+from tests.support.mesh.gateways import mesh_gateway
 
 pytestmark = [pytest.mark.isolated, pytest.mark.long]
 
@@ -147,6 +151,16 @@ async def test_traffic_shifts_away_from_a_failing_zone_and_returns_when_it_recov
         assert_bounds(results)
 
 
+async def _deny_in_east(zones: TwoZones, case: Case) -> None:
+    """Let east deny all callers, and wait until the case's instance there does."""
+    await zones.east.put({**zones.harness.permission("denial", {"*": "Deny"}), "labels": {ORIGIN: "zone"}})
+
+    async def is_denied() -> bool:
+        return (await get(*zones.outbound((case, Placement.SPREAD))))[0] == 403
+
+    await eventually(is_denied, "east denies the callers")
+
+
 async def test_client_errors_and_a_zone_that_denies_callers_do_not_disrupt_cross_zone_balancing(
     harness: MeshHarness,
 ) -> None:
@@ -168,16 +182,112 @@ async def test_client_errors_and_a_zone_that_denies_callers_do_not_disrupt_cross
             ejections = await zones.proxies[name].admin("/stats?filter=ejections_enforced_total")
             assert {line.split()[-1] for line in ejections.splitlines()} == {"0"}, ejections
 
-        await zones.east.put({**harness.permission("denial", {"caller": "Deny"}), "labels": {ORIGIN: "zone"}})
-
-        async def is_denied() -> bool:
-            return (await get(*zones.outbound((case, Placement.SPREAD))))[0] == 403
-
-        await eventually(is_denied, "east denies the callers")
+        await _deny_in_east(zones, case)
         # Each burst ejects the instance, although it serves two of three requests.
         await zones.set_fault(case, WEST, "bursts")
         (served,) = (await send(zones, [(case, Placement.FAILOVER)] * 2, 40, "denied")).values()
         assert harmed_percent(served) < 40
+
+
+async def _start_gateway(zones: TwoZones) -> Proxy:
+    """Start a builtin gateway in west, with HTTP on port 8000 and HTTPS on port 8443."""
+    tls = {"mode": "TERMINATE", "certificates": [{"secret": "edge"}]}
+    listeners = [{"port": 8000, "protocol": "HTTP"}, {"port": 8443, "protocol": "HTTPS", "tls": tls}]
+    await zones.global_.put(secret("edge", Authority().issue()), mesh_gateway("default", "edge", listeners))
+    gateway = await zones.harness.proxy(zones.west, "edge-1", start=False)
+    builtin = {"type": "BUILTIN", "tags": {SERVICE_TAG: "edge"}}
+    gateway.document["networking"] = {"address": gateway.address, "gateway": builtin}
+    gateway.token = await zones.harness.token_for(zones.west, gateway.document)
+    await gateway.start()
+    return gateway
+
+
+async def _curl(client: Proxy, url: str, count: int) -> Counter[str]:
+    """Send requests one after the other, and count them by instance; the failed and slow ones under ""."""
+    write_out = ",%{http_code},%header{x-raftmesh-outcome}\n"
+    command = ["curl", "-sk", "--noproxy", "*", "--rate", "20/s", "-w", write_out, f"{url}/[1-{count}]"]
+    # A single connection would stay with one worker thread.
+    command += ["-H", "Connection: close"]
+    served: Counter[str] = Counter()
+    for line in (await client.run(*command, timeout_s=count)).splitlines():
+        instance, status, internal_header = line.split(",", 2)
+        assert not internal_header
+        served[instance if status == "200" else ""] += 1
+    print(url, dict(served))
+    return served
+
+
+async def test_gateways_and_weighted_routes_fail_over_for_each_backend_separately(
+    harness: MeshHarness,
+) -> None:
+    healthy = Case("http")
+    slow = Case("http", "slow", is_whole_zone=True)
+    async with TwoZones(harness, [healthy, slow]) as zones:
+        await zones.start(has_egress=False)
+        backends = [backend_ref(case, Placement.FAILOVER) for case in (healthy, slow)]
+        everything = {"path": {"type": "PathPrefix", "value": "/"}}
+        rules = [{"matches": [everything], "default": {"backendRefs": backends}}]
+        called = {"kind": "MeshMultiZoneService", "labels": backends[0]["labels"]}
+        edge = {"kind": "MeshGateway", "name": "edge"}
+        await zones.global_.put(
+            policy("MeshHTTPRoute", "halves", to=[{"targetRef": called, "rules": rules}]),
+            policy(
+                "MeshHTTPRoute", "edge", targetRef=edge, to=[{"targetRef": {"kind": "Mesh"}, "rules": rules}]
+            ),
+        )
+        gateway = await _start_gateway(zones)
+        caller, port = zones.outbound((healthy, Placement.FAILOVER))
+        gateway_urls = [f"http://{gateway.address}:8000", f"https://{gateway.address}:8443"]
+        urls = [*gateway_urls, f"http://127.0.0.1:{port}"]
+
+        async def send_all(count: int) -> list[Counter[str]]:
+            return await asyncio.gather(*(_curl(caller, url, count) for url in urls))
+
+        async def are_at_home() -> bool:
+            return all(served.keys() <= set(WEST) for served in await send_all(30))
+
+        await eventually(are_at_home, "west serves all requests")
+        # Each worker thread must have seen the normal latency.
+        await send_all(60)
+        await zones.set_faults(active=True)
+        for served in await send_all(300):
+            # Without a failover, about 150 would be slow.
+            assert served[""] <= 45
+            assert 80 <= served[EAST] <= 180, "only the requests for the slow backend move"
+        await zones.set_faults(active=False)
+        await eventually(are_at_home, "all requests have returned", 60)
+
+        await _deny_in_east(zones, healthy)
+        # Each burst ejects the instance. West by itself fails a third of one backend's requests.
+        await zones.set_fault(healthy, WEST, "bursts")
+        assert harmed_percent(sum(await send_all(600), Counter())) < 22
+
+
+async def test_tcp_connections_stay_in_their_zone_while_one_instance_is_left(harness: MeshHarness) -> None:
+    _, east, west = await harness.two_zones(skipCreatingInitialPolicies=[])
+    web, _, remote, *local = await asyncio.gather(
+        harness.proxy(east, "web-1", calls=["backend"]),
+        harness.proxy(west, "ingress-west"),
+        harness.proxy(west, "backend-west"),
+        *(harness.proxy(east, f"backend-{letter}") for letter in "abc"),
+    )
+    _, tcp_port = web.ports_of("backend")
+    traffic = await harness.traffic(web, "backend", *local, ports=[tcp_port])
+    # This also shows that the caller knows the other zone.
+    for instance in local:
+        instance.stop_application()
+    await traffic.served_by(remote)
+    for instance in local:
+        await instance.start_application()
+        await traffic.served_by(instance)
+    await traffic.stop()
+
+    # Without its control plane, the caller only learns of the losses by ejections.
+    await east.replicas[0].kill()
+    await asyncio.gather(local[0].kill(), local[1].kill())
+    assert await _count_responses(web, 100, tcp_port) == {local[2].name: 100}
+    await local[2].kill()
+    assert (await _count_responses(web, 100, tcp_port))[remote.name] >= 95
 
 
 async def test_requests_balanced_across_zones_keep_succeeding_after_one_zone_loses_power(
@@ -201,11 +311,11 @@ async def test_requests_balanced_across_zones_keep_succeeding_after_one_zone_los
     assert not traffic.failures(), traffic.summary()
 
 
-async def _count_responses(caller: Proxy, count: int) -> Counter[str]:
-    """Send requests to the first outbound at 20 per second, and count them by instance; the failed ones under ""."""
+async def _count_responses(caller: Proxy, count: int, port: int = FIRST_OUTBOUND_PORT) -> Counter[str]:
+    """Send requests to an outbound at 20 per second, and count them by instance; the failed ones under ""."""
     served: Counter[str] = Counter()
     for _ in range(count):
-        served[(await request(caller, FIRST_OUTBOUND_PORT)).served_by] += 1
+        served[(await request(caller, port)).served_by] += 1
         await asyncio.sleep(0.05)
     return served
 

@@ -39,6 +39,7 @@ class GatewayListener:
         source: The proxy's identity in access logs and spans.
         security: The mTLS settings of a `crossMesh` listener, which accepts only proxies, from any mesh.
         hosts: The host names that have their own filters.
+        fails_over: Whether a route needs the filter for zone failover (ADR 274).
     """
 
     name: str
@@ -56,6 +57,7 @@ class GatewayListener:
     security: tls.Security | None = None
     counting: Counting = Counting.NONE
     hosts: tuple[GatewayHost, ...] = ()
+    fails_over: bool = False
     caps_rto: bool = False  # see Client
     listener_keepalive: bool = False  # see Client
 

@@ -74,7 +74,7 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
         proxy: The client's proxy-wide policy configs.
         client_tags: The client's tags, which are sent with requests for servers that inject faults by tags.
         kafka: Whether Kafka messages are counted, which requires an Envoy that supports it.
-        has_zone_subsets: Whether it has a single cluster, in which a request can select local or remote endpoints.
+        failover_clusters: The clusters in which a request can select local or remote endpoints (ADR 274).
     """
 
     name: str
@@ -97,7 +97,7 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     kafka: bool = False
     counting: Counting = Counting.NONE
     lean_stats: bool = False
-    has_zone_subsets: bool = False
+    failover_clusters: tuple[str, ...] = ()
 
     @property
     def http(self) -> bool:

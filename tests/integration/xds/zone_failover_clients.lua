@@ -8,6 +8,7 @@ local pending = {}
 local function new_stream()
   local stream = { metadata = {} }
   function stream:timestamp() return clock_ms end
+  function stream:filterContext() return { get = function() return "backend" end } end
   function stream:streamInfo() return self end
   function stream:dynamicMetadata() return self end
   function stream:set(_, key, value) self.metadata[key] = value end

@@ -18,13 +18,19 @@ from dataclasses import replace
 from xds.encode import LocalityEndpoints, encode_assignment
 from xds.envoy.draft import serialized, wrap_value
 from xds.model.inputs.endpoints import Endpoint, merge_addresses, preferred_endpoints
-from xds.model.inputs.localities import ClientLocality, localities_of, overprovisioning, priority_of
+from xds.model.inputs.localities import (
+    OVERPROVISIONING_MAX,
+    ClientLocality,
+    localities_of,
+    overprovisioning,
+    priority_of,
+)
 from xds.model.inputs.versions import weigh_subsets
 from xds.types import CHECKED, Encoded
 
 ASSIGNMENT = "envoy.config.endpoint.v3.ClusterLoadAssignment"
-# Envoy's default, in percent; and a limit at which its product with a number of endpoints still has 32 bits.
-OVERPROVISIONING, OVERPROVISIONING_MAX = 140, 100_000
+# Envoy's default, in percent.
+OVERPROVISIONING = 140
 # With this factor, backups get traffic only where panic mode would begin: below 50% of healthy endpoints.
 BACKUP_OVERPROVISIONING = 200
 # Envoy replaces a host whose locality changes. So an instance that returns is rid of its last ejection.

@@ -7,7 +7,7 @@ a listener also returns all clusters to which it refers (make before break needs
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -69,6 +69,7 @@ from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.versions import global_split, tagged_split
 from xds.model.outbound import Backend
+from xds.model.routes import Route
 from xds.model.telemetry import TelemetrySource
 from xds.model.unmeshed import kubernetes_ports, with_unmeshed
 from xds.types import CLUSTER, ENDPOINT, SECRET, OwnFields
@@ -212,11 +213,16 @@ class Backends:
         for items in self._items.values():
             yield from items
 
-    def has_zone_subsets(self) -> bool:
-        """Return whether there is only one cluster, and it has a local and a remote subset (ADR 274)."""
-        match [item.query.args for item in self.items() if item.type_url == CLUSTER]:
-            case [(Backend(has_zone_subsets=True),)]:
-                return True
+    def failover_clusters(self, routes: Iterable[Route]) -> tuple[str, ...]:
+        """Return the sorted names of the routes' clusters that have a local and a remote subset (ADR 274)."""
+        names = {split.cluster for route in routes for split in route.splits}
+        return tuple(sorted(filter(self._has_zone_subsets, names)))
+
+    def _has_zone_subsets(self, cluster: str) -> bool:
+        for item in self._items.get(cluster, ()):
+            match item.query.args:
+                case (Backend(has_zone_subsets=True),):
+                    return True
         return False
 
     def add_port(self, facts: Destination, port: DestinationPort, *, keeps_address: bool = False) -> str:

@@ -245,7 +245,7 @@ def unplaced_outbound(
         kafka=profile.kafka and port.protocol == "kafka",
         counting=profile.counting,
         lean_stats=profile.lean_stats,
-        has_zone_subsets=backends.has_zone_subsets(),
+        failover_clusters=backends.failover_clusters(matched_routes),
     )
     return outbound, tuple(backends.items())
 
@@ -288,6 +288,7 @@ def service_items(
         kafka=profile.kafka and protocol == "kafka",
         counting=profile.counting,
         lean_stats=profile.lean_stats,
+        failover_clusters=backends.failover_clusters(matched_routes),
     )
     return (*_listener_items(outbound), *backends.items())
 

@@ -106,9 +106,9 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     if outbound.counting is not Counting.NONE and outbound.protocol != "grpc":
         for manager in hcm.managers(draft):
             transparency.pool_upgrades_apart(manager)
-    if outbound.has_zone_subsets:
+    if outbound.failover_clusters:
         for manager in hcm.managers(draft):
-            zone_failover.add_filter(manager)
+            hcm.insert_http_filter(manager, zone_failover.http_filter())
     addressed = outbound.route_config if outbound.resource else outbound.service
     traffic_stats.count_traffic(draft, outbound.counting, traffic_stats.OUTBOUND, addressed)
     if outbound.lean_stats and not outbound.kafka:  # statistics are the Kafka filter's purpose
@@ -140,6 +140,7 @@ def _filter(outbound: Outbound) -> Draft:
             draft["route"]["timeout"] = seconds(0)
             del draft["route"]["idle_timeout"]
         hooks.ROUTE.apply(draft, route, outbound)
+        zone_failover.enable_filter(draft, outbound.failover_clusters)
         drafts.append(draft)
     routes = hcm.route_config(outbound.route_config, outbound.virtual_host, drafts)
     manager = hcm.http_manager(outbound.service, routes, grpc=outbound.protocol == "grpc")

@@ -1,4 +1,4 @@
--- A circuit breaker for the caller's own zone (ADR 274). Each worker thread has its own state.
+-- A circuit breaker for the caller's own zone (ADR 274). Each worker thread has one for each cluster.
 -- zone_failover.py defines LB_METADATA, SUBSET_TAG and OUTCOME_HEADER.
 
 -- A subset is bad if three quarters of its last responses are. So neither one failing instance makes it bad, nor does a
@@ -37,11 +37,22 @@ local function new_subset(name)
   }
 end
 
-local home = new_subset("local")
-local remote = new_subset("remote")
-local baseline_ms = nil
-local longest_ms = 0
-local bad_since = nil
+local breakers = {}
+
+-- Return the breaker of the cluster that a request's route has chosen.
+local function breaker_of(stream)
+  local cluster = stream:filterContext():get("cluster")
+  if not breakers[cluster] then
+    breakers[cluster] = {
+      home = new_subset("local"),
+      remote = new_subset("remote"),
+      baseline_ms = nil,
+      longest_ms = 0,
+      bad_since = nil,
+    }
+  end
+  return breakers[cluster]
+end
 
 -- The clock may be set back.
 local function elapsed_ms(since, now)
@@ -76,66 +87,66 @@ local function begin_trial(subset, interval_ms, now)
   return true
 end
 
-local function is_home_bad(home_ms, now)
+local function is_home_bad(breaker, home_ms, now)
   -- A service that has always been slow is healthy.
-  if not is_slower(home_ms, baseline_ms or GRACE_MS) then
-    bad_since = nil
+  if not is_slower(home_ms, breaker.baseline_ms or GRACE_MS) then
+    breaker.bad_since = nil
     return false
   end
-  bad_since = bad_since or now
-  return elapsed_ms(bad_since, now) >= GRACE_MS
+  breaker.bad_since = breaker.bad_since or now
+  return elapsed_ms(breaker.bad_since, now) >= GRACE_MS
 end
 
-local function remote_latency_ms(now)
+local function remote_latency_ms(breaker, now)
   -- A zone that hangs never gets a latency.
-  if #remote.latencies == 0 and remote.unanswered > 0 then
+  if #breaker.remote.latencies == 0 and breaker.remote.unanswered > 0 then
     return FAILED
   end
-  return latency_ms(remote, now)
+  return latency_ms(breaker.remote, now)
 end
 
 -- Return the subset for a request; nil to leave the choice to Envoy's priorities.
-local function choose_subset(now)
-  local home_ms = latency_ms(home, now) or stall_ms(home, now)
-  local remote_ms = remote_latency_ms(now)
+local function choose_subset(breaker, now)
+  local home_ms = latency_ms(breaker.home, now) or stall_ms(breaker.home, now)
+  local remote_ms = remote_latency_ms(breaker, now)
   -- Ejections must not move requests to zones that serve none of them.
-  local default = remote_ms == FAILED and home or nil
-  if not is_home_bad(home_ms, now) then
+  local default = remote_ms == FAILED and breaker.home or nil
+  if not is_home_bad(breaker, home_ms, now) then
     return default
   end
   if remote_ms and is_slower(home_ms, remote_ms) then
-    return begin_trial(home, TRIAL_INTERVAL_MS, now) and home or remote
+    return begin_trial(breaker.home, TRIAL_INTERVAL_MS, now) and breaker.home or breaker.remote
   end
   -- A wait that has ended well before, as in a long poll, is no hang.
-  if is_slower(home_ms - HANG_MS, longest_ms) then
-    return begin_trial(remote, URGENT_TRIAL_INTERVAL_MS, now) and remote or default
+  if is_slower(home_ms - HANG_MS, breaker.longest_ms) then
+    return begin_trial(breaker.remote, URGENT_TRIAL_INTERVAL_MS, now) and breaker.remote or default
   end
   -- A slow response is better than a trial that will probably fail.
-  if remote_ms ~= FAILED and begin_trial(remote, TRIAL_INTERVAL_MS, now) then
-    return remote
+  if remote_ms ~= FAILED and begin_trial(breaker.remote, TRIAL_INTERVAL_MS, now) then
+    return breaker.remote
   end
   return default
 end
 
-local function has_failed(headers, subset)
+local function has_failed(breaker, headers, subset)
   local status = tonumber(headers:get(":status"))
   local grpc_status = headers:get("grpc-status")
   if status >= 500 or GRPC_ERRORS[grpc_status] then
     return true
   end
   -- A denial at home must stand, so it is no reason to fail over.
-  if subset == home then
+  if subset == breaker.home then
     return false
   end
   if status == 403 or grpc_status == GRPC_PERMISSION_DENIED then
     return true
   end
   -- A quick 404 is no better than a slow success, and no evidence that the other zone works at all.
-  local home_serves = home.quantile_ms < FAILED and home.unanswered < UNANSWERED_MIN
-  return status >= 400 and (home_serves or remote.quantile_ms == FAILED)
+  local home_serves = breaker.home.quantile_ms < FAILED and breaker.home.unanswered < UNANSWERED_MIN
+  return status >= 400 and (home_serves or breaker.remote.quantile_ms == FAILED)
 end
 
-local function record(subset, latency, now)
+local function record(breaker, subset, latency, now)
   -- The latencies from before a stall would make a late response look like a recovery.
   if stall_ms(subset, now) > SLOW_MARGIN_MS then
     subset.latencies = {}
@@ -146,29 +157,30 @@ local function record(subset, latency, now)
   table.sort(sorted)
   subset.quantile_ms = sorted[math.ceil(#sorted * QUANTILE)]
   -- A good trial is repeated immediately, because a recovery takes several.
-  if not is_slower(latency, baseline_ms or GRACE_MS) then
+  if not is_slower(latency, breaker.baseline_ms or GRACE_MS) then
     subset.tried_at = 0
     subset.skipped = math.huge
   end
   subset.used_at = now
-  if subset == home and latency < FAILED then
-    baseline_ms = math.min(latency, baseline_ms or FAILED)
-    longest_ms = math.max(latency, longest_ms)
+  if subset == breaker.home and latency < FAILED then
+    breaker.baseline_ms = math.min(latency, breaker.baseline_ms or FAILED)
+    breaker.longest_ms = math.max(latency, breaker.longest_ms)
   end
 end
 
 function envoy_on_request(request)
+  local breaker = breaker_of(request)
   local now = request:timestamp()
-  local expiry_ms = remote_latency_ms(now) == FAILED and FAILED_REMOTE_EXPIRY_MS or REMOTE_EXPIRY_MS
-  if remote.used_at > 0 and elapsed_ms(remote.used_at, now) > expiry_ms then
-    remote = new_subset(remote.name)
+  local expiry_ms = remote_latency_ms(breaker, now) == FAILED and FAILED_REMOTE_EXPIRY_MS or REMOTE_EXPIRY_MS
+  if breaker.remote.used_at > 0 and elapsed_ms(breaker.remote.used_at, now) > expiry_ms then
+    breaker.remote = new_subset(breaker.remote.name)
   end
-  local subset = choose_subset(now)
+  local subset = choose_subset(breaker, now)
   if subset then
     request:streamInfo():dynamicMetadata():set(LB_METADATA, SUBSET_TAG, subset.name)
   end
   -- No script runs when a client gives up, so a request counts as unanswered from its start.
-  local intended = subset or home
+  local intended = subset or breaker.home
   intended.unanswered = math.min(intended.unanswered + 1, UNANSWERED_MAX)
   if intended.unanswered == UNANSWERED_MIN then
     intended.stalled_at = now
@@ -176,16 +188,17 @@ function envoy_on_request(request)
 end
 
 function envoy_on_response(response)
+  local breaker = breaker_of(response)
   local headers = response:headers()
   local name, duration, mark = (headers:get(OUTCOME_HEADER) or ""):match("^(%a+),([^,]*),(.*)$")
   headers:remove(OUTCOME_HEADER)
   -- There is no name if the proxy has responded without choosing an endpoint.
   if name then
-    local subset = name == remote.name and remote or home
-    local is_error = mark == "true" or has_failed(headers, subset)
-    record(subset, not is_error and tonumber(duration) or FAILED, response:timestamp())
+    local subset = name == breaker.remote.name and breaker.remote or breaker.home
+    local is_error = mark == "true" or has_failed(breaker, headers, subset)
+    record(breaker, subset, not is_error and tonumber(duration) or FAILED, response:timestamp())
   end
   local selector = response:streamInfo():dynamicMetadata():get(LB_METADATA) or {}
-  local intended = selector[SUBSET_TAG] == remote.name and remote or home
+  local intended = selector[SUBSET_TAG] == breaker.remote.name and breaker.remote or breaker.home
   intended.unanswered = math.max(intended.unanswered - RESPONSE_CREDIT, 0)
 end

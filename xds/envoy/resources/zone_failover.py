@@ -7,7 +7,7 @@ selects one of these two subsets when Envoy's priorities would choose badly.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from importlib import resources
 
@@ -16,8 +16,7 @@ import msgspec
 from mesh.naming import FAILING_HEADER
 from mesh.work import spend
 from xds.encode import LB_METADATA, tagged_frame
-from xds.envoy.draft import Draft, named_extension
-from xds.envoy.messages import hcm
+from xds.envoy.draft import Draft, Fields, Typed, named_extension
 from xds.envoy.policies.callers import LUA
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import is_http
@@ -30,6 +29,7 @@ OUTCOME_HEADER = "x-raftmesh-outcome"
 """Passes a response's subset, latency and failure mark from the router to the filter, which removes it."""
 
 _WORK_PER_ENDPOINT = 10
+_SCRIPT_NAME = "breaker"
 _OUTCOME = f"%UPSTREAM_METADATA({LB_METADATA}:{SUBSET_TAG})%,%RESPONSE_DURATION%,%RESP({FAILING_HEADER})%"
 SCRIPT = f"""\
 local LB_METADATA = "{LB_METADATA}"
@@ -39,9 +39,12 @@ local OUTCOME_HEADER = "{OUTCOME_HEADER}"
 
 
 def with_failover(backend: Backend, place: ClientLocality) -> tuple[Backend, ClientLocality]:
-    """Enable the subsets of a MeshMultiZoneService, unless a policy has replaced the default failover."""
-    if not is_http(backend.protocol) or not place.ejects_by_default or spreads_over_zones(place):
+    """Enable the default failover of a MeshMultiZoneService, unless a policy has replaced it."""
+    if not place.ejects_by_default or spreads_over_zones(place):
         return backend, place
+    if not is_http(backend.protocol):
+        # A TCP proxy cannot tell a denial from a served connection, so it would never leave a zone that denies it.
+        return backend, replace(place, exhausts_own_zone=True)
     return msgspec.structs.replace(backend, has_zone_subsets=True), replace(place, has_zone_subsets=True)
 
 
@@ -57,14 +60,28 @@ def with_subset_tags(endpoints: Sequence[Endpoint], zone: str) -> Iterator[Endpo
             yield endpoint._replace(frame=tagged_frame(endpoint.frame, SUBSET_TAG, subset))
 
 
-def add_filter(manager: Draft) -> None:
-    """Add the filter that selects a subset to an HTTP connection manager with inline routes."""
-    source = {"default_source_code": {"inline_string": SCRIPT}}
-    hcm.insert_http_filter(manager, named_extension(FILTER, LUA, source))
+def http_filter() -> Draft:
+    """Return the filter that selects a subset. It runs no script for a route that does not enable it."""
+    return named_extension(FILTER, LUA, {"source_codes": {_SCRIPT_NAME: {"inline_string": SCRIPT}}})
+
+
+def enable_filter(route: Draft, clusters: Collection[str]) -> None:
+    """Enable the filter for those requests of an Envoy route that go to one of these clusters."""
+    action = route.get("route", {})
+    if action.get("cluster") in clusters:
+        _enable(route, action["cluster"])
+    for share in action.get("weighted_clusters", {}).get("clusters", ()):
+        if share["name"] in clusters:
+            _enable(share, share["name"])
+
+
+def _enable(target: Draft, cluster: str) -> None:
+    """Edit a route or one of its weighted clusters."""
+    config = {"name": _SCRIPT_NAME, "filter_context": Fields({"cluster": cluster})}
+    target.setdefault("typed_per_filter_config", {})[FILTER] = Typed(f"{LUA}PerRoute", config)
     outcome = {
         "header": {"key": OUTCOME_HEADER, "value": _OUTCOME},
         "append_action": "OVERWRITE_IF_EXISTS_OR_ADD",
     }
-    # A virtual host adds its headers before the route configuration removes the failure mark.
-    for host in manager["route_config"]["virtual_hosts"]:
-        host.setdefault("response_headers_to_add", []).append(outcome)
+    # Envoy adds this header before the route configuration removes the failure mark.
+    target.setdefault("response_headers_to_add", []).append(outcome)

@@ -28,6 +28,8 @@ from xds.model.inputs.facts import Pairs
 from xds.model.inputs.kubernetes_services import ServicePort
 
 FAILOVER_PERCENTAGE = 50
+# In percent. Its product with a number of endpoints must fit into 32 bits.
+OVERPROVISIONING_MAX = 100_000
 OTHERS_WEIGHT = 1
 _UNSET = (None, LocalZone(), CrossZone())
 
@@ -63,6 +65,7 @@ class ClientLocality:
         unmeshed: The Service ports at which it also calls pods without a sidecar.
         networks: Its container networks, outside of which it reaches no endpoint; () for any other client.
         has_zone_subsets: Whether it needs its endpoints tagged as local or remote (ADR 274).
+        exhausts_own_zone: Whether, by default, it fails over only after it has ejected all local endpoints.
     """
 
     zone: str = ""
@@ -77,6 +80,7 @@ class ClientLocality:
     networks: tuple[str, ...] = ()
     slots: SlotUse = SlotUse.NONE
     has_zone_subsets: bool = False
+    exhausts_own_zone: bool = False
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:
@@ -183,6 +187,8 @@ def overprovisioning(place: ClientLocality) -> int | None:
     may_fail_over = place.ejects_by_default and place.slots is not SlotUse.NONE
     if config is None or not (_has_locality_rules(config) or may_fail_over):
         return None
+    if place.exhausts_own_zone and not _has_locality_rules(config):
+        return OVERPROVISIONING_MAX
     given = config.cross_zone.failover_threshold if config.cross_zone else None
     threshold = number(FAILOVER_PERCENTAGE if given is None else given.percentage) or FAILOVER_PERCENTAGE
     return int(100 * 100 / threshold)

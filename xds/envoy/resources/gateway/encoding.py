@@ -27,6 +27,7 @@ from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_sock
 from xds.envoy.policies import hooks, revocation
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.envoy.policies.permission import HTTP_RBAC
+from xds.envoy.resources import zone_failover
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
 from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalize_hostname
 from xds.model.gateway import GatewayHost, GatewayListener
@@ -57,6 +58,7 @@ class Host(NamedTuple):
         configs: The policy configs for its destinations.
         misdirected: Whether its requests belong to another listener, and so get status 421.
         listener: The host name of its MeshGateway listener.
+        failover_clusters: See Outbound.
     """
 
     name: str
@@ -64,6 +66,7 @@ class Host(NamedTuple):
     configs: KindConfigs = ()
     misdirected: bool = False
     listener: str = ""
+    failover_clusters: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,6 +164,7 @@ def _route(route: Route, draft: Draft, value: Routes, host: Host) -> Draft:
     outbound = Outbound(value.name, "", 0, "http", "", "", "", value.name, (), True, configs=host.configs)
     hooks.ROUTE.apply(draft, route, outbound)
     hooks.GATEWAY_ROUTE.apply(draft, (*route.configs, *host.configs))
+    zone_failover.enable_filter(draft, host.failover_clusters)
     return draft
 
 
@@ -175,6 +179,9 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     draft["filter_chains"] = list(_chains(value))
     hooks.GATEWAY_LISTENER.apply(draft, value)
     transparency.complete_gateway(draft)
+    if value.fails_over:
+        for manager in hcm.managers(draft):
+            hcm.insert_http_filter(manager, zone_failover.http_filter())
     if value.listener_keepalive:
         transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.OUTBOUND)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Any, NamedTuple
 
 import msgspec
@@ -168,6 +168,7 @@ class _Planner:
         is_shared = listener.has_one_chain and len(entries) > 1
         sharing = tuple(entry.hostname for entry in entries) if is_shared else ()
         route_configs = []
+        fails_over = False
         for hostname, hosts in self._hosts(listener, entries):
             value = Routes(
                 f"{name}:{hostname}",
@@ -177,9 +178,10 @@ class _Planner:
                 bool(self.profile.client_tags),
                 sharing,
             )
+            fails_over |= any(host.failover_clusters for host in hosts)
             route_configs.append((hostname, value.name))
             items.append(Item(ROUTE, value.name, gateway_routes.query(value)))
-        return replace(listener, route_configs=tuple(route_configs)), items
+        return replace(listener, route_configs=tuple(route_configs), fails_over=fails_over), items
 
     def _host_with_filters(self, entry: Entry) -> GatewayHost | None:
         """Return the inputs of a MeshGateway listener's host-specific HTTP filters; None if no policy adds any."""
@@ -228,7 +230,13 @@ class _Planner:
                 served.routes[position] = routes.sorted_routes(rules)
         groups = tuple(served.routes[position] for position in virtual_host.routes)
         configs = policy_config.only(served.policies, hooks.outbound_kinds() | hooks.GATEWAY_ROUTE.kinds)
-        return Host(virtual_host.hostname, groups, configs, listener=virtual_host.listener)
+        return Host(
+            virtual_host.hostname,
+            groups,
+            configs,
+            listener=virtual_host.listener,
+            failover_clusters=served.backends.failover_clusters(chain.from_iterable(groups)),
+        )
 
     def _rules(self, served: _ListenerPolicies, config: Mapping[str, Any]) -> Iterator[routes.Rule]:
         for rule in config["rules"]:
