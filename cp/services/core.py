@@ -311,7 +311,9 @@ class Generators:
         if key.kind == "MeshService" and is_local:
             labels = with_unreachable_label(resource, LAST_RESORT if status.proxies.unreachable else "")
             if (slotted := status.slotted) is not None:
-                table = assign_slots(slot_table_in(stored.labels), slotted.dataplanes)
+                # A starting instance counts, so that the ingresses have its filter chain before a caller selects it.
+                size_min = status.proxies.counts.total
+                table = assign_slots(slot_table_in(stored.labels), slotted.dataplanes, size_min)
                 labels = with_slots(labels, table, split_slots(table, slotted.share, slotted.new))
             resource = replace(resource, labels=labels)
         return replace(resource, status=status_of(stored, status, address, local=is_local))

@@ -31,7 +31,7 @@ NO_FALLBACKS: Patches = {
 NO_MARKS: Patches = {
     "xds.envoy.messages.failing_instances:mark_responses": lambda original: lambda draft: None
 }
-NO_SLOTS: Patches = {"cp.services.core:assign_slots": lambda original: lambda table, dataplanes: ()}
+NO_SLOTS: Patches = {"cp.services.core:assign_slots": lambda original: lambda *arguments: ()}
 
 
 async def _start(rig: Rig, instances: int) -> tuple[Cluster, Proxy, list[Proxy]]:

@@ -82,16 +82,21 @@ def split_slots(table: SlotTable, share: int, new_dataplanes: Collection[str]) -
     return SlotSplit(share, mask) if mask else None
 
 
-def assign_slots(table: SlotTable, dataplanes: Iterable[str]) -> SlotTable:
+def assign_slots(table: SlotTable, dataplanes: Iterable[str], size_min: int = 0) -> SlotTable:
     """Return the next slot table for these ready instances.
 
     An instance keeps its slot, because open connections stay with it. The table never shrinks, because an ingress
     would close the connections of a removed filter chain.
+
+    Args:
+        size_min: The number of slots to provide, up to SLOTS_MAX, even if they stay vacant.
     """
     ready = set(map(instance_hash, dataplanes))
     newcomers = iter(sorted(ready.difference(table)))
     refilled = [entry if entry in ready else next(newcomers, VACANT) for entry in table]
-    return (*refilled, *newcomers)[:SLOTS_MAX] or (VACANT,)
+    refilled += newcomers
+    refilled += [VACANT] * (size_min - len(refilled))
+    return tuple(refilled[:SLOTS_MAX]) or (VACANT,)
 
 
 def alpn_selector(tag: str, value: str) -> str:

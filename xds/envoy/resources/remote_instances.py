@@ -19,8 +19,8 @@ from xds.model.inputs.localities import ClientLocality, SlotUse, priority_of, sp
 from xds.model.inputs.other_zones import has_remote_split, remote_slot_counts
 from xds.model.outbound import Backend
 
-RECONNECT_S = 120
-"""The age at which a connection takes no new requests. One that was opened to a vacant slot has another instance."""
+RECONNECT_S = 45
+"""The age at which a connection takes no new requests. An ingress that lags behind may have misrouted it."""
 BACKUP_RECONNECT_S = 30
 """The same for a connection that may have gone to a backup zone. Traffic returns to a lost zone within this time."""
 SPREAD_PANIC_PERCENT = 10

@@ -709,3 +709,13 @@ def test_instances_on_standby_get_slots_if_the_service_has_no_others() -> None:
 
 def test_a_canary_vacates_the_slots_if_its_versions_would_have_to_share_one() -> None:
     assert _slots_of_a_canary("1" * SLOTS_MAX + "2", CANARY) == (set(), None, set())
+
+
+def test_the_slot_table_grows_before_a_new_instance_is_ready() -> None:
+    ingress = {"type": "ZoneIngress", "name": "in", "networking": {"address": "10.0.0.9", "port": 10001}}
+    starting = dataplane("web-2", 8080)
+    starting["networking"]["inbound"][0]["state"] = "NotReady"
+    world = World(MESH, ingress, dataplane("web-1", 8080), insight("web-1", online=True), starting)
+    world.settle()
+    labels = world.document("MeshService", "web")["labels"]
+    assert slot_table_in(labels) == (instance_hash("web-1"), VACANT)
