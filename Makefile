@@ -33,6 +33,10 @@ $(VENV)/.ready: scripts/install.sh pyproject.toml requirements/develop.txt requi
 	@PYTHON=$(PYTHON) scripts/install.sh $(VENV) develop
 	@touch $(VENV)/.run $@
 
+# A target lists its programs first, so that it does not fail after minutes of work.
+needs-%:
+	@command -v $* >/dev/null || { echo "make $(MAKECMDGOALS): the program $* is missing; install it, or add it to PATH" >&2; exit 2; }
+
 .PHONY: setup
 setup: $(VENV)/.ready ## create the virtual environment
 
@@ -45,12 +49,12 @@ upgrade: setup ## lock the newest versions that pyproject.toml allows, then run 
 	VENV=$(VENV) scripts/lock.sh --upgrade
 	$(MAKE) test-all
 
-# Run `make test` with the versions that `pip install` installs today
+# Run `make test integration` with the versions that `pip install` installs today
 .PHONY: test-newest
 test-newest:
 	@PYTHON=$(PYTHON) scripts/install.sh $(VENV)-newest newest
 	@touch $(VENV)-newest/.run $(VENV)-newest/.ready
-	$(MAKE) VENV=$(VENV)-newest test
+	$(MAKE) VENV=$(VENV)-newest test integration
 
 .PHONY: demo
 demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffic between them
@@ -58,8 +62,8 @@ demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffi
 
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
-STAGES := check unit integration test-demo test-sim
-REST := docs test-slow test-deployments test-side-by-side test-kubernetes
+STAGES := check unit test-smoke test-demo test-sim
+REST := integration docs test-slow test-deployments test-side-by-side test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -75,7 +79,7 @@ unit: setup ## run the unit tests, in under a minute; or all of one package, als
 	$(BIN)/python -m pytest tests/unit/$(PKG) $(if $(PKG),,-m unit -n 2 --dist loadfile) $(ARGS)
 
 .PHONY: test
-test: ## run checks, unit and integration tests, the demo and a short simulation; needs no root
+test: ## run checks, unit tests, smoke tests with real replicas and Envoys, the demo and a short simulation; needs no root
 	$(call run_stages,$(STAGES))
 
 .PHONY: test-all
@@ -112,20 +116,31 @@ test-applications:
 # The scripts that set up Docker or other versions of Python only run without a time limit.
 TIME_LIMIT = $(if $(filter command line,$(origin MINUTES)),--minutes $(MINUTES))
 .PHONY: test-long
-test-long: setup opa ## run the long tests, the most overdue first, and record them in tests/ledger.jsonl: [MINUTES=40]
+test-long: needs-git setup opa ## run the long tests, the most overdue first, and record them in tests/ledger.jsonl: [MINUTES=40]
 	@$(ON_KUBERNETES) tmp=$$(mktemp -d /tmp/test-XXXX); \
 	$(BIN)/python -m pytest -m long --ledger $(TIME_LIMIT) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
 	$(if $(TIME_LIMIT)$(ARGS),,@PYTEST_ADDOPTS=--ledger $(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-overlay)
+
+.PHONY: test-release
+test-release: require-programs ## as root, run the release tests that have not passed on this product code, and record them: [MINUTES=40]
+	@$(ON_KUBERNETES) tmp=$$(mktemp -d /tmp/test-XXXX); \
+	$(BIN)/python -m pytest -m 'not compose' --release-suite --ledger $(TIME_LIMIT) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
+	$(if $(TIME_LIMIT)$(ARGS),,@PYTEST_ADDOPTS='--release-suite --ledger' $(MAKE) --no-print-directory test-compose HOWTO=yes test-overlay)
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
 pytest = tmp=$$(mktemp -d /tmp/test-XXXX); $(BIN)/python -m pytest $(3) \
 	--dist loadfile -n $(1) --basetemp $$tmp -m '$(2)' $(ARGS) && rm -rf $$tmp
 
-# Run the integration tests, with real sockets, replicas and Envoys
+# Integration tests of each main use: a cluster, Compose, zones, and the API at any replica.
+SMOKE_TESTS := $(addprefix tests/integration/,process/test_raft_cluster.py compose zones/test_traffic.py client/test_discovery.py)
+.PHONY: test-smoke
+test-smoke: setup
+	$(call pytest,3,not slow,$(SMOKE_TESTS))
+
 .PHONY: integration
-integration: setup
-	$(call pytest,3,not slow,tests/integration)
+integration: setup ## run the integration tests that `make test` leaves out, except for the slow ones; needs no root
+	$(call pytest,3,not slow,tests/integration $(addprefix --ignore ,$(SMOKE_TESTS)))
 
 # The real OPA, for the tests of MeshOPA (docs/security/opa.md). If it cannot be installed, they are skipped.
 export OPA_TOOLS ?= $(abspath .venv-opa)
@@ -137,7 +152,7 @@ opa:
 	    echo "*** THE TESTS WITH OPA ARE SKIPPED: it cannot be installed, see the reason above ***"
 
 VAULT_TOOLS ?= $(abspath .venv-vault)
-$(VAULT_TOOLS)/bin/vault:
+$(VAULT_TOOLS)/bin/vault: | needs-micromamba
 	micromamba create --quiet --yes --prefix $(VAULT_TOOLS) --channel conda-forge vault=2.0.1
 
 # Follow the guide for Vault with a real one, from conda-forge or [VAULT_BINARY=path]
@@ -173,20 +188,14 @@ test-wheel: setup
 	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
 	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
 
-# The build takes minutes, and needs some of these only at its end.
-.PHONY: package-tools
-package-tools:
-	@missing=; for tool in git micromamba dpkg-deb rpmbuild; do command -v $$tool >/dev/null || missing="$$missing $$tool"; done; \
-	[ -z "$$missing" ] || { echo "these programs are missing:$$missing; see docs/start/installation.md" >&2; exit 2; }
-
 .PHONY: packages
-packages: package-tools setup ## build the wheel, the .deb, the .rpm and the tarball in dist/; needs micromamba, dpkg-deb and rpmbuild
+packages: needs-git needs-micromamba needs-dpkg-deb needs-rpmbuild setup ## build the wheel, the .deb, the .rpm and the tarball in dist/; needs micromamba, dpkg-deb and rpmbuild
 	@work=$$(mktemp -d); trap 'rm -rf $$work' EXIT; export PYTHON=$(BIN)/python SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct); \
 	scripts/wheel.sh $$work && scripts/package/tree.sh $$work/*.whl $$work/tree && \
 	scripts/package/pack.sh $$work/tree dist && cp $$work/*.whl dist && ls dist
 
 .PHONY: release
-release: setup ## as root, make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
+release: needs-git setup ## as root, make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
 	@$(ON_KUBERNETES) VENV=$(VENV) scripts/release.sh $(VERSION)
 
 # Run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]
@@ -238,7 +247,7 @@ kubernetes: setup opa ## as root, run all tests on a real Kubernetes cluster, al
 	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m pytest tests/pairwise/test_pairs.py -k PODS
 
 .PHONY: gateway-api
-gateway-api: setup ## as root and with Go, run the Gateway API's conformance suite on a real cluster: [ARGS=--sidecars]
+gateway-api: needs-go setup ## as root and with Go, run the Gateway API's conformance suite on a real cluster: [ARGS=--sidecars]
 	@$(ON_KUBERNETES) $(BIN)/python -m tests.support.kubernetes.gateway_api_suite $(ARGS)
 
 .PHONY: demo-kubernetes
@@ -255,7 +264,7 @@ test-overlay: setup
 	@$(call where_possible,$@,PYTHON=$(BIN)/python compose/test-overlay.sh $(ARGS))
 
 .PHONY: compose-test
-compose-test: setup ## inject faults into replicas in containers: [FAULT="name ..."] [TOPOLOGY=cluster-5|mesh|zones|outages]
+compose-test: needs-docker setup ## inject faults into replicas in containers: [FAULT="name ..."] [TOPOLOGY=cluster-5|mesh|zones|outages]
 	PYTHON=$(BIN)/python FAULT="$(FAULT)" TOPOLOGY=$(TOPOLOGY) compose/test.sh
 
 .PHONY: check
@@ -296,7 +305,7 @@ bench: setup opa ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [SERVICES=10
 
 # The former build runs with the dependencies of this one.
 .PHONY: bench-compare
-bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|large|start|writes|failover|cluster|permissions|problems] [PROXIES=300]
+bench-compare: needs-git setup ## print ratios to a former build: BASE=commit [NAME=peers|large|start|writes|failover|cluster|permissions|problems] [PROXIES=300]
 	@git rev-parse --quiet --verify '$(BASE)^{commit}' >/dev/null || \
 	    { echo "BASE: '$(BASE)' is not a commit; use for example BASE=main"; exit 2; }
 	@base=$$(mktemp -d); trap 'rm -rf $$base' EXIT; git archive '$(BASE)' | tar -x -C $$base && \

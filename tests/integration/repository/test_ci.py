@@ -53,3 +53,10 @@ def test_every_external_program_used_by_tests_is_on_the_required_list() -> None:
         for path in (ROOT / folder).rglob("*.py"):
             looked_up.update(re.findall(r'shutil\.which\("([^"]+)"', path.read_text()))
     assert looked_up - {Path(program).name for program in REQUIRED} == set()
+
+
+def test_a_make_target_names_a_missing_program_before_it_begins(tmp_path: Path) -> None:
+    command = ["make", "packages", f"PATH={tmp_path}", f"VENV={tmp_path}/venv"]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    assert result.returncode != 0
+    assert "make packages: the program git is missing" in result.stderr

@@ -29,6 +29,7 @@ from chaos.wrong_servers import WRONG
 from chaos.zones import broken_links
 from tests.support.documents import for_each
 from tests.support.paths import ROOT
+from tests.support.release_suite import prefixes_by_subject
 
 DOCUMENTS = sorted(
     [ROOT / "README.md", ROOT / "SECURITY.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")],
@@ -164,6 +165,19 @@ def test_every_guarantee_documents_its_validator_error_and_fault_tests() -> None
 def test_every_guarantee_that_a_validator_checks_is_documented() -> None:
     """Users can only rely on a guarantee that is documented."""
     assert set(guarantees.GUARANTEES) | {"Linearizable"} == PROMISES
+
+
+def test_every_guarantee_and_start_page_has_tests_in_the_release_suite() -> None:
+    tables = re.findall(r"(?m)^\| name \| guarantee .*\n(?:\|.*\n)+", GUARANTEES.read_text())
+    promises = set(re.findall(r"(?m)^\| ([A-Z]\w+) \|", "".join(tables)))
+    pages = {page.name for page in (ROOT / "docs/start").glob("*.md")}
+    suite = prefixes_by_subject(ROOT)
+    assert promises > PROMISES
+    assert (promises | pages) - suite.keys() == set()
+    for prefixes in suite.values():
+        for prefix in prefixes:
+            path, _, function = prefix.partition("[")[0].partition("::")
+            assert f"def {function}" in (ROOT / path).read_text(), prefix
 
 
 def test_the_documented_broken_builds_exist() -> None:

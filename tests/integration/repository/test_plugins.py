@@ -12,9 +12,11 @@ import pytest
 from tests.support.packet_filters import needs_redirection
 from tests.support.paths import ROOT
 from tests.support.plugins import ledger
+from tests.support.release_suite import SUITE
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
+COMMIT = "git -c user.name=test -c user.email=test@example.com commit --quiet --allow-empty -m test"
 ISOLATED = """
 import os, socket, pytest
 pytestmark = pytest.mark.isolated(shared=True)
@@ -40,9 +42,8 @@ def repository(directory: Path, **modules: str) -> None:
         (directory / "tests" / f"{name}.py").write_text(text)
     plugins = "-p tests.support.plugins.isolation -p tests.support.plugins.ledger -p no:cacheprovider"
     (directory / "pytest.ini").write_text(f"[pytest]\naddopts = {plugins}\n")
-    commit = "git -c user.name=test -c user.email=test@example.com commit --allow-empty -m test"
-    script = f"""git init; {commit}; mkdir scripts; echo "1.0.0 $(git rev-parse HEAD)" > scripts/releases.txt
-        echo __pycache__ > .gitignore; touch {ledger.LEDGER}; git add .; {commit}"""
+    script = f"""git init; {COMMIT}; mkdir scripts; echo "1.0.0 $(git rev-parse HEAD)" > scripts/releases.txt
+        echo __pycache__ > .gitignore; touch {ledger.LEDGER}; echo {{}} > {SUITE}; git add .; {COMMIT}"""
     subprocess.run(["sh", "-ec", script], cwd=directory, check=True, capture_output=True)
 
 
@@ -122,3 +123,39 @@ def test_the_next_ledger_run_continues_with_the_test_after_the_failed_one(tmp_pa
     run(tmp_path, "--ledger", "--minutes=0", result="fail")
     run(tmp_path, "--ledger", "--minutes=0")
     assert results(tmp_path) == ["failed", "passed"]
+
+
+def commit_file(directory: Path, path: str, text: str) -> str:
+    """Write a file, commit all changes, and return the commit's hash."""
+    (directory / path).parent.mkdir(exist_ok=True)
+    (directory / path).write_text(text)
+    return subprocess.check_output(
+        ["sh", "-ec", f"git add .; {COMMIT}; git rev-parse HEAD"], cwd=directory, text=True
+    )
+
+
+def test_a_product_change_makes_release_tests_due_unless_the_release_notes_list_it(tmp_path: Path) -> None:
+    repository(tmp_path, test_a="def test_it(): pass", test_b=LONG)
+    commit_file(tmp_path, SUITE, "Durable: [test_a.py]")
+    run(tmp_path, "--ledger")
+    commit_file(tmp_path, "README.md", "text")
+    assert run(tmp_path, "--ledger-check").returncode == 0
+
+    fix = commit_file(tmp_path, "product.py", "")
+    check = run(tmp_path, "--ledger-check")
+    assert check.returncode == 1
+    assert "test_a.py::test_it" in check.stdout and "test_b.py::test_it" not in check.stdout
+
+    commit_file(tmp_path, "changelog.d/+fixes.testing.md", f"- The suite ran before {fix[:8]}.")
+    assert run(tmp_path, "--ledger-check").returncode == 0
+
+
+def test_the_release_suite_continues_with_the_tests_that_are_due(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=LONG, test_b=LONG, test_c=LONG)
+    commit_file(tmp_path, SUITE, "Durable: [test_a.py, test_b.py]")
+    run(tmp_path, "--release-suite", "--ledger", "--minutes=0")
+    assert "1 passed, 2 deselected" in run(tmp_path, "--release-suite", "--ledger").stdout
+    assert run(tmp_path, "--release-suite", "--ledger", result="fail").returncode == 0
+
+    commit_file(tmp_path, SUITE, "Durable: [test_renamed]")
+    assert "no selected test begins with tests/test_renamed" in run(tmp_path, "--ledger-check").stdout

@@ -1,7 +1,10 @@
-"""The ledger, tests/ledger.jsonl: the last result of each long test, and when it last passed.
+"""The ledger, tests/ledger.jsonl: the last result of each long or release test, and when it last passed.
 
     pytest -m long --ledger --minutes 40     run those that passed longest ago, and record the results
-    pytest -m long --ledger-check            fail unless each has passed since the newest release
+    pytest --release-suite --ledger          run the release tests that have not passed on this product code
+    pytest -m 'long or release' --ledger-check
+
+The check fails unless each release test has passed on this product code, and each other one since the newest release.
 
 Only this plugin writes the file. A test that passes after a failure is `flaky`, until a run with `--cause` says why it
 had failed. A skipped test has not passed.
@@ -13,7 +16,8 @@ import contextlib
 import fcntl
 import subprocess
 import time
-from collections.abc import Collection, Generator, Iterator
+from collections.abc import Collection, Generator, Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Literal
 
@@ -21,10 +25,13 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from tests.support import release_suite
 from tests.support.plugins.isolation import isolation_of, name_of, pass_over
 
 LEDGER = "tests/ledger.jsonl"
 Result = Literal["passed", "flaky", "failed", "skipped"]
+_COMMIT_DIGITS = 10
+_RELEASE_PREFIXES = pytest.StashKey[tuple[str, ...]]()
 
 
 class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -88,7 +95,11 @@ def _git(config: pytest.Config, *arguments: str) -> list[str]:
 
 
 def _commits(config: pytest.Config, *revisions: str) -> list[str]:
-    return [commit[:10] for commit in _git(config, "rev-list", *revisions)]
+    return [commit[:_COMMIT_DIGITS] for commit in _git(config, "rev-list", *revisions)]
+
+
+def _candidate_commits(config: pytest.Config) -> set[str]:
+    return {commit[:_COMMIT_DIGITS] for commit in release_suite.candidate_commits(config.rootpath)}
 
 
 def _unit_of(item: pytest.Item) -> str:
@@ -104,12 +115,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
     group.addoption("--minutes", type=float, help="with --ledger: begin no further module after this time")
     group.addoption("--cause", default="", help="with --ledger: why the selected tests had failed")
-    group.addoption(
-        "--ledger-check", action="store_true", help="fail unless the tests passed since the last release"
-    )
+    group.addoption("--release-suite", action="store_true", help="run only the release tests that are due")
+    group.addoption("--ledger-check", action="store_true", help="fail if any selected test is due")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    subjects = release_suite.prefixes_by_subject(config.rootpath)
+    config.stash[_RELEASE_PREFIXES] = tuple(dict.fromkeys(chain.from_iterable(subjects.values())))
     if not config.option.ledger:
         if config.option.minutes is not None or config.option.cause:
             raise pytest.UsageError("--minutes and --cause need --ledger")
@@ -121,18 +133,52 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(_Recorder(config))
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if name_of(item).startswith(item.config.stash[_RELEASE_PREFIXES]):
+        item.add_marker("release")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.option.release_suite:
+        due = _due(config, [item for item in items if item.get_closest_marker("release")])
+        config.hook.pytest_deselected(items=list(set(items) - set(due)))
+        items[:] = due
+
+
+def _due(config: pytest.Config, items: Iterable[pytest.Item]) -> list[pytest.Item]:
+    """Return the tests that must still pass before the next release."""
+    release = (config.rootpath / "scripts/releases.txt").read_text().split()[-1]
+    since_release = set(_commits(config, f"{release}..HEAD"))
+    of_candidate = _candidate_commits(config)
+    entries = read(config.rootpath / LEDGER)
+    due = []
+    for item in items:
+        commits = of_candidate if item.get_closest_marker("release") else since_release
+        if not has_passed(entries.get(name_of(item)), commits):
+            due.append(item)
+    return due
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     config = session.config
     if not config.option.ledger_check or session.testsfailed:
         return
-    release, commit = (config.rootpath / "scripts/releases.txt").read_text().split()[-2:]
-    commits = set(_commits(config, f"{commit}..HEAD"))
-    entries = read(config.rootpath / LEDGER)
-    overdue = [name for name in map(name_of, session.items) if not has_passed(entries.get(name), commits)]
-    for name in overdue:
-        print(name)
-    summary = f"{len(overdue)} of {len(session.items)} tests have not passed since {release}"
-    pytest.exit(summary, returncode=1 if overdue else 0)
+    names = list(map(name_of, session.items))
+    # A renamed test must not leave the release suite unnoticed.
+    for prefix in config.stash[_RELEASE_PREFIXES]:
+        if not any(name.startswith(prefix) for name in names):
+            remedy = f"correct {release_suite.SUITE}, or select all with -m 'long or release'"
+            pytest.exit(f"no selected test begins with {prefix}; {remedy}", returncode=1)
+    due = _due(config, session.items)
+    for item in due:
+        print(name_of(item))
+    pytest.exit(f"{len(due)} of {len(names)} tests are due", returncode=1 if due else 0)
+
+
+def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
+    # A piece of the release suite in which nothing is due must not keep the next piece from running.
+    if session.config.option.release_suite and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+        session.exitstatus = pytest.ExitCode.OK
 
 
 class _Recorder:
@@ -144,7 +190,7 @@ class _Recorder:
         self._deadline = None if minutes is None else time.monotonic() + 60 * minutes
         self._unit = ""
         self._reports: list[pytest.TestReport] = []
-        # The long test that this process is about to run, and once it has begun, its entry from before.
+        # The recorded test that this process is about to run, and once it has begun, its entry from before.
         self._test = ""
         self._before: dict[str, Entry | None] = {}
 
@@ -199,7 +245,8 @@ class _Recorder:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
         self._reports = []
-        self._test = name_of(item) if item.get_closest_marker("long") else ""
+        is_recorded = item.get_closest_marker("long") or item.get_closest_marker("release")
+        self._test = name_of(item) if is_recorded else ""
         try:
             handled = yield
         except KeyboardInterrupt:

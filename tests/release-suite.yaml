@@ -1,0 +1,128 @@
+# The tests that must pass on a release candidate's own product code (docs/development/releasing.md).
+# Each entry is the beginning of a test's name, below this folder. Together, they may take two and a half hours.
+
+# The guarantees of docs/design/guarantees.md.
+Durable:
+- faults/test_replicas.py::test_fault[power-loss-of-3]
+- faults/test_replicas.py::test_fault[kill-all-of-3]
+- faults/test_changing_hosts.py::test_an_unnamed_cluster_moves_and_an_old_copy_loses_no_write
+Linearizable, ExactlyOnce, ReadYourWrites, Ordered, Unique, Atomic, Reliable, Convergent:
+- faults/test_replicas.py::test_fault[mixed-of-
+Resumable, Bookmarkable:
+- integration/process/test_concurrency.py::test_watches_resume_on_another_replica
+- unit/raftstore/state/test_feed.py::test_an_idle_subscription_gets_periodic_bookmarks
+Fenced:
+- faults/test_replicas.py::test_store_guarantees_hold_if_a_leader_partition_outlasts_the_quorum_timeout
+IncrementalEqualsFull:
+- unit/xds/incremental/test_incremental.py
+VersionEquality, NoPhantomDelete:
+- integration/process/test_proxies.py
+MakeBeforeBreak:
+- unit/xds/test_random_streams.py
+NackIsolation:
+- integration/xds/test_envoy.py::test_a_rejected_listener_leaves_the_others_alone
+OutlivesControlPlanes:
+- faults/test_outages.py::test_scenario[all-control-planes-die]
+RestartsWithoutControlPlanes:
+- e2e/runners/test_outage.py::test_proxies_restart_without_a_control_plane[raftmesh]
+ProxiesLeave:
+- integration/process/test_presence.py
+Open connections:
+- applications/test_applications.py::test_scenario[outbounds-changes.every-kind]
+- applications/test_applications.py::test_scenario[outbounds-changes.denial]
+- applications/test_applications.py::test_scenario[outbounds-changes.next-request]
+- applications/test_applications.py::test_scenario[outbounds-changes.control-plane-changes]
+Destinations on demand:
+- e2e/policies/test_on_demand.py
+EventsOnce, EventsInOrder, EventsComplete, ZonesConvergent:
+- unit/chaos/zones/test_simulation.py::test_a_random_schedule_keeps_all_guarantees
+OwnIdentityOnly, ZoneContained, NoKeyWithoutRight, OwnRightsOnly, FailsClosed, ClientCostsAreBounded:
+- faults/test_hostile_peers.py::test_attack[
+NamespaceContained:
+- kubernetes/test_hostile_tenants.py::test_generated_attempts_are_contained
+Credentials:
+- e2e/howto/test_revocations.py::test_revocations_end_everything_and_outlast_a_restore
+BindingHolds:
+- integration/policies/test_users.py::test_other_policies_cannot_admit_a_client_that_a_mandatory_permission_denies
+NoUnaskedUndo:
+- integration/process/test_guards.py::test_a_stranger_undoes_nothing_and_a_denial_is_not_undone_unasked
+OwnMeshOnly:
+- integration/cp/auth/test_hidden_meshes.py::test_no_api_route_leaks_a_mesh_that_the_user_may_not_read
+NoIdleDenial:
+- unit/cp/write/test_unenforced_denials.py::test_only_the_strict_profile_refuses_a_policy_that_is_not_enforced
+RevokedIsRefused:
+- integration/identity/test_revoked_instances.py::test_a_revoked_instance_is_refused_and_its_service_goes_on
+RefusalsAreVisible:
+- integration/cp/enrollment/test_join_tokens.py::test_rejections_are_recorded_only_for_authentic_tokens
+ExpiryIsAnnounced:
+- unit/observe/diagnosis/test_expirations.py::test_proxy_token_expiry_warning_depends_on_time_left
+DeniedCallsEnd:
+- integration/proxyless/test_combinations.py::test_an_in_flight_grpc_call_that_becomes_denied_fails
+StepsWaitForTheirOwn:
+- integration/identity/test_rejections.py::test_ca_rotation_completes_although_envoy_rejects_a_cluster
+UnreachableIsNotDead:
+- faults/test_outages.py::test_scenario[most-servers-become-unreachable]
+- faults/test_outages.py::test_scenario[machines-die]
+TenantsAreApart:
+- faults/test_outages.py::test_scenario[blocking-resource]
+VersionsAgree:
+- faults/test_outages.py::test_scenario[rolling-upgrade-and-back]
+- faults/test_outages.py::test_scenario[older-build-after-an-upgrade]
+UpgradesFailNoRequest:
+- faults/test_outages.py::test_scenario[runner-upgrade-and-outage]
+- faults/test_outages.py::test_scenario[gateway-and-zone-proxy-upgrades]
+NeverBackwards:
+- faults/test_outages.py::test_scenario[restore-before-a-denial]
+- faults/test_outages.py::test_scenario[all-disks-are-reverted]
+- faults/test_outages.py::test_scenario[global-is-restored]
+StepsAreAcknowledged:
+- faults/test_outages.py::test_scenario[rotation-outlives-command-and-leader]
+ClocksDoNoHarm:
+- faults/test_outages.py::test_scenario[wrong-clock]
+NamingIsUnnoticed:
+- faults/test_outages.py::test_scenario[zone-is-named]
+CredentialsAreKept:
+- fault_matrix/test_fault_matrix.py::test_case[disk-is-full,sidecar,
+- fault_matrix/test_fault_matrix.py::test_case[five-weeks-pass,sidecar,
+BadInstancesAreAvoided:
+- faults/test_outages.py::test_scenario[instances-respond-with-errors]
+- faults/test_outages.py::test_scenario[instance-responds-with-404]
+- faults/test_outages.py::test_scenario[bad-instance-behind-an-ingress]
+
+# The README, and the pages of docs/start.
+README.md:
+- e2e/howto/test_cluster.py::test_the_blocks_of_the_readme_form_a_cluster_and_use_any_replica
+- e2e/howto/test_compose_test.py::test_the_block_of_the_readme_ends_in_a_report
+- e2e/howto/test_federation.py::test_the_block_of_the_readme_ends_in_a_call
+cluster.md:
+- e2e/howto/test_cluster.py::test_the_page_works_and_clients_of_the_first_replica_trust_all
+compose.md:
+- e2e/howto/test_compose.py::test_calls_reach_both_instances_through_the_mesh
+- e2e/howto/test_compose.py::test_a_timeout_mends_a_call_that_hangs
+compose-test.md:
+- e2e/howto/test_compose_test.py::test_all_weaknesses_are_found
+first-call.md:
+- e2e/howto/test_first_call.py::test_quickstart_steps_succeed
+installation.md:
+- e2e/howto/test_installation.py
+kuma-zones.md:
+- e2e/howto/test_kuma_zones_recipe.py::test_migration_loses_no_resource_or_request
+running-application.md:
+- applications/test_running_application.py::test_an_application_joins_and_leaves_without_a_failed_request
+services.md, The upgrade from the previous release:
+- e2e/howto/test_journey.py::test_with_an_upgrade_from_the_newest_release
+template.md:
+- e2e/howto/test_template.py
+
+# Acceptance tests of features.
+Readiness:
+- applications/test_kafka.py::test_new_kafka_producers_do_not_fail_during_a_rolling_restart
+- applications/test_readiness.py::test_a_rolling_restart_moves_http_and_tcp_calls_to_the_running_instances
+Calls between zones:
+- e2e/zones/test_successive_failures.py
+The API behind a load balancer:
+- e2e/howto/test_load_balancer.py
+The findings of compose test:
+- e2e/howto/test_compose_corpus.py
+The cost of an idle host:
+- e2e/dp/test_idle_host.py

@@ -1,0 +1,44 @@
+"""The release suite: the tests that must pass on a release candidate's own product code."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+import yaml
+
+SUITE = "tests/release-suite.yaml"
+# Any other path counts as product code, so that a new folder cannot be forgotten.
+_NOT_PRODUCT = ("tests", "chaos", "bench", "findings", "docs", "changelog.d", ".ci", ".github", "*.md")
+
+
+def prefixes_by_subject(root: Path) -> dict[str, list[str]]:
+    """Return the beginnings of the suite's node IDs, by the guarantee, page or feature that they test."""
+    prefixes = {}
+    for subjects, entries in yaml.safe_load((root / SUITE).read_text()).items():
+        for subject in subjects.split(", "):
+            prefixes[subject] = [f"tests/{entry}" for entry in entries]
+    return prefixes
+
+
+def candidate_commits(root: Path) -> list[str]:
+    """Return the commits whose results count for HEAD, newest first.
+
+    Their product code is that of HEAD, except for later fixes whose hashes the release notes list.
+    """
+    notes = " ".join(path.read_text() for path in root.glob("changelog.d/*.testing.md"))
+    listed_fixes = tuple(re.findall(r"\b[0-9a-f]{8,40}\b", notes))
+    product_changes = set(_history(root, ".", *(f":!{path}" for path in _NOT_PRODUCT)))
+    commits = []
+    for commit in _history(root):
+        commits.append(commit)
+        if commit in product_changes and not commit.startswith(listed_fixes):
+            break
+    return commits
+
+
+def _history(root: Path, *paths: str) -> list[str]:
+    # A commit of a merged branch may be missing product changes of the main line.
+    command = ["git", "rev-list", "--first-parent", "HEAD", "--", *paths]
+    return subprocess.check_output(command, cwd=root, text=True).split()
