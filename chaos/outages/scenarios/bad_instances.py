@@ -29,7 +29,7 @@ NO_FALLBACKS: Patches = {
     "xds.envoy.resources.backends:activate_fallbacks": lambda original: lambda configs, _: Activated(configs)
 }
 NO_MARKS: Patches = {
-    "xds.envoy.messages.failing_instances:mark_responses": lambda original: lambda draft: None
+    "xds.envoy.messages.failing_instances:mark_responses": lambda original: lambda draft, **_: None
 }
 NO_SLOTS: Patches = {"cp.services.core:assign_slots": lambda original: lambda *arguments: ()}
 

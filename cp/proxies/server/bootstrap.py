@@ -62,6 +62,7 @@ from xds.model.inputs.client import (
     INSPECTOR_DISCOVERY_FEATURE,
     KEEPALIVE_FEATURE,
     LEAN_FEATURE,
+    LEAN_REQUESTS_FEATURE,
     SCOPED_STATS_FEATURE,
     STABLE_INBOUND_FEATURE,
     STATS_FEATURE,
@@ -87,9 +88,12 @@ _DISCOVERY_SINCE = {
     EARLY_DENIAL_FEATURE: (1, 40),
     HTTP_FEATURE: (1, 40),
     INSPECTOR_DISCOVERY_FEATURE: (1, 40),
+    LEAN_REQUESTS_FEATURE: (1, 40),
 }
 # A running Envoy would lose connections if it got these.
 _FOR_NEW_ENVOYS = (KEEPALIVE_FEATURE, FULL_HANDSHAKE_FEATURE)
+DECIDED_FEATURES = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE, *_FOR_NEW_ENVOYS)
+"""The features on which the bootstrap decides, and not the runner. By default, the bundled Envoy gets all."""
 
 TOKEN_REQUIRED = (
     "dataplaneToken: is required; start the proxy with --join-token and the output of `raftmesh generate join-token`. "
@@ -210,8 +214,7 @@ class Bootstrap:
         counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
         is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats
         discovery = self._discovery_features(request, resource)
-        decided_here = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE, *_FOR_NEW_ENVOYS)
-        announced = [name for name in request.features or () if name not in decided_here]
+        announced = [name for name in request.features or () if name not in DECIDED_FEATURES]
         needs_delta = bool(discovery) or (proxy_type == SIDECAR and self._is_on_demand(resource))
         if needs_delta and DELTA_FEATURE not in announced:
             announced.append(DELTA_FEATURE)  # which only Envoy has to speak, not its runner

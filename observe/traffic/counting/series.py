@@ -111,6 +111,8 @@ class Reader(NamedTuple):
             return []
         if is_held and outcome.failure is not None:
             outcome = outcome._replace(failure=Failure(Reason.NOT_LOADED.value))
+        # A certificate of another mesh's own CA has tags after its identity.
+        peer = peer.partition(",")[0]
         peer = _valid(_ADDRESS if kind == "reject" else _IDENTITY, peer)
         if side == sides.INBOUND:
             return self._inbound(named, outcome, peer, _valid(_ADDRESS, endpoint))

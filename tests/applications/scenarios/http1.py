@@ -396,8 +396,8 @@ async def forwarded_headers(call: Call) -> str:
         Difference(
             HTTP_AWARE,
             Observation("some added"),
-            "Proxies add `x-request-id`, and headers that begin with `x-forwarded-`, `x-envoy-` or `x-kuma-`. They "
-            "carry the caller's identity, and connect logs with traces.",
+            "Proxies add headers that begin with `x-forwarded-`, `x-envoy-` or `x-kuma-`, and `x-request-id` if a "
+            "policy reads it. They carry the caller's identity, and connect logs with traces.",
             "Sign a list of headers, not all that arrive.",
         )
     ],

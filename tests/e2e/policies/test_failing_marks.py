@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import aiohttp
@@ -19,7 +20,7 @@ from mesh.naming import FAILING_HEADER
 from raftmesh.demo.processes import Process
 from xds.envoy.draft import Draft, Typed, named_extension
 from xds.envoy.messages import cluster
-from xds.envoy.messages.failing_instances import DURATION_MIN_S, mark_responses
+from xds.envoy.messages.failing_instances import BUSY_SUCCESSES, DURATION_MIN_S, mark_responses, replace_marks
 
 pytestmark = pytest.mark.long
 
@@ -35,20 +36,22 @@ def _with_types(value: object) -> object:
     return fields | {"@type": f"type.googleapis.com/{value.name}"} if isinstance(value, Typed) else fields
 
 
-def _bootstrap(port: int, application_port: int | None) -> str:
+def _bootstrap(port: int, application_port: int | None, *, skips_when_busy: bool) -> str:
     def address(number: int | None) -> Draft:
         return {"address": {"socket_address": {"address": "127.0.0.1", "port_value": number}}}
 
     endpoints = [{"lb_endpoints": [{"endpoint": address(application_port)}]}]
     application: Draft = {"name": "app", "load_assignment": {"cluster_name": "app", "endpoints": endpoints}}
     cluster.set_http_version(application, http2=False)
-    mark_responses(application)
+    mark_responses(application, skips_when_busy=skips_when_busy)
     routes = [{"match": {"prefix": "/"}, "route": {"cluster": "app"}}]
-    manager = {
+    manager: Draft = {
         "stat_prefix": "app",
         "route_config": {"virtual_hosts": [{"name": "app", "domains": ["*"], "routes": routes}]},
         "http_filters": [named_extension("router", f"{_FILTERS}.http.router.v3.Router", {})],
     }
+    if skips_when_busy:
+        replace_marks(manager["route_config"])
     http = named_extension(
         "http", f"{_FILTERS}.network.http_connection_manager.v3.HttpConnectionManager", manager
     )
@@ -56,8 +59,8 @@ def _bootstrap(port: int, application_port: int | None) -> str:
     return json.dumps(_with_types({"static_resources": {"listeners": [listener], "clusters": [application]}}))
 
 
-@pytest.fixture
-async def client(tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
+@pytest.fixture(params=[False, True], ids=["examines-all", "skips-when-busy"])
+async def client(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
     """A client of an application that responds with the status in the path, and always sends the mark itself."""
 
     async def respond(request: web.BaseRequest) -> web.Response:
@@ -73,7 +76,7 @@ async def client(tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
             "1",
             "--disable-hot-restart",
             "--config-yaml",
-            _bootstrap(port, server.port),
+            _bootstrap(port, server.port, skips_when_busy=request.param),
         ]
         envoy = Process("envoy", [str(find_envoy("")), *options], tmp_path / "envoy.log")
 
@@ -91,12 +94,27 @@ async def client(tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
             await envoy.stop()
 
 
-async def test_only_a_lasting_absence_of_successes_is_marked(client: aiohttp.ClientSession) -> None:
-    async def is_marked(status: int) -> bool:
-        async with client.get(f"/{status}") as response:
-            assert response.status == status
-            return FAILING_HEADER in response.headers
+async def _is_marked(client: aiohttp.ClientSession, status: int) -> bool:
+    async with client.get(f"/{status}") as response:
+        assert response.status == status
+        return FAILING_HEADER in response.headers
 
+
+async def test_a_busy_instance_is_marked_by_its_proxy_and_never_by_itself(
+    client: aiohttp.ClientSession,
+) -> None:
+    for _ in range(10):
+        for status in [200] * 2 * BUSY_SUCCESSES + [404] * 20:
+            assert not await _is_marked(client, status)
+    await eventually(
+        lambda: _is_marked(client, 404), "the instance is marked", 5 * DURATION_MIN_S, poll_s=0.01
+    )
+    assert not await _is_marked(client, 200)
+    assert not await _is_marked(client, 404)
+
+
+async def test_only_a_lasting_absence_of_successes_is_marked(client: aiohttp.ClientSession) -> None:
+    is_marked = partial(_is_marked, client)
     for _ in range(5):
         await asyncio.sleep(2)
         assert not await is_marked(200)

@@ -24,7 +24,10 @@ DURATION_MIN_S = 2
 GAPS_MIN = 10
 GAP_S_MAX = 5
 """A run of errors must also last GAPS_MIN times the mean gap between successes. Each gap is capped at GAP_S_MAX."""
+BUSY_SUCCESSES = 50
+"""After so many consecutive successes within a second, the other responses of that second are not examined."""
 
+_METADATA = "raftmesh"
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 _CODEC = "envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec"
 # Each worker thread has its own variables. The clock has whole seconds, and may be set back.
@@ -36,28 +39,37 @@ local first_error_at = 0
 local success_at = nil
 local successes = 0
 local gap = 0
+local streak = 0
 
 function envoy_on_response(response)
+  local now = os.time()
+  local is_busy = streak >= BUSY_SUCCESSES
+  if is_busy and now == success_at then
+    return
+  end
   local headers = response:headers()
   headers:remove("{FAILING_HEADER}")
   local status = tonumber(headers:get(":status"))
   if status < 400 then
     tolerated = math.min(math.max(0.99 * tolerated, 4 * errors), {ERRORS_MAX})
     errors = 0
-    local now = os.time()
+    streak = now == success_at and streak + 1 or 1
     successes = math.min(successes + 1, 20)
     gap = gap + (math.min(math.abs(now - (success_at or now)), {GAP_S_MAX}) - gap) / successes
     success_at = now
     return
   end
   if errors == 0 then
-    first_error_at = os.time()
+    -- The run may have begun among the responses that were skipped.
+    first_error_at = is_busy and now == success_at + 1 and success_at or now
   end
+  streak = 0
   errors = errors + 1
   local is_unusual = errors >= math.max(tolerated, {ERRORS_MIN})
   local duration = math.max({DURATION_MIN_S}, {GAPS_MIN} * gap)
-  if status < 500 and is_unusual and math.abs(os.time() - first_error_at) > duration then
+  if status < 500 and is_unusual and math.abs(now - first_error_at) > duration then
     headers:replace("{FAILING_HEADER}", "true")
+    response:streamInfo():dynamicMetadata():set("{_METADATA}", "failing", "true")
   end
 end
 """
@@ -68,10 +80,23 @@ end
 """
 
 
-def mark_responses(draft: Draft) -> None:
-    """Add an upstream filter that sets FAILING_HEADER on 4xx responses while the application returns only errors."""
+def mark_responses(draft: Draft, *, skips_when_busy: bool = False) -> None:
+    """Add an upstream filter that sets FAILING_HEADER on 4xx responses while the application returns only errors.
+
+    Args:
+        skips_when_busy: Whether BUSY_SUCCESSES applies. The routes to the cluster then need `replace_marks`.
+    """
+    threshold = BUSY_SUCCESSES if skips_when_busy else "math.huge"
     # In the listener, the filter would also see the proxy's own denials and rate limits.
-    _run_script(draft, _SCRIPT)
+    _run_script(draft, f"local BUSY_SUCCESSES = {threshold}\n{_SCRIPT}")
+
+
+def replace_marks(route_config: Draft) -> None:
+    """Let routes keep only the filter's own marks, because a response that it skips may have the application's."""
+    route_config.setdefault("response_headers_to_remove", []).append(FAILING_HEADER)
+    # Envoy removes headers first, and adds none whose value is empty.
+    mark = {"key": FAILING_HEADER, "value": f"%DYNAMIC_METADATA({_METADATA}:failing)%"}
+    route_config.setdefault("response_headers_to_add", []).append({"header": mark})
 
 
 def shed_connections(draft: Draft) -> None:

@@ -47,6 +47,8 @@ _ENDPOINT = ",".join(
 )
 # The first URI only: the others are tags, which may differ for each instance.
 _PEER = "%CEL(connection.uri_san_peer_certificate)%"
+# All URIs, joined by commas. Without the CEL interpreter, a request takes 3 % less CPU time.
+_PEER_URIS = "%DOWNSTREAM_PEER_URI_SAN%"
 _OF_REQUEST = "%RESPONSE_CODE%;%GRPC_STATUS_NUMBER%;%RESPONSE_FLAGS%;%UPSTREAM_REQUEST_ATTEMPT_COUNT%"
 _OF_CONNECTION = "0;-;%RESPONSE_FLAGS%;%UPSTREAM_REQUEST_ATTEMPT_COUNT%"
 _UPSTREAM_FAILURE = "%UPSTREAM_TRANSPORT_FAILURE_REASON%"
@@ -62,20 +64,28 @@ _SERIES_MAX = 5 * STAT_SERIES_MAX
 
 
 def count_traffic(
-    listener: Draft, counting: Counting, side: str, name: str = "", *, names_chains: bool = False
+    listener: Draft,
+    counting: Counting,
+    side: str,
+    name: str = "",
+    *,
+    names_chains: bool = False,
+    peers_have_one_uri: bool = False,
 ) -> None:
     """Add the access loggers that count requests and connections to a finished listener, after those of policies.
 
     Args:
         name: The listener's label in each series: an outbound's KRI or service, or an inbound's port.
         names_chains: Whether to use the filter chain's name instead, because the chains serve different destinations.
+        peers_have_one_uri: Whether the certificates of an inbound's clients have an identity, but no tags.
     """
     if not counting:
         return
     name = "%FILTER_CHAIN_NAME%" if names_chains else name.replace("%", "").replace(";", "")
+    peer = _PEER_URIS if peers_have_one_uri else _PEER
     managers = list(hcm.managers(listener))
     for manager in managers:
-        _append(manager, "access_log", _request_loggers(counting, side, name))
+        _append(manager, "access_log", _request_loggers(counting, side, name, peer))
         if side != ZONE:
             _append(manager, "access_log", (tap.logger(is_inbound=side == INBOUND),))
         if side != INBOUND:
@@ -179,24 +189,24 @@ def _append(draft: Draft, field: str, loggers: tuple[Any, ...]) -> None:
     draft[field] = [*draft.get(field, ()), *loggers]
 
 
-def _head(side: str, name: str) -> str:
+def _head(side: str, name: str, peer: str = _PEER) -> str:
     """Return the format of a series' leading fields: `side;name;cluster;endpoint;peer`.
 
     For an inbound, the endpoint is the application's address.
     """
     if side == INBOUND:
-        return f"{side};{name};;%UPSTREAM_HOST%;{_PEER}"
-    return f"{side};{name};{_CLUSTER};{_ENDPOINT};{_PEER if side == ZONE else ''}"
+        return f"{side};{name};;%UPSTREAM_HOST%;{peer}"
+    return f"{side};{name};{_CLUSTER};{_ENDPOINT};{peer if side == ZONE else ''}"
 
 
 @lru_cache(maxsize=64)
-def _request_loggers(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+def _request_loggers(counting: Counting, side: str, name: str, peer: str) -> tuple[Any, ...]:
     """Return the access loggers that count HTTP requests and measure their latency.
 
     The counter `rq` and the histogram `timed` have the same fields. Each request is recorded in only one of them,
     because a histogram also has a count.
     """
-    fields = f"{_head(side, name)};{_OF_REQUEST};%RESPONSE_CODE_DETAILS%"
+    fields = f"{_head(side, name, peer)};{_OF_REQUEST};%RESPONSE_CODE_DETAILS%"
     if side == INBOUND:  # a histogram for each caller would double the size of a report
         untagged = {
             "stat": {"name": f"time.k.{name}"},

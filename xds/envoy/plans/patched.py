@@ -20,6 +20,7 @@ from xds.constraints import regex_matchers, violations
 from xds.ecds.split import as_listener_variant, encode_listener
 from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
+from xds.envoy.messages import request_ids
 from xds.envoy.messages.cluster import with_checks
 from xds.envoy.observability import admin, metrics, telemetry
 from xds.envoy.policies import proxypatch
@@ -151,7 +152,10 @@ def _patched_encoding(plain: Encoded, type_url: str, origin: str, patch: str) ->
     # Charge the work budget for the conversion to JSON and back, and for one pass per modification.
     spend(len(plain.body) // 2 + len(plain.body) * patch.count('"operation"') // 16 + len(patch) // 4)
     message = proto.parse(proto.msg_of_url(type_url), plain.body)
-    patched = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
+    resource = proto.to_json(message)
+    if type_url == LISTENER:
+        request_ids.restore_for_patch(resource, patch)
+    patched = _patched(type_url, plain.name, origin, resource, patch)
     if patched is None or plain.split is None:
         return patched
     listener = encode_listener(patched.name, patched.body, plain.split.options)

@@ -23,7 +23,7 @@ from xds.envoy.draft import (
     serialized,
     wrap_value,
 )
-from xds.envoy.messages import cluster, failing_instances, hcm, traffic_stats, transparency
+from xds.envoy.messages import cluster, failing_instances, hcm, request_ids, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
@@ -82,7 +82,7 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
     if inbound.sheds_connections and is_http(facts.protocol):
         failing_instances.shed_connections(draft)
     elif facts.protocol in failing_instances.PROTOCOLS:
-        failing_instances.mark_responses(draft)
+        failing_instances.mark_responses(draft, skips_when_busy=Counting.LEAN in inbound.counting)
     if inbound.in_container_network:
         cluster.use_original_destination(draft)
         if facts.protocol == "http":
@@ -197,7 +197,19 @@ def _listener_draft(inbound: Inbound) -> Draft:
     if inbound.listener_keepalive:
         transparency.detect_dead_clients(draft, caps_rto=inbound.caps_rto)
     callers.note_callers(hcm.managers(draft), inbound.rules)
-    traffic_stats.count_traffic(draft, inbound.counting, traffic_stats.INBOUND, str(inbound.facts.port))
+    is_lean = Counting.LEAN in inbound.counting
+    if is_lean:
+        request_ids.omit_unread(draft, (text for _, text in (*inbound.rules, *inbound.proxy)))
+        if inbound.facts.protocol in failing_instances.PROTOCOLS:
+            for manager in hcm.managers(draft):
+                failing_instances.replace_marks(manager["route_config"])
+    traffic_stats.count_traffic(
+        draft,
+        inbound.counting,
+        traffic_stats.INBOUND,
+        str(inbound.facts.port),
+        peers_have_one_uri=is_lean and not inbound.callers_mesh,
+    )
     if meshtls.permissive(inbound):
         traffic_stats.count_plaintext(draft, inbound.counting)
     if inbound.answers_checks and inbound.security is not None:

@@ -12,7 +12,7 @@ from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats, transparency
+from xds.envoy.messages import cluster, hcm, lean_stats, request_ids, traffic_stats, transparency
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
@@ -102,6 +102,8 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     draft["filter_chains"] = [{"filters": _filters(outbound)}]
     hooks.OUTBOUND_LISTENER.apply(draft, outbound)
     transparency.complete_outbound(draft)
+    if Counting.LEAN in outbound.counting:
+        request_ids.omit_unread(draft)
     # An Envoy before 1.38 would reject this. Proxies that count their traffic have at least that version.
     if outbound.counting is not Counting.NONE and outbound.protocol != "grpc":
         for manager in hcm.managers(draft):

@@ -18,6 +18,7 @@ READINESS_SOCKET = "kuma-readiness-reporter.sock"
 STATS_FEATURE, SCOPED_STATS_FEATURE = "feature-traffic-stats", "feature-traffic-stats-scopes"
 CLIENT_STATS_FEATURE = "feature-traffic-stats-clients"
 LEAN_FEATURE = "feature-lean-stats"
+LEAN_REQUESTS_FEATURE = "feature-lean-requests"
 KEEPALIVE_FEATURE = "feature-listener-keepalive"
 FULL_HANDSHAKE_FEATURE = "feature-full-handshakes"
 DIRECT_IDENTITY_FEATURE = "feature-direct-access-identities"
@@ -34,6 +35,7 @@ class Counting(IntFlag):
         CLIENTS: In addition to either, TLS handshakes at gateways and connections without a request (ADR 211).
         EARLY_DENIALS: In addition, the policy that has denied a connection at its handshake (ADR 237).
         ADDRESSES: In addition, on installed hosts, plaintext callers and calls by direct access (ADR 276).
+        LEAN: The same series, while a request skips the work that nothing reads (ADR 280).
     """
 
     NONE = 0
@@ -42,6 +44,7 @@ class Counting(IntFlag):
     CLIENTS = 4
     EARLY_DENIALS = 8
     ADDRESSES = 16
+    LEAN = 32
 
 
 class Stage(IntEnum):
@@ -234,6 +237,8 @@ class Client:
             counting |= Counting.EARLY_DENIALS
         if self.probes_ports and Counting.SCOPED in counting:
             counting |= Counting.ADDRESSES
+        if LEAN_REQUESTS_FEATURE in self.features:
+            counting |= Counting.LEAN
         return counting | Counting.CLIENTS if CLIENT_STATS_FEATURE in self.features else counting
 
     @property
