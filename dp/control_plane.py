@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from dp.envoy.token_file import can_read_token
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.host import status as host_status
-from dp.http.client import Address, Failed, Response, request_async
+from dp.http.client import Address, Failed, KeptConnections, Response, request_async
 from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
@@ -397,7 +397,12 @@ def _verify_message(error: Exception) -> str:
 
 
 async def post_json(
-    context: ssl.SSLContext, address: str, path: str, body: Mapping[str, Any], headers: Mapping[str, str]
+    context: ssl.SSLContext,
+    address: str,
+    path: str,
+    body: Mapping[str, Any],
+    headers: Mapping[str, str],
+    kept: KeptConnections | None = None,
 ) -> Response:
     """Send a request to the control plane with this URL. Raises Failed."""
     parts = urlsplit(address)
@@ -410,6 +415,7 @@ async def post_json(
         body=json.dumps(body).encode(),
         timeout_s=REQUEST_TIMEOUT_S,
         limit_bytes=BOOTSTRAP_BYTES_MAX,
+        kept=kept,
     )
 
 

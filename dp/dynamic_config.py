@@ -19,6 +19,7 @@ from http.client import HTTPException
 
 from dp.envoy.activity import XdsActivity
 from dp.http.client import UnixConnection
+from dp.ticks import next_tick
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -59,7 +60,7 @@ class DynamicConfig:
                 if activity.may_have_changed(self._read_at):
                     self._deliver(await asyncio.to_thread(self._changed))
                 hurries = clock() < hurry_until and OPA_PATH not in self._tags
-                await asyncio.sleep(START_REFRESH_S if hurries else REFRESH_S)
+                await next_tick(START_REFRESH_S if hurries else REFRESH_S)
         finally:
             self._connection.close()
 

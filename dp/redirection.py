@@ -17,6 +17,7 @@ from dp.errors import BadInput, Busy
 from dp.host import status
 from dp.options import Options
 from dp.readiness import Readiness
+from dp.ticks import next_tick
 from dp.transparent_proxy import record
 from dp.transparent_proxy.resolution import INSTALL, disagreements, overridden, ports_of, resolve, wrong_user
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
@@ -163,7 +164,7 @@ class Redirection:
         settled_inputs: object = None
         settled_until = 0.0
         while True:
-            await asyncio.sleep(CHECK_S if self.options.may_resolve_names else DIAGNOSE_S)
+            await next_tick(CHECK_S if self.options.may_resolve_names else DIAGNOSE_S)
             if (record.version(), self.options) == settled_inputs and clock() < settled_until:
                 continue
             inputs = (record.version(), self.options)

@@ -28,6 +28,7 @@ from dp.errors import RunnerError
 from dp.http.client import Failed
 from dp.instance.monitor import InstanceMonitor
 from dp.options import Options
+from dp.ticks import next_tick
 from dp.workdir import write_private
 from mesh.conditions import Condition
 from mesh.tasks.backoff import Backoff
@@ -216,7 +217,7 @@ class Reports:
         rejected: str | None = None
         read_at = -math.inf
         while True:
-            await asyncio.sleep(pause_s)
+            await (next_tick(CHECK_S) if pause_s == CHECK_S else asyncio.sleep(pause_s))
             pause_s = max(pause_s, CHECK_S)
             # An Envoy without file descriptors does not respond, and just then its conditions matter.
             with contextlib.suppress(Failed):

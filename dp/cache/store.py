@@ -18,6 +18,7 @@ from typing import Final
 from dp.cache import encrypted_file
 from dp.cache.mirror import Mirror, Resources, Response, name_of
 from dp.control_plane import Bootstrap, redirection_of
+from dp.memory import release_free_memory
 from dp.options import Options
 from dp.workdir import locked_dir
 
@@ -124,6 +125,7 @@ class Cache:
             while not self._complete.is_set():
                 await self._complete.wait()
             await self.save()
+            release_free_memory()
             await asyncio.sleep(PAUSE_S)
 
     async def save(self) -> None:

@@ -23,6 +23,7 @@ from dp.credentials.renewal import Outcome, Renewer, TokenResponse
 from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
 from dp.options import Options, token_in_file
+from dp.ticks import next_tick
 from dp.workdir import write_token
 from mesh.proxies.types import SIDECAR
 from mesh.tasks.backoff import Backoff
@@ -200,7 +201,7 @@ class Credential:
         elapsed = asyncio.get_running_loop().time
         end_s, wall_end_s = elapsed() + wait_s, self._clock() + wait_s
         while (left_s := min(end_s - elapsed(), wall_end_s - self._clock())) > 0:
-            await asyncio.sleep(min(max(left_s, 0.001), CHECK_S))
+            await (next_tick(CHECK_S) if left_s > CHECK_S else asyncio.sleep(max(left_s, 0.001)))
             if self.write_error:
                 self._use(self._state)
             if self._options.token_file and (token := self._replacement()):

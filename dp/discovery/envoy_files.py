@@ -53,7 +53,8 @@ class EnvoyFiles:
             return
         urls = [urlsplit(address) for address in self._options.current_addresses()]
         hosts = sorted({url.hostname or "" for url in urls})
-        await asyncio.gather(*map(self._resolve, hosts))
+        # An IP address resolves to itself, and always will.
+        await asyncio.gather(*(self._resolve(host) for host in hosts if self._resolved.get(host) != [host]))
         names = [
             {"matcher": {"exact": host}, "sanType": kind} for host in hosts for kind in ("DNS", "IP_ADDRESS")
         ]

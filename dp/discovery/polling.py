@@ -7,13 +7,13 @@ import json
 import logging
 import random
 from collections.abc import Awaitable, Callable
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from typing import Final, NamedTuple
 from urllib.parse import urlencode
 
 from dp.control_plane import REPLICAS_PATH, post_json, tls_context
 from dp.errors import BadInput
-from dp.http.client import Failed
+from dp.http.client import Failed, KeptConnections
 from dp.options import Options, check_addresses
 from mesh.formats.pem import fingerprints
 from mesh.tasks.backoff import Backoff
@@ -26,6 +26,8 @@ REPLICAS_MAX: Final = 64
 HEDGE_S: Final = 1.0
 PAUSE_S_MIN: Final = 1.0
 RETRY_S_MAX: Final = 30.0
+# With longer pauses, handshakes cost little, and the mesh is so large that open connections would burden the replicas.
+KEEPALIVE_PAUSE_S_MAX: Final = 10.0
 
 
 class Listing(NamedTuple):
@@ -47,9 +49,15 @@ class ReplicaPoller:
         self._known = options.replicas
         self._renew = renew
         self._applied_ca = options.current_ca()
+        self._kept: KeptConnections | None = None
 
     async def run(self, after_poll: Callable[[], Awaitable[None]] | None = None) -> None:
         """Poll until cancelled."""
+        with closing(KeptConnections()) as self._kept:
+            await self._repeat(self._kept, after_poll)
+
+    async def _repeat(self, kept: KeptConnections, after_poll: Callable[[], Awaitable[None]] | None) -> None:
+        previous = None
         backoff = Backoff(PAUSE_S_MIN, RETRY_S_MAX)
         while True:
             listing = None
@@ -62,6 +70,10 @@ class ReplicaPoller:
                 log.exception("control plane: failed to update the list of its replicas; retrying")
             if listing is not None:
                 backoff.succeeded()
+            # After a change, some connections may lead to a former replica, or rely on a former CA.
+            if listing is None or listing != previous or listing.refresh_s > KEEPALIVE_PAUSE_S_MAX:
+                kept.close()
+            previous = listing
             await asyncio.sleep(max(listing.refresh_s, PAUSE_S_MIN) if listing else backoff.failed())
 
     async def poll(self) -> Listing | None:
@@ -90,7 +102,7 @@ class ReplicaPoller:
         query = urlencode({"type": self._options.proxy_type, "name": self._options.name, "cas": cas})
         try:
             response = await post_json(
-                tls_context(self._options), address, f"{REPLICAS_PATH}?{query}", {}, headers
+                tls_context(self._options), address, f"{REPLICAS_PATH}?{query}", {}, headers, self._kept
             )
             if response.status != 200:
                 raise Failed(f"status {response.status}")

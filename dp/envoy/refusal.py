@@ -15,6 +15,7 @@ from pathlib import Path
 from dp.envoy.admin import Admin
 from dp.envoy.log_file import Tail
 from dp.errors import IN_USE
+from dp.ticks import next_tick
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -91,7 +92,7 @@ async def watch_refusals(
     """
     clock, tail, refusals, has_served = asyncio.get_running_loop().time, Tail(log_path), Refusals(), False
     while True:
-        await asyncio.sleep(CHECK_S)
+        await next_tick(CHECK_S)
         has_served = has_served or await admin.is_live()
         reasons, before = _REFUSED.findall(tail.read()), refusals.reason
         if yields_name and not has_served and reasons and IN_USE in reasons[-1]:

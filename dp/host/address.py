@@ -18,6 +18,7 @@ from dp.credentials.issuer import load_issuer
 from dp.errors import BadInput, NoControlPlane
 from dp.host.checks import is_loopback, own_address, route_to
 from dp.options import Options
+from dp.ticks import next_tick
 from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger("raftmesh.dp")
@@ -91,7 +92,7 @@ async def next_address(options: Options) -> str:
         await asyncio.Event().wait()
     address = address_of(options.resource)
     while True:
-        await asyncio.sleep(CHECK_S)
+        await next_tick(CHECK_S)
         if not is_lost(address):
             continue
         # A new Envoy needs a control plane. Until one is in reach, the present Envoy still serves outbound calls.

@@ -11,6 +11,7 @@ import secrets
 import threading
 from collections.abc import Mapping, Sequence
 
+from dp.memory import release_free_memory
 from dp.transparent_proxy.model import Family, Table
 from dp.transparent_proxy.nftables import ruleset
 from dp.transparent_proxy.programs import CannotInstall, call, find
@@ -44,11 +45,19 @@ class OwnedTable:
         with _LOCK:
             library = self._library or self._open()
             has_failed = library.nft_run_cmd_from_buffer(self._context, rules.encode())
-        if has_failed:
             reason = library.nft_ctx_get_error_buffer(self._context).decode().partition("\n")[0]
+            self._drop_cache(library)
+        if has_failed:
             raise CannotInstall(
                 f"nftables: {reason}; tables with an owner need Linux 5.12 and nftables 0.9.9"
             )
+
+    def _drop_cache(self, library: ctypes.CDLL) -> None:
+        """Free the library's copy of the ruleset, which takes half a megabyte for each table of the host."""
+        # It does so only after an error, or together with the socket that owns the table.
+        library.nft_run_cmd_from_buffer(self._context, f"list table ip {self.name}_absent".encode())
+        library.nft_ctx_get_error_buffer(self._context)  # which empties that buffer
+        release_free_memory()
 
     def _open(self) -> ctypes.CDLL:
         try:

@@ -42,6 +42,7 @@ from dp.host.owned_table import OwnedTable
 from dp.host.refuser import Refuser
 from dp.host.status import JOINING, LEAVING
 from dp.http.client import Address, Failed, request
+from dp.memory import share_one_arena
 from dp.transparent_proxy import installation, record, routes
 from dp.transparent_proxy.checks import Listening, is_proxy_listening, list_listening
 from dp.transparent_proxy.installation import FAMILIES, user_id
@@ -102,6 +103,7 @@ class Reconciler:
 
     def run(self) -> NoReturn:
         """Reconcile until the process is ended. Errors go to the log, `systemctl status` and the runner."""
+        share_one_arena()
         owned_table = OwnedTable()
         refuser = Refuser()
         changes = HostChanges()

@@ -97,6 +97,29 @@ def _connection(address: Address, timeout_s: float) -> HTTPConnection:
     return connection
 
 
+class KeptConnections:
+    """Keeps a connection to each server open between requests, which must be safe to repeat. It is thread-safe."""
+
+    def __init__(self) -> None:
+        # A connection that was verified with a former CA must not be used again.
+        self._idle: dict[tuple[Address, ssl.SSLContext | None], HTTPConnection] = {}
+
+    def take(self, address: Address) -> HTTPConnection | None:
+        """Remove and return the idle connection to a server, if there is one."""
+        return self._idle.pop((address, address.context), None)
+
+    def keep(self, address: Address, connection: HTTPConnection) -> None:
+        """Take over a connection whose last response was read completely."""
+        if self._idle.setdefault((address, address.context), connection) is not connection:
+            connection.close()
+
+    def close(self) -> None:
+        """Close the idle connections. Later requests open new ones."""
+        with contextlib.suppress(KeyError):
+            while True:
+                self._idle.popitem()[1].close()
+
+
 def request(
     address: Address,
     method: str,
@@ -107,6 +130,7 @@ def request(
     timeout_s: float,
     limit_bytes: int = BODY_BYTES_MAX,
     is_total: bool = False,
+    kept: KeptConnections | None = None,
 ) -> Response:
     """Make one blocking request. Raises Failed, also for an incomplete body.
 
@@ -114,16 +138,31 @@ def request(
         timeout_s: The timeout of each step.
         limit_bytes: A longer body is truncated to this size plus one byte.
         is_total: Whether the timeout also limits the whole time to receive the response.
+        kept: Supplies the connection, and gets it back after status 200. By default, each request has its own.
     """
-    try:
-        with contextlib.closing(_connection(address, timeout_s)) as connection:
+
+    def exchange(connection: HTTPConnection) -> Response:
+        with contextlib.ExitStack() as closing:
+            closing.callback(connection.close)
             connection.request(method, path, body, dict(headers or {}))
             with _cut_after(connection.sock, timeout_s) if is_total else contextlib.nullcontext():
                 response = connection.getresponse()
                 content = response.read(limit_bytes + 1)
             if response.length and len(content) <= limit_bytes:
                 raise IncompleteRead(content, response.length)
+            # After an error, a load balancer should get the chance to choose another server.
+            if kept and response.status == 200 and response.isclosed() and not response.will_close:
+                closing.pop_all()
+                kept.keep(address, connection)
             return Response(response.status, response.headers, content)
+
+    try:
+        if kept and (idle := kept.take(address)):
+            # Its server may have closed it, or be lost, which must not take longer to notice than by connecting.
+            with contextlib.suppress(OSError):
+                idle.sock.settimeout(min(timeout_s, CONNECT_S))
+                return exchange(idle)
+        return exchange(_connection(address, timeout_s))
     except (OSError, HTTPException, UnicodeError) as error:
         raise Failed(str(error) or type(error).__name__) from error
 
@@ -158,6 +197,7 @@ async def request_async(
     body: bytes | None = None,
     timeout_s: float,
     limit_bytes: int = BODY_BYTES_MAX,
+    kept: KeptConnections | None = None,
 ) -> Response:
     """Make one request in a thread. Raises Failed, also if the request as a whole exceeds the timeout.
 
@@ -177,6 +217,7 @@ async def request_async(
                 body=body,
                 timeout_s=timeout_s,
                 limit_bytes=limit_bytes,
+                kept=kept,
             )
         except Exception as error:  # noqa: BLE001
             result = error

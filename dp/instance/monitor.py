@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from dp.host import status as host_status
 from dp.instance.applications import SocketCheck, parse_applications
 from dp.instance.status import METADATA_KEY, Status
+from dp.ticks import next_tick
 
 if TYPE_CHECKING:
     from dp.instance.connections import ConnectionMonitor
@@ -71,7 +72,7 @@ class InstanceMonitor:
         """Repeat the check until cancelled."""
         try:
             while self._applications or self._is_redirected:
-                await asyncio.sleep(IDLE_CHECK_S if self._is_steady else CHECK_S)
+                await next_tick(IDLE_CHECK_S if self._is_steady else CHECK_S)
                 self.check()
         finally:
             self._reconciler.close()

@@ -182,6 +182,9 @@ def build(p: Parameters) -> dict[str, Any]:
         config["statsConfig"]["statsMatcher"] = {"exclusionList": {"patterns": patterns}}
         config["deferredStatOptions"] = {"enableDeferredCreationStats": True}
         config.setdefault("clusterManager", {})["enableDeferredClusterCreation"] = True
+        # These watchdogs only count stalls. With the default of 200 ms, each thread wakes up ten times a second.
+        watchdog = {"missTimeout": "2s", "megamissTimeout": "10s"}
+        config["watchdogs"] = {"mainThreadWatchdog": watchdog, "workerWatchdog": watchdog}
     if p.admin is not None:
         config["admin"] = _admin(p.admin)
     overload = _overload(p)

@@ -30,7 +30,7 @@ from raftstore.errors import StoreError
 from raftstore.port import Store
 
 REFRESH_S_MIN = 2.0
-# Each request is a TLS handshake, so the interval grows with the number of proxies.
+# Each request may need a TLS handshake, so the interval grows with the number of proxies.
 REQUESTS_PER_S = 5
 CACHE_S = 1.0
 # Runners ask less often than this, and one that keeps changing its report must not flood the log.

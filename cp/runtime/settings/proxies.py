@@ -181,7 +181,8 @@ class BootstrapParams(Section, frozen=True):
         xds_port: The port to which proxies connect for xDS. With 0, it is the port on which `dpServer` listens.
         xds_connect_timeout: Envoy's timeout for connecting to the control plane.
         lean_stats: Whether sidecars with Envoy 1.39 or newer omit the statistics of outbound listeners and some cluster
-            statistics, and create clusters on first use. A change applies to proxies that start afterwards.
+            statistics, create clusters on first use, and count a stalled thread after 2 s instead of 200 ms.
+            A change applies to proxies that start afterwards.
         filter_discovery: Whether proxies get their filters by ECDS over delta xDS, so that a policy change keeps their
             connections open. A change applies to proxies that start afterwards.
     """
