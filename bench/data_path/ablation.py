@@ -10,17 +10,25 @@ from typing import Any, NamedTuple
 
 from bench.data_path.meshes import BenchMesh
 from chaos.harness.mesh import MESH
+from xds.envoy.messages.cluster import HTTP_OPTIONS
 
 
 class Ablation(NamedTuple):
-    """A feature, as paths in the HTTP connection managers of the two sidecars."""
+    """A feature, as paths in the HTTP connection managers of the two sidecars, and in the application's cluster."""
 
     feature: str
     at_caller: tuple[str, ...] = ()
     at_server: tuple[str, ...] = ()
+    in_cluster: tuple[str, ...] = ()
 
 
 ABLATIONS = {
+    "no-marks": Ablation(
+        "the filter that marks a failing instance",
+        in_cluster=(f"/typedExtensionProtocolOptions/{HTTP_OPTIONS}/httpFilters",),
+    ),
+    "no-permissions": Ablation("the permissions", (), ("/httpFilters/0",)),
+    "no-identity": Ablation("the header with the caller's identity", (), ("/forwardClientCertDetails",)),
     "no-caller-stats": Ablation("the caller's statistics", ("/accessLog/1", "/accessLog/0")),
     "no-server-stats": Ablation("the server's statistics", (), ("/accessLog/0",)),
     "no-attempts": Ablation("the loggers of attempts", ("/httpFilters/1/typedConfig/upstreamLog",)),
@@ -47,13 +55,18 @@ def handshake_patch(mesh: BenchMesh) -> dict[str, Any]:
 
 def ablation_patch(mesh: BenchMesh) -> dict[str, Any]:
     """Return the MeshProxyPatch for all ablations."""
-    modifications = []
+    # A patch of access logs would otherwise turn request IDs on.
+    no_ids = [{"op": "add", "path": "/generateRequestId", "value": False}]
+    modifications = [_of_manager({}, no_ids)]
     for service, ablation in ABLATIONS.items():
         outbound = {"listenerName": f"outbound:127.0.0.1:{mesh.outbound_port(service)}"}
         inbound = {"origin": "inbound", "listenerTags": {"kuma.io/service": service}}
         for listener, paths in ((outbound, ablation.at_caller), (inbound, ablation.at_server)):
             if paths:
-                modifications.append(_removal(listener, paths))
+                modifications.append(_of_manager(listener, _removals(paths)))
+        if patches := _removals(ablation.in_cluster):
+            match = {"name": f"localhost:{mesh.application_port(service)}"}
+            modifications.append({"cluster": {"operation": "Patch", "match": match, "jsonPatches": patches}})
     return _proxy_patch(modifications)
 
 
@@ -62,7 +75,10 @@ def _proxy_patch(modifications: list[dict[str, Any]]) -> dict[str, Any]:
     return {"type": "MeshProxyPatch", "mesh": MESH, "name": "ablations", "spec": spec}
 
 
-def _removal(listener: dict[str, Any], paths: tuple[str, ...]) -> dict[str, Any]:
+def _removals(paths: tuple[str, ...]) -> list[dict[str, Any]]:
+    return [{"op": "remove", "path": path} for path in paths]
+
+
+def _of_manager(listener: dict[str, Any], patches: list[dict[str, Any]]) -> dict[str, Any]:
     match = {"name": "envoy.filters.network.http_connection_manager", **listener}
-    patches = [{"op": "remove", "path": path} for path in paths]
     return {"networkFilter": {"operation": "Patch", "match": match, "jsonPatches": patches}}

@@ -1,4 +1,4 @@
-"""Real Envoys with mTLS and the default policies, under this build, a former one and Kuma (KUMA_CP, KUMA_DP).
+"""Real Envoys in the README's mesh, beside two bare ones, the last release or --against, and Kuma (KUMA_CP, KUMA_DP).
 
 RAFTMESH_BENCH_CASES names some of the cases, separated by commas. docs/development/benchmarks.md describes them.
 """
@@ -21,7 +21,8 @@ from pathlib import Path
 
 from bench.data_path import balancing, load
 from bench.data_path.ablation import ABLATIONS, HANDSHAKES, ablation_patch, handshake_patch
-from bench.data_path.meshes import ECHO_MODULE, BenchMesh, System
+from bench.data_path.bare import start_bare_pair
+from bench.data_path.meshes import ECHO_MODULE, GRPC, GRPC_METHOD, MULTI_ZONE, BenchMesh, System
 from bench.harness import Figure, Report, digits, percentile
 from chaos.harness import kit, placement
 from chaos.harness.isolation import isolated
@@ -30,11 +31,11 @@ from raftmesh.demo.launcher import THIS_BUILD
 
 OURS = "raftmesh"
 KUMA = "Kuma"
-FORMER = "d1564a98"
-AGAINST = "other-build"
+FORMER = "the other build"
+BARE = "the bare pair"
 # The cases in one zone, with their numbers of instances. Memory comes first, because Envoy reuses what it has freed.
-INSTANCES = {"memory": 1, "cpu": 1, "large": 1, "slow": 5, "failing": 5, "dropped": 2}
-DEFAULT_CASES = (*INSTANCES, "connection", "balancing", "placement", "zones")
+INSTANCES = {"memory": 1, "cpu": 1, GRPC: 1, "large": 1, "slow": 5, "failing": 5, "dropped": 2}
+DEFAULT_CASES = (*INSTANCES, "remote", "connection", "balancing", "placement", "zones")
 ROUND_TRIP_S = 0.05
 REQUESTS_PER_TURN = 1000
 CONNECTIONS_PER_TURN = 80
@@ -77,8 +78,11 @@ class Benchmark:
         systems = await self._systems()
         if services := {case: count for case, count in INSTANCES.items() if case in cases}:
             await self._in_one_zone(systems, services)
+        builds = [system for system in systems if not system.kuma_dp]
+        if "remote" in cases:
+            await self._remote(builds)
         if "connection" in cases:
-            await self._connection(systems[0])
+            await self._connection(builds)
         if "balancing" in cases:
             await self._balancing(systems[0])
         if "placement" in cases:
@@ -91,7 +95,7 @@ class Benchmark:
     async def _systems(self) -> list[System]:
         systems = [System(OURS, THIS_BUILD)]
         try:
-            systems.append(System(FORMER, await kit.former_build(FORMER)))
+            systems.append(System(FORMER, kit.build_in(self._report.against or await kit.former_tree())))
         except kit.Unavailable as error:
             self._report.note(f"{FORMER} is left out: {error}")
         if os.environ.get("KUMA_CP") and os.environ.get("KUMA_DP"):
@@ -102,7 +106,9 @@ class Benchmark:
 
     @contextlib.asynccontextmanager
     async def _mesh(self, system: System, name: str, services: Mapping[str, int]) -> AsyncIterator[BenchMesh]:
-        mesh = BenchMesh(system, self._directory / f"{system.name}-{name}", self._network, services)
+        mesh = BenchMesh(
+            system, self._directory / f"{system.name.split()[-1]}-{name}", self._network, services
+        )
         async with contextlib.AsyncExitStack() as stack:
             stack.push_async_callback(mesh.close)
             yield mesh
@@ -111,6 +117,7 @@ class Benchmark:
         cases = {
             "memory": self._memory,
             "cpu": self._cpu,
+            GRPC: self._grpc,
             "large": self._large,
             "slow": self._slow,
             "failing": self._failing,
@@ -131,14 +138,34 @@ class Benchmark:
         self._compare("sidecar memory for a paused download", gained, "MB", KUMA, 1 / 5)
 
     async def _cpu(self, meshes: Meshes) -> None:
-        used = await self._cpu_us(meshes, "cpu", "1kB", REQUESTS_PER_TURN, turns=60)
+        paths = _paths(meshes, "cpu") | {BARE: await start_bare_pair(meshes[OURS], "cpu")}
+        used = await self._cpu_us(paths, "1kB", REQUESTS_PER_TURN, turns=60)
         self._has_missed_cpu_target = self._compare(
-            "sidecar CPU for a request of 1 kB", used, "us", KUMA, 1.05
+            "sidecar CPU for a request of 1 kB", used, "us", BARE, 1.05
         )
 
+    async def _grpc(self, meshes: Meshes) -> None:
+        used = await self._cpu_us(_paths(meshes, GRPC), GRPC_METHOD, REQUESTS_PER_TURN, turns=30)
+        self._compare("sidecar CPU for a unary gRPC call", used, "us", FORMER, 1)
+
     async def _large(self, meshes: Meshes) -> None:
-        used = await self._cpu_us(meshes, "large", "1MB", 80, turns=30)
-        self._compare("sidecar CPU for a response of 1 MB", used, "us", KUMA, 1)
+        used = await self._cpu_us(_paths(meshes, "large"), "1MB", 80, turns=30)
+        self._compare("sidecar CPU for a response of 1 MB", used, "us", FORMER, 1)
+
+    async def _remote(self, systems: Sequence[System]) -> None:
+        kinds = {"remote": "MeshService", MULTI_ZONE: "MeshMultiZoneService"}
+        async with contextlib.AsyncExitStack() as stack:
+            meshes = {}
+            for system in systems:
+                meshes[system.name] = await stack.enter_async_context(
+                    self._mesh(system, "remote", dict.fromkeys(kinds, 1))
+                )
+            await asyncio.gather(*(mesh.start_across_zones() for mesh in meshes.values()))
+            for service, kind in kinds.items():
+                used = await self._cpu_us(_paths(meshes, service), "1kB", REQUESTS_PER_TURN, turns=30)
+                self._compare(
+                    f"CPU of sidecars and ingress for a {kind} in another zone", used, "us", FORMER, 1
+                )
 
     async def _slow(self, meshes: Meshes) -> None:
         means = {}
@@ -162,17 +189,14 @@ class Benchmark:
             for mesh in meshes.values():
                 await stack.enter_async_context(mesh.harness.cut([mesh.caller], mesh.servers[:1]))
             outcomes = await self._side_by_side(meshes, "dropped", "healthy", 120)
-        self._compare("one of two gets no packets, failed", _failed_percent(outcomes), "%", FORMER, 1 / 10)
+        self._compare("one of two gets no packets, failed", _failed_percent(outcomes), "%", KUMA, 1 / 10)
         delayed = {
             name: 100 * sum(latency > 1000 for latency in responses.latencies_ms) / responses.sent
             for name, responses in outcomes.items()
         }
         self._compare("one of two gets no packets, served after more than 1 s", delayed, "%", FORMER)
 
-    async def _connection(self, ours: System) -> None:
-        systems = [ours]
-        if self._report.against is not None:
-            systems.append(System(AGAINST, kit.build_in(self._report.against)))
+    async def _connection(self, systems: Sequence[System]) -> None:
         services = TCP_INSTANCES | dict.fromkeys(HANDSHAKES, 1)
         async with contextlib.AsyncExitStack() as stack:
             meshes = {}
@@ -180,15 +204,17 @@ class Benchmark:
                 meshes[system.name] = await stack.enter_async_context(self._mesh(system, "tcp", services))
             await asyncio.gather(*(mesh.start_for_tcp([handshake_patch(mesh)]) for mesh in meshes.values()))
             for service in TCP_INSTANCES:
-                measure = partial(self._cpu_us, meshes, service, "close", CONNECTIONS_PER_TURN, turns=4)
+                measure = partial(
+                    self._cpu_us, _paths(meshes, service), "close", CONNECTIONS_PER_TURN, turns=4
+                )
                 runs = [await measure() for _ in range(3)]
                 used = {name: statistics.median(run[name] for run in runs) for name in meshes}
-                self._compare(f"sidecar CPU for a new TCP connection, {service}", used, "us", AGAINST, 0.75)
+                self._compare(f"sidecar CPU for a new TCP connection, {service}", used, "us", FORMER)
             await self._profile_handshakes(meshes[OURS])
 
     async def _profile_handshakes(self, mesh: BenchMesh) -> None:
-        measure = partial(load.cpu_per_request_us, mesh, path="close", count=CONNECTIONS_PER_TURN)
-        used = await _in_turns(["one-instance", *HANDSHAKES], measure, self._scaled(10))
+        paths = {service: load.path_to(mesh, service) for service in ("one-instance", *HANDSHAKES)}
+        used = await self._cpu_us(paths, "close", CONNECTIONS_PER_TURN, turns=10)
         for service in HANDSHAKES:
             self._report.figure(
                 f"profile, {service}", used[service], "us", used["one-instance"], "a connection"
@@ -229,8 +255,8 @@ class Benchmark:
         services = dict.fromkeys(("whole", *ABLATIONS), 1)
         async with self._mesh(system, "profile", services) as mesh:
             await mesh.start([ablation_patch(mesh)])
-            measure = partial(load.cpu_per_request_us, mesh, path="1kB", count=REQUESTS_PER_TURN)
-            used = await _in_turns(list(services), measure, self._scaled(40))
+            paths = {service: load.path_to(mesh, service) for service in services}
+            used = await self._cpu_us(paths, "1kB", REQUESTS_PER_TURN, turns=30)
         for service, ablation in ABLATIONS.items():
             saved = used["whole"] - used[service]
             self._report.figure(f"profile, {ablation.feature}", saved, "us", used["whole"], "a request")
@@ -241,12 +267,12 @@ class Benchmark:
         return max(amount // 10, 1) if self._report.quick else amount
 
     async def _cpu_us(
-        self, meshes: Meshes, service: str, path: str, count: int, turns: int
+        self, paths: Mapping[str, load.CallPath], path: str, count: int, turns: int
     ) -> dict[str, float]:
         async def measure(name: str) -> float:
-            return await load.cpu_per_request_us(meshes[name], service, path, count)
+            return await load.cpu_per_request_us(paths[name], path, count)
 
-        return await _in_turns(list(meshes), measure, self._scaled(turns))
+        return await _in_turns(list(paths), measure, self._scaled(turns))
 
     async def _side_by_side(
         self, meshes: Meshes, service: str, path: str, duration_s: int
@@ -295,6 +321,10 @@ async def _in_turns(
         for name, value in values.items():
             ratios[name].append(value / means[-1])
     return {name: statistics.median(ratios[name]) * statistics.median(means) for name in names}
+
+
+def _paths(meshes: Meshes, service: str) -> dict[str, load.CallPath]:
+    return {name: load.path_to(mesh, service) for name, mesh in meshes.items()}
 
 
 def _failed_percent(outcomes: Mapping[str, load.Responses]) -> dict[str, float]:

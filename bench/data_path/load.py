@@ -7,8 +7,9 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.data_path.meshes import BenchMesh
+from bench.data_path.meshes import GRPC_METHOD, BenchMesh
 from bench.harness import cpu_s
+from chaos.harness.machines import Machine
 from chaos.trials import RigFailed
 
 PERIOD_MS = 17
@@ -16,6 +17,7 @@ PERIOD_MS = 17
 CLIENT_TIMEOUT_S = 20
 CONNECTIONS = 8
 PAUSE_S = 3
+MESSAGE_BYTES = 1000
 
 
 class Responses(NamedTuple):
@@ -45,16 +47,36 @@ async def at_fixed_rate(mesh: BenchMesh, service: str, path: str, duration_s: in
     return Responses(count, [int(latency_us) / 1000 for _, status, latency_us in rows if status == "200"])
 
 
-async def cpu_per_request_us(mesh: BenchMesh, service: str, path: str, count: int) -> float:
-    """Return the CPU time of both Envoys for a request, under full load. Raises RigFailed if one fails."""
-    pids = mesh.envoy_pids(service)
-    before_s = sum(map(cpu_s, pids))
-    options = (f"--clients={CONNECTIONS}", f"--requests={count}")
-    output = await mesh.caller.run("h2load", "--h1", *options, mesh.url(service, path))
-    used_s = sum(map(cpu_s, pids)) - before_s
-    if f" {count} 2xx" not in output:
-        raise RigFailed(f"requests to {service} failed under {mesh.system.name}:\n{output}")
+class CallPath(NamedTuple):
+    """A port on the caller's loopback interface, and the Envoys that its requests pass."""
+
+    caller: Machine
+    port: int
+    envoy_pids: list[int]
+
+
+def path_to(mesh: BenchMesh, service: str) -> CallPath:
+    return CallPath(mesh.caller, mesh.outbound_port(service), mesh.envoy_pids(service))
+
+
+async def cpu_per_request_us(via: CallPath, path: str, count: int) -> float:
+    """Return the CPU time of all Envoys for a request, under full load. Raises RigFailed if one fails."""
+    options = _grpc_options(via.caller.directory) if path == GRPC_METHOD else ["--h1"]
+    options += [f"--clients={CONNECTIONS}", f"--requests={count}"]
+    before_s = sum(map(cpu_s, via.envoy_pids))
+    output = await via.caller.run("h2load", *options, f"http://127.0.0.1:{via.port}/{path}")
+    used_s = sum(map(cpu_s, via.envoy_pids)) - before_s
+    if (
+        f" {count} 2xx" not in output or " (0) data" in output
+    ):  # a failed gRPC call has status 200, but no message
+        raise RigFailed(f"requests for {path} failed in {via.caller.directory}:\n{output}")
     return used_s / count * 1e6
+
+
+def _grpc_options(directory: Path) -> list[str]:
+    message = directory / "message"
+    message.write_bytes(b"\0" + MESSAGE_BYTES.to_bytes(4) + bytes(MESSAGE_BYTES))
+    return [f"--data={message}", "--header=content-type: application/grpc", "--header=te: trailers"]
 
 
 async def paused_download_mb(mesh: BenchMesh, service: str) -> float:

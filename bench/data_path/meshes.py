@@ -11,7 +11,7 @@ import yaml
 
 from chaos.fault_proxy import FaultProxy, Misbehaviour
 from chaos.harness.clusters import KDS_PORT, POLL_S, START_S, Cluster
-from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
+from chaos.harness.mesh import MESH, MeshHarness, Style
 from chaos.harness.namespaces import Network
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, Proxy
 from chaos.harness.traffic import request
@@ -19,6 +19,10 @@ from chaos.waiting import eventually
 
 ECHO_MODULE = Path("/usr/lib/nginx/modules/ngx_http_echo_module.so")
 NGINX_PORT = 8081
+NGINX_GRPC_PORT = 8079
+GRPC_METHOD = "bench.Echo/Call"
+# The service that speaks gRPC, and the one that is called as a MeshMultiZoneService.
+GRPC, MULTI_ZONE = "grpc", "multi-zone"
 FILES = {"1kB": 1_000, "1MB": 1_000_000, "200MB": 200_000_000}
 _NGINX = """
 load_module {module};
@@ -42,6 +46,16 @@ http {{
         location /slow {{ {slow} }}
         location /failing {{ {failing} }}
 {behaviours}
+    }}
+    server {{
+        listen 127.0.0.1:{grpc_port} http2;
+        location = / {{ return 200 {name}; }}
+        location = /{grpc_method} {{
+            default_type application/grpc;
+            add_trailer grpc-status 0;
+            echo_read_request_body;
+            echo_request_body;
+        }}
     }}
 }}
 """
@@ -97,6 +111,7 @@ class BenchMesh:
         self.harness = MeshHarness(directory, network, build=system.program)
         self._services = services
         self._protocol = "http"
+        self._ingresses: list[Proxy] = []
         self._link: FaultProxy | None = None
 
     def inbound_port(self, service: str) -> int:
@@ -105,12 +120,16 @@ class BenchMesh:
     def outbound_port(self, service: str) -> int:
         return FIRST_OUTBOUND_PORT + list(self._services).index(service)
 
+    def application_port(self, service: str) -> int:
+        # Inbounds with one application port would share their run of errors.
+        return NGINX_GRPC_PORT if service == GRPC else NGINX_PORT + list(self._services).index(service)
+
     def url(self, service: str, path: str) -> str:
         return f"http://127.0.0.1:{self.outbound_port(service)}/{path}"
 
     def envoy_pids(self, service: str) -> list[int]:
-        """Return the Envoys of the caller and of a service's instances."""
-        proxies = (self.caller, *self.servers[: self._services[service]])
+        """Return the Envoys of the caller, of a zone ingress and of a service's instances."""
+        proxies = (self.caller, *self._ingresses, *self.servers[: self._services[service]])
         pids = [pid for proxy in proxies for pid in proxy.pids()]
         return [pid for pid in pids if Path(f"/proc/{pid}/exe").resolve().name == "envoy"]
 
@@ -122,23 +141,25 @@ class BenchMesh:
         await self._start_proxies(self.cluster, self.cluster)
 
     async def start_for_tcp(self, policies: Sequence[Mapping[str, Any]] = ()) -> None:
-        """Start all machines in the README's mesh, with TCP as the protocol of all services. Raises RigFailed."""
+        """Start all machines in one zone, with TCP as the protocol of all services. Raises RigFailed."""
         self._protocol = "tcp"
-        self.cluster = await self._start_cluster("cp", {})
-        await self.harness.mesh(self.cluster, skipCreatingInitialPolicies=[])
-        await self.cluster.put(*policies)
-        await self._start_proxies(self.cluster, self.cluster)
+        await self.start(policies)
 
-    async def start_across_zones(self, round_trip_s: float) -> None:
-        """Start the servers in another zone than the caller, behind a link with a delay. Raises RigFailed."""
+    async def start_across_zones(self, round_trip_s: float = 0) -> None:
+        """Start the servers in another zone than the caller, perhaps behind a link with a delay. Raises RigFailed."""
         self.cluster = await self._start_cluster("global", {"mode": "global"})
         await self._create_mesh()
         east, west = await asyncio.gather(self._start_zone("east"), self._start_zone("west"))
+        await self.harness.trust_zones(self.cluster, [east, west])
+        if MULTI_ZONE in self._services:
+            await self.cluster.put(self._multi_zone_service())
         ingress = await self._add_proxy(west, "ingress-west")
-        self._link = FaultProxy((ingress.address, BORDER_PORT), Misbehaviour(delay_s=round_trip_s / 2))
-        address = self.harness.network.client_address
-        port = await self._link.start(address)
-        ingress.document["networking"] |= {"advertisedAddress": address, "advertisedPort": port}
+        self._ingresses = [ingress]
+        if round_trip_s:
+            self._link = FaultProxy((ingress.address, BORDER_PORT), Misbehaviour(delay_s=round_trip_s / 2))
+            address = self.harness.network.client_address
+            port = await self._link.start(address)
+            ingress.document["networking"] |= {"advertisedAddress": address, "advertisedPort": port}
         await asyncio.gather(ingress.start(), self._start_proxies(east, west))
 
     async def close(self) -> None:
@@ -147,8 +168,16 @@ class BenchMesh:
         await self.harness.close()
 
     async def _create_mesh(self) -> None:
-        mesh = {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS}
-        await self.cluster.put(mesh, permission("allow-all", {"*": "Allow"}))
+        # The README's mesh needs `mesh init`, which Kuma lacks.
+        style = Style.KUMA_2 if self.system.kuma_dp else Style.README
+        await self.harness.mesh(self.cluster, style=style, skipCreatingInitialPolicies=[])
+
+    def _multi_zone_service(self) -> dict[str, Any]:
+        spec = {
+            "selector": {"meshService": {"matchLabels": {"kuma.io/display-name": MULTI_ZONE}}},
+            "ports": [{"port": self.inbound_port(MULTI_ZONE), "appProtocol": "http"}],
+        }
+        return {"type": "MeshMultiZoneService", "mesh": MESH, "name": MULTI_ZONE, "spec": spec}
 
     async def _start_cluster(self, name: str, settings: Mapping[str, Any]) -> Cluster:
         cluster = await self.harness.cluster(name, 1, settings, start=not self.system.kuma_dp)
@@ -189,10 +218,15 @@ class BenchMesh:
             await self._until_all_serve(service)
 
     def _outbound(self, service: str) -> dict[str, Any]:
-        if self._protocol == "tcp":  # the README's mesh has only MeshServices
-            reference = {"kind": "MeshService", "name": service, "port": self.inbound_port(service)}
-            return {"port": self.outbound_port(service), "backendRef": reference}
-        return {"port": self.outbound_port(service), "tags": {"kuma.io/service": service}}
+        if self.system.kuma_dp:
+            return {"port": self.outbound_port(service), "tags": {"kuma.io/service": service}}
+        reference: dict[str, Any] = {
+            "kind": "MeshMultiZoneService" if service == MULTI_ZONE else "MeshService",
+            "port": self.inbound_port(service),
+        }
+        # The copy of another zone's service has another name.
+        reference |= {"labels": {"kuma.io/display-name": service}} if self._ingresses else {"name": service}
+        return {"port": self.outbound_port(service), "backendRef": reference}
 
     async def _start_server(self, cluster: Cluster, number: int) -> Proxy:
         server = await self._add_proxy(cluster, f"server-{number}")
@@ -200,9 +234,11 @@ class BenchMesh:
             {
                 "port": self.inbound_port(service),
                 "serviceAddress": "127.0.0.1",
-                # Inbounds with one application port would share their run of errors.
-                "servicePort": NGINX_PORT + list(self._services).index(service),
-                "tags": {"kuma.io/service": service, "kuma.io/protocol": self._protocol},
+                "servicePort": self.application_port(service),
+                "tags": {
+                    "kuma.io/service": service,
+                    "kuma.io/protocol": "grpc" if service == GRPC else self._protocol,
+                },
             }
             for service, instances in self._services.items()
             if number < instances
@@ -240,6 +276,8 @@ async def _start_nginx(server: Proxy, *, ports: int, is_bad: bool) -> None:
             home=server.directory,
             first_port=NGINX_PORT,
             last_port=NGINX_PORT + ports - 1,
+            grpc_port=NGINX_GRPC_PORT,
+            grpc_method=GRPC_METHOD,
             name=server.name,
             draws="\n".join(draws),
             behaviours="\n".join(locations),

@@ -25,7 +25,7 @@ from tests.support.peers.documents import INSTANCES
 
 SIZES, QUICK = "300,1000", "20"
 # With five turns, the ratios of a change varied by a fifth between runs.
-RUNS, TURNS = 3, 15
+RUNS, TURNS = 5, 15
 OURS, FORMER, KUMA, ISTIOD = "raftmesh", "the other build", "Kuma", "istiod"
 
 

@@ -16,28 +16,28 @@ class Target(NamedTuple):
     """The limit for one row.
 
     Attributes:
-        ratio_max: The highest acceptable ratio to release 0.3.0.
+        ratio_max: The highest acceptable ratio to release 0.4.0.
         grows: Whether the work concerns all proxies, and not the same number in each size.
     """
 
     row: str
     unit: str
-    ratio_max: float
+    ratio_max: float = 1.05
     grows: bool = True
 
 
-MEMORY = Target("memory", "MB", 0.75)
+MEMORY = Target("memory", "MB")
 TARGETS = [
-    Target(f"{ACCESS_LOG} changed, CPU", "ms", 0.3),
-    Target(f"{ACCESS_LOG} changed, last proxy", "ms", 0.3),
-    Target(f"{TIMEOUT} changed, CPU", "ms", 0.3),
-    Target(f"{TIMEOUT} changed, last proxy", "ms", 0.3),
-    Target(f"{CONNECTING}, CPU", "ms", 0.5),
-    Target(f"{WRITING}, CPU", "ms", 0.4),
-    Target(IDLE, "% of a core", 0.3),
+    Target(f"{ACCESS_LOG} changed, CPU", "ms"),
+    Target(f"{ACCESS_LOG} changed, last proxy", "ms"),
+    Target(f"{TIMEOUT} changed, CPU", "ms"),
+    Target(f"{TIMEOUT} changed, last proxy", "ms"),
+    Target(f"{CONNECTING}, CPU", "ms"),
+    Target(f"{WRITING}, CPU", "ms"),
+    Target(IDLE, "% of a core"),
     MEMORY,
-    Target(f"{ENDPOINT_CHANGE}, last proxy", "ms", 1, grows=False),
-    Target(f"{ROUTE} changed, last proxy", "ms", 1, grows=False),
+    Target(f"{ENDPOINT_CHANGE}, last proxy", "ms", grows=False),
+    Target(f"{ROUTE} changed, last proxy", "ms", grows=False),
 ]
 
 
@@ -49,16 +49,14 @@ def verdict(is_met: bool) -> str:
 def judge(report: Report, proxies: int, mesh: MeshVariant, *, ours: Medians, former: Medians) -> set[str]:
     """Note each target as met or missed, and return the phases that need a profile."""
     report.note(
-        f"the targets for the {mesh} mesh, which assume 1000 proxies and that the other build is 0.3.0:"
+        f"the targets for the {mesh} mesh, which assume 1000 proxies and that the other build is 0.4.0:"
     )
     phases = set()
     for target in TARGETS:
-        # Proxies that share nothing must only not get slower.
-        ratio_max = 1 if mesh is MeshVariant.UNEQUAL else target.ratio_max
         ratio = ours[target.row, target.unit] / former[target.row, target.unit]
-        is_met = ratio <= ratio_max
+        is_met = ratio <= target.ratio_max
         report.note(
-            f"{verdict(is_met)}: {proxies} proxies: {target.row}: {digits(ratio)} x, at most {ratio_max:g} x"
+            f"{verdict(is_met)}: {proxies} proxies: {target.row}: {digits(ratio)} x, at most {target.ratio_max:g} x"
         )
         # A CPU profile does not explain memory.
         if not is_met and target is not MEMORY:

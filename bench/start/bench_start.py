@@ -67,7 +67,7 @@ def _commands(report: Report, builds: Mapping[str, Checkout], samples: Samples) 
     (ours.home / "policy.yaml").write_text(POLICY)
     with ours.replica(ours.home / "commands") as replica:
         wait_for(replica.port, "/meshes/default", replica.process)
-        (ours.home / "config").write_text(_contexts(replica.port))
+        (ours.home / "config").write_text(contexts(replica.port))
         for turn in range(2 if report.quick else 16):
             for command in COMMANDS:
                 for side, (build, program) in programs.items():
@@ -76,7 +76,8 @@ def _commands(report: Report, builds: Mapping[str, Checkout], samples: Samples) 
                         samples[f"{command}: CPU", "ms"][side].append(cpu_s * 1e3)
 
 
-def _contexts(port: int) -> str:
+def contexts(port: int) -> str:
+    """Return the configuration file of a command that calls the API at a local port."""
     server = {"apiServer": {"url": f"http://127.0.0.1:{port}"}}
     return json.dumps(
         {

@@ -66,9 +66,7 @@ class Proxy:
             due += interval_s
 
 
-def simulated_report(
-    number: int, services: int, *, is_outage: bool, requests: int = REQUESTS
-) -> stat_reports.Report:
+def simulated_report(number: int, services: int, *, is_outage: bool) -> stat_reports.Report:
     """Return what a proxy sends in one interval."""
     own, parts = number // PER_SERVICE, []
     for step in range(1, CALLED + 1):
@@ -78,11 +76,11 @@ def simulated_report(
         parts.append(reports.still_open(cluster, 1))
         if is_outage:
             addresses = (f"{_address(called * PER_SERVICE + each)}:80" for each in range(PER_SERVICE))
-            parts += [reports.attempted(cluster, each, requests) for each in addresses]
-            parts.append(reports.sent(cluster, requests, status=503, flags="URX", attempts=PER_SERVICE))
-            parts.append(inbound(PER_SERVICE * requests, status=503, flags="UF", details=reports.REFUSED))
+            parts += [reports.attempted(cluster, each, REQUESTS) for each in addresses]
+            parts.append(reports.sent(cluster, REQUESTS, status=503, flags="URX", attempts=PER_SERVICE))
+            parts.append(inbound(PER_SERVICE * REQUESTS, status=503, flags="UF", details=reports.REFUSED))
         else:
-            parts += [reports.sent(cluster, requests), inbound(requests)]
+            parts += [reports.sent(cluster, REQUESTS), inbound(REQUESTS)]
     return reports.report_of(*parts)
 
 
@@ -130,11 +128,11 @@ async def read_metrics(cluster: Cluster) -> None:
                 await response.read()
 
 
-def encoded_reports(count: int, *, is_outage: bool, requests: int = REQUESTS) -> list[bytes]:
+def encoded_reports(count: int, *, is_outage: bool) -> list[bytes]:
     """Return one report for each of `count` proxies."""
     services = count // PER_SERVICE
     by_service = [
-        reports.encode_report(simulated_report(number, services, is_outage=is_outage, requests=requests))
+        reports.encode_report(simulated_report(number, services, is_outage=is_outage))
         for number in range(0, count, PER_SERVICE)
     ]
     return [by_service[number // PER_SERVICE] for number in range(count)]

@@ -34,7 +34,7 @@ from tests.support.xds.ads_frames import HEADERS, SETTINGS
 from tests.support.xds.frames import Frames, Messages, field, fields, frame, grpc_message, payload
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import FRAME_BYTES
-from xds.model.inputs.client import STABLE_INBOUND_FEATURE
+from xds.model.inputs.client import LEAN_REQUESTS_FEATURE, STABLE_INBOUND_FEATURE
 from xds.proto import serialize, struct
 from xds.server import stat_reports
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
@@ -45,6 +45,7 @@ FEATURES = [
     "feature-strict-inbound-ports",
     TCP_FEATURE,
     HTTP_FEATURE,
+    LEAN_REQUESTS_FEATURE,
     STABLE_INBOUND_FEATURE,
     SHARED_PARTS_FEATURE,
 ]

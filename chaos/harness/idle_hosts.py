@@ -11,6 +11,7 @@ from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
+from chaos.commands import run
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.systemd import CHECKOUT, SystemdMachine
 from dp.host import units
@@ -49,6 +50,9 @@ async def install_idle_host(
         tree: The checkout from which its proxy is installed.
         setup: A shell script that runs before the installation.
     """
+    # A package has compiled modules. The host cannot write any, and compiling them at each start takes memory.
+    packages = [str(tree / name) for name in ("dp", "mesh", "raftmesh", "raftmesh_api", "raftstore")]
+    await run(sys.executable, "-m", "compileall", "-q", *packages)
     cluster = await harness.cluster(size=1)
     await harness.mesh(cluster, skipCreatingInitialPolicies=[])
     # A join token names the CA that lies beside the certificate.

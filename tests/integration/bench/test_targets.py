@@ -5,7 +5,7 @@ from __future__ import annotations
 from bench.harness import Report
 from bench.peers.meshes import MeshVariant
 from bench.peers.profiles import top_functions
-from bench.peers.race import CONNECTING, IDLE
+from bench.peers.race import CONNECTING
 from bench.peers.targets import TARGETS, Medians, judge, report_growth
 
 
@@ -15,17 +15,12 @@ def all_rows(value: float) -> Medians:
 
 def test_a_benchmark_ratio_above_its_limit_is_reported_as_a_missed_target() -> None:
     report = Report("peers")
-    ours = all_rows(30) | {(f"{CONNECTING}, CPU", "ms"): 51, ("memory", "MB"): 80}
+    ours = all_rows(105) | {(f"{CONNECTING}, CPU", "ms"): 106, ("memory", "MB"): 120}
     assert judge(report, 1000, MeshVariant.PLAIN, ours=ours, former=all_rows(100)) == {CONNECTING}
     assert [note for note in report.notes[1:] if not note.startswith("met")] == [
-        "MISSED: 1000 proxies: all proxies connect, CPU: 0.51 x, at most 0.5 x",
-        "MISSED: 1000 proxies: memory: 0.8 x, at most 0.75 x",
+        "MISSED: 1000 proxies: all proxies connect, CPU: 1.06 x, at most 1.05 x",
+        "MISSED: 1000 proxies: memory: 1.2 x, at most 1.05 x",
     ]
-
-
-def test_a_heterogeneous_mesh_misses_only_the_targets_that_regress_from_the_former_build() -> None:
-    ours = all_rows(100) | {(IDLE, "% of a core"): 101}
-    assert judge(Report("peers"), 1000, MeshVariant.UNEQUAL, ours=ours, former=all_rows(100)) == {IDLE}
 
 
 def test_scaling_ratios_use_the_smallest_mesh_as_their_baseline() -> None:

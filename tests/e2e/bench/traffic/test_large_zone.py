@@ -1,4 +1,4 @@
-"""The benchmark of the list of problems runs, and the replicas of a large zone share one list."""
+"""The replicas of a large zone share one list of problems."""
 
 from __future__ import annotations
 
@@ -7,20 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from bench.harness import Report
-from bench.traffic import bench_problems, zone
+from bench.traffic import zone
 from dp.ports import free_ports
 from observe.traffic.limits import LARGE_ZONE_PROXIES
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Cluster
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
-
-
-def test_the_benchmark_sees_the_outage(tmp_path: Path) -> None:
-    report = Report("problems", quick=True, results=tmp_path)
-    bench_problems.run(report)
-    assert "an outage begins: time until every service is listed" in {each.name for each in report.figures}
 
 
 async def test_each_replica_reflects_its_last_write_and_outlives_the_keeper(tmp_path: Path) -> None:
