@@ -140,9 +140,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         cache = None
         if options.cache_dir is not None:
             from dp.cache import relay, store
-            from dp.memory import share_one_arena
 
-            share_one_arena()  # before gRPC starts its threads
             cache = await stack.enter_async_context(store.open_cache(options))
         credential = Credential(options, state_file(options, cache.key if cache else None))
 

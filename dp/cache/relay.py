@@ -31,6 +31,7 @@ from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import parse_bootstrap
 from dp.envoy.launcher import Launcher
 from dp.http.client import Failed
+from dp.memory import share_one_arena
 from dp.options import Options
 from dp.reports import RUN_ID
 from dp.rpc import UNAVAILABLE, Channel, Method, RpcError, Stream, serve_grpc, tcp, tls
@@ -223,6 +224,7 @@ async def run_relay(
     cache: Cache, bootstrap: Bootstrap, options: Options, launcher: Launcher
 ) -> AsyncIterator[Mapping[str, Any]]:
     """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
+    share_one_arena()  # before gRPC starts its threads
     config, socket = parse_bootstrap(bootstrap.config), str(options.work_dir / SOCKET)
     upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
     cache.bootstrap = bootstrap

@@ -25,7 +25,7 @@ GAPS_MIN = 10
 GAP_S_MAX = 5
 """A run of errors must also last GAPS_MIN times the mean gap between successes. Each gap is capped at GAP_S_MAX."""
 BUSY_SUCCESSES = 50
-"""After so many consecutive successes within a second, the other responses of that second are not examined."""
+"""After this many consecutive successes within a second, the other responses of that second are not examined."""
 
 _METADATA = "raftmesh"
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
