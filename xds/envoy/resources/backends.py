@@ -64,7 +64,7 @@ from xds.model.inputs.kubernetes_services import (
     with_affinity,
 )
 from xds.model.inputs.localities import ClientLocality
-from xds.model.inputs.other_zones import is_in_other_zones, local_split, other_zones
+from xds.model.inputs.other_zones import has_local_member, is_in_other_zones, local_split, other_zones
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.versions import global_split, tagged_split
@@ -334,13 +334,21 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         backend, place = remote_instances.with_slots(ctx, backend, place, facts, port_number)
     if not external and remote_instances.may_eject(backend):
         backend, place = _with_fallbacks(profile, backend, place)
-    if kind == "MeshMultiZoneService":
+    if kind == "MeshMultiZoneService" and _may_leave_zone(ctx, profile, backend, name):
         backend, place = zone_failover.with_failover(backend, place)
     backend, place = with_split(backend, place, local_split(ctx, kind, profile.mesh, name, profile.zone))
     services = kubernetes_ports(ctx, facts, port_number)
     backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
     return eds_items(ctx, backend, query)
+
+
+def _may_leave_zone(ctx: Context, profile: Profile, backend: Backend, service: str) -> bool:
+    """Return whether a client must be ready to choose between the local and remote parts of a MeshMultiZoneService."""
+    if Counting.LEAN not in profile.counting:
+        # It may have no filter discovery, so adding the filter later would drain its listener.
+        return True
+    return bool(backend.slot_counts) and has_local_member(ctx, profile.mesh, service, profile.zone)
 
 
 @derivation

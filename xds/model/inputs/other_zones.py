@@ -377,6 +377,12 @@ def local_slot_count(ctx: Context, kind: str, mesh: str, name: str, zone: str) -
     return max((len(slot_table(ctx, mesh, member)) for member in members), default=0)
 
 
+@derivation
+def has_local_member(ctx: Context, mesh: str, name: str, zone: str) -> bool:
+    """Return whether a MeshMultiZoneService selects a MeshService of this zone, healthy or not."""
+    return any(_is_local(ctx, mesh, member, zone) for member in multi_zone_members(ctx, mesh, name))
+
+
 def local_split(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> VersionSplit | None:
     """Return a version split of a destination's MeshServices in this zone, preferring one that needs weights."""
     members = (member for member in _members(ctx, kind, mesh, name) if _is_local(ctx, mesh, member, zone))

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import pytest
 
-from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
+from cp.proxies.server.bootstrap import DECIDED_FEATURES
 from mesh.admission.defaults import default_documents
 from mesh.kinds.services.slots import SLOTS_LABEL
 from mesh.resource import ZONE
@@ -20,7 +23,7 @@ NORTH = "203.0.113.2"
 WEST = "203.0.113.3"
 
 
-def config(*policies: Json) -> Json:
+def config(*policies: Json, features: Sequence[str] = ()) -> Json:
     """Return the configuration of a caller whose service runs in two other zones."""
     service = everywhere()
     service["spec"]["ports"][0]["appProtocol"] = "http"
@@ -34,7 +37,7 @@ def config(*policies: Json) -> Json:
         member["spec"]["state"] = "Available"
         documents += [proxy, member]
     source = DerivedConfigSource(view_of(documents, "near"), zone="near")
-    return rendered(source.connect(node("web"), lambda deltas: None).snapshot())
+    return rendered(source.connect(node("web", features=list(features)), lambda deltas: None).snapshot())
 
 
 def addresses(*policies: Json) -> list[list[str]]:
@@ -46,6 +49,12 @@ def addresses(*policies: Json) -> list[list[str]]:
 def test_only_multi_zone_service_outbounds_get_the_failover_filter() -> None:
     listeners = config()[LISTENER]
     assert [name for name in listeners if FILTER in str(listeners[name])] == ["outbound:243.0.0.1:80"]
+
+
+def test_a_new_proxy_runs_the_failover_filter_only_if_the_service_is_also_in_its_own_zone() -> None:
+    local = mesh_service("api", 80, vip="241.0.0.9") | {"labels": {"app": "api"}}
+    assert FILTER not in str(config(features=DECIDED_FEATURES))
+    assert FILTER in str(config(local, features=DECIDED_FEATURES))
 
 
 @pytest.mark.parametrize(
