@@ -193,9 +193,8 @@ class Deployment(Cluster):
         return owners
 
     async def attach_injectors(self) -> None:
-        """Start an injector in each of the application's namespaces that has none, as after a restart."""
+        """Start an injector in each of the application's namespaces that has none, as of the last `refresh`."""
         for attempts_left in reversed(range(LOCK_ATTEMPTS)):
-            await self.refresh()
             used = {container.namespace for container in self.containers if not container.role}
             running = [container for container in self.containers if container.state == "running"]
             namespaces = {container.id: container.started_at for container in running if container.id in used}
@@ -264,7 +263,7 @@ class Deployment(Cluster):
             await self.forwarders.update(moves)
 
     async def forget_jobs(self, affected: Collection[str] = ()) -> list[str]:
-        """Stop tracking the containers that have exited successfully, because a migration job must not run again.
+        """Refresh the containers, and forget those that have exited successfully: a migration must not run again.
 
         Args:
             affected: The services that a fault may have ended, which are no jobs.
@@ -281,12 +280,11 @@ class Deployment(Cluster):
         return jobs
 
     async def unready(self, *, probes: bool = False) -> list[Container]:
-        """Return the containers that do not run, or are no longer healthy.
+        """Return the containers that do not run, or are no longer healthy, as of the last `refresh`.
 
         Args:
             probes: Also run their health checks now. Docker would report a failure only some scenarios later.
         """
-        await self.refresh()
         unready = []
         for container in self.containers:
             is_healthy = container.health == "healthy" or container.id in self._unhealthy_before
@@ -473,6 +471,7 @@ class Deployment(Cluster):
         """Wait until all replicas and sidecars are ready."""
 
         async def is_ready() -> bool:
+            await self.refresh()
             return not any(container.role for container in await self.unready())
 
         await self._wait_for_mesh("the mesh is not healthy; see `docker compose ps`", is_ready)

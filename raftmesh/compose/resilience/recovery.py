@@ -17,6 +17,8 @@ from raftmesh.compose.resilience.verification import PATIENCE_FACTOR, SETTLE_S
 
 POLL_S = 0.3
 PAUSE_S_MAX = 1.0
+# Each poll inspects all containers, so the pause grows to this share of the time that has passed.
+_POLL_SHARE = 0.2
 
 
 class Recovery(NamedTuple):
@@ -110,7 +112,8 @@ class Watch:
         unready_s = began_s
         try:
             while True:
-                await asyncio.wait([probing if confirmed.done() else confirmed], timeout=POLL_S)
+                pause_s = min(max(POLL_S, _POLL_SHARE * (time.monotonic() - began_s)), PAUSE_S_MAX)
+                await asyncio.wait([probing if confirmed.done() else confirmed], timeout=pause_s)
                 if probing.done():
                     probing.result()
                 unready = await self._unready(probes=not probe.failure)

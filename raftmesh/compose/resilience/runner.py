@@ -51,8 +51,6 @@ class Runner:
 
     async def observe(self) -> None:
         """Require that the check succeeds reliably, and measure it and the calls that it causes."""
-        await self._deployment.forget_jobs()
-        await self._deployment.attach_injectors()
         await self._require_working()
         await self._bed.observe()
         await self._deployment.remember_logs()
@@ -177,6 +175,7 @@ class Runner:
             try:
                 await self._prepare_data()
                 self._expects_damage = False
+                await self._deployment.refresh()
                 await self._deployment.attach_injectors()
                 self._before = self._deployment.containers
                 self._began_at_s = time.time()
