@@ -27,9 +27,10 @@ CALL_FAULTS: dict[Action, str] = {
 SERVICE_FAULTS = {
     "pause": "{victims} is frozen, and its connections stay open.",
     "kill": "{victims} is killed, which closes its connections, and is then started again.",
+    # This precedes `lose`, whose half-open connections would keep a graceful shutdown waiting.
+    "stop": "{victims} gets its stop signal, as in a deployment, and is then started again.",
     "lose": "{victims} disappears without closing its connections, and is then started again.",
     "lose-idle": "{victims} disappears while its clients wait for messages, and is then started again.",
-    "stop": "{victims} gets its stop signal, as in a deployment, and is then started again.",
     "partition": "{victims} is cut off from its peers, but not from its clients.",
 }
 CONTROL_PLANE_FAULTS: dict[str, tuple[MeshFault, str]] = {
