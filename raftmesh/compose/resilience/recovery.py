@@ -104,12 +104,12 @@ class Watch:
         """
         bed = self._bed
         began_s = time.monotonic()
-        deadline_s = began_s + timeout_s
         probe = _Probe(bed.load, bursts)
         probing = asyncio.ensure_future(probe.run())
         confirmed = asyncio.ensure_future(probe.is_confirmed.wait())
         # Workers and containers that were seen to be not ready prolong the recovery.
         unready_s = began_s
+        started_s = began_s
         try:
             while True:
                 pause_s = min(max(POLL_S, _POLL_SHARE * (time.monotonic() - began_s)), PAUSE_S_MAX)
@@ -132,14 +132,14 @@ class Watch:
                 if obstacles:
                     unready_s = now_s
                 if starting:
-                    deadline_s = min(
-                        max(deadline_s, now_s + timeout_s / 2), began_s + PATIENCE_FACTOR * timeout_s
-                    )
+                    started_s = now_s
+                # The callers cannot recover before the start has ended, so their time counts from there.
+                deadline_s = min(started_s + timeout_s, began_s + PATIENCE_FACTOR * timeout_s)
                 # Other callers may only be silent because one that is known to break no longer calls them.
                 silent = silent & set(known) or silent
                 suspects = self._suspects(unready, starting, silent, is_check_failing=bool(probe.failure))
                 is_known = not starting and (suspects <= set(known) or self._started_service in known)
-                is_repeated = is_known and now_s > began_s + SETTLE_S + 3 * bed.load.crowded_s
+                is_repeated = is_known and now_s > started_s + SETTLE_S + 3 * bed.load.crowded_s
                 if is_repeated or _is_hopeless(unready, now_s - deadline_s):
                     obstacle = ", and ".join(filter(None, [*obstacles, probe.failure]))
                     return Recovery(None, obstacle, suspects, probe.succeeds_alone and not obstacles)
