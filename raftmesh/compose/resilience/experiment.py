@@ -165,8 +165,9 @@ class Experiment:
                 step_s = share * max(delays_s.values())
                 if not has_workers:
                     return Slowdown(run.duration_s, step_s, completions=1)
-                # A worker is only in one step at a time. So `kill` meets it in its first, and `lose` in its second.
-                steps = 1.5 if self._target.action == "lose" else 0.5
+                # A worker is only in one step at a time. So `kill` meets it in its first, and `lose` in its fourth,
+                # when it may also have fetched a batch from the backlog.
+                steps = 3.5 if self._target.action == "lose" else 0.5
                 return Slowdown(run.duration_s, step_s, completions=PHASES // 2, lead_s=steps * step_s)
         self._slowed = {}
         await self._injectors.begin({})
@@ -219,28 +220,41 @@ class Experiment:
         slowdown = await self._slow_down([call]) if action == "cut" else None
         await self._load.strike(lambda: self._injectors.begin(dict.fromkeys(callers, fault)), slowdown)
         launched = self._load.launched
-
-        def hits(samples: Samples) -> int:
-            return sum(samples[namespace].hits for namespace in callers if namespace in samples)
-
-        await self._measure(lambda samples, _: hits(samples) > 0, self._bed.limits.recovery_s)
+        await self._measure(lambda samples, _: self._hits(samples) > 0, self._bed.limits.recovery_s)
         if action == "slow":
             await self._judge_latency(call, fault)
             return
         if action != "hang":
-            baseline = self._bed.baseline
             checks = self._load.launched - launched + min(PHASES, len(self._load.interrupted))
-            expected = baseline.requests.get(call.link, 0) * checks
-            expected += baseline.idle_requests.get(call.link, 0) * self._elapsed_s()
-            attempts = hits(await self._injectors.samples())
-            self._result.symptoms.retry_storm = symptoms.retry_storm(
-                call, attempts=attempts, expected=expected, seconds=self._elapsed_s()
-            )
+            await self._judge_retries(call, checks)
         await self._judge_timeout(call)
         # The interrupted checks may have taken all pooled connections, so that only they met the missing timeout.
         is_stalled = self._longest_request_s(await self._injectors.samples()) >= self._bed.limits.call_s
         if self._result.symptoms.unbounded_wait and is_stalled:
             self._result.effect = Effect.HANGS
+
+    def _hits(self, samples: Samples) -> int:
+        """Return the number of the caller's packets that have met the fault."""
+        return sum(samples[name].hits for name in self._namespaces(self._target.caller) if name in samples)
+
+    async def _judge_retries(self, call: Call, checks: int) -> None:
+        """Compare the caller's attempts with the usual ones for a number of checks."""
+        result = self._result
+        per_check = self._bed.baseline.requests.get(call.link, 0)
+        per_s = self._bed.baseline.idle_requests.get(call.link, 0)
+        attempts = self._hits(await self._injectors.samples())
+        seconds = self._elapsed_s()
+        expected = per_check * checks + per_s * seconds
+        storm = symptoms.retry_storm(call, attempts=attempts, expected=expected, seconds=seconds)
+        is_quick = not self._load.is_long and result.effect not in (Effect.HANGS, Effect.FAILS_SLOWLY)
+        if not storm and attempts > expected and is_quick:
+            # Requests that retry without a pause compete for the CPU, so only one alone shows how often it tries.
+            await self._load.check()
+            attempts = self._hits(await self._injectors.samples()) - attempts
+            seconds = max(1.0, self._elapsed_s() - seconds)
+            expected = per_check + per_s * seconds
+            storm = symptoms.retry_storm(call, attempts=attempts, expected=expected, seconds=seconds)
+        result.symptoms.retry_storm = storm
 
     async def _judge_timeout(self, call: Call) -> None:
         """Keep the fault until the caller has given up its requests, or one of them has reached the limit."""
@@ -263,13 +277,10 @@ class Experiment:
 
     async def _judge_latency(self, call: Call, fault: Fault) -> None:
         """Measure one request without others, behind which it may have queued."""
-        usual_s = self._bed.baseline.response_s.get(call.caller, 0.0)
 
-        async def evidence(latency_s: float) -> str:
-            delayed_s = symptoms.longest_response_s(await self._bed.waits(call.caller))
-            return symptoms.multiplied_latency(
-                call, usual_s=usual_s, delayed_s=delayed_s, latency_s=latency_s
-            )
+        async def evidence(latency_s: float, usual_s: float = 0.0) -> str:
+            waits = await self._bed.waits(call.caller)
+            return symptoms.multiplied_latency(call, waits, usual_s=usual_s, latency_s=latency_s)
 
         is_cut_short = bool(self._result.failed_checks)
         if call.is_subscription or not (is_cut_short or await evidence(fault.latency_s)):
@@ -278,11 +289,17 @@ class Experiment:
         fault = fault._replace(latency_s=fault.latency_s / 5 if is_cut_short else fault.latency_s)
         await self._injectors.begin({})
         await self._load.settle()
+        usual_s = self._bed.baseline.response_s.get(call.caller, 0.0)
+        if not self._load.is_long:
+            # The machine may have been busier when the baseline was measured.
+            await self._injectors.begin({})
+            if not (await self._load.check()).failure:
+                usual_s = min(usual_s, symptoms.longest_response_s(await self._bed.waits(call.caller)))
         # The first may still meet the backlog, or open a connection.
         for _ in range(2):
             await self._injectors.begin(dict.fromkeys(self._namespaces(call.caller), fault))
             await self._load.check()
-            self._result.symptoms.multiplied_latency = await evidence(fault.latency_s)
+            self._result.symptoms.multiplied_latency = await evidence(fault.latency_s, usual_s)
             if not self._result.symptoms.multiplied_latency:
                 return
 

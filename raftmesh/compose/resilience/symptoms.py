@@ -13,8 +13,8 @@ from raftmesh.compose.resilience.calls import Call
 from raftmesh.compose.resilience.connections import Wait
 
 # A database needs several round trips for one transaction, but HTTP needs only one for a request.
-ROUND_TRIPS_MAX = 6.5
-HTTP_ROUND_TRIPS_MAX = 3.5
+ROUND_TRIPS_MAX = 6
+HTTP_ROUND_TRIPS_MAX = 3
 RETRY_FACTOR_MAX = 8
 RETRIES_PER_S_MAX = 25
 # A response that takes this much longer than any without a fault has waited for a deadline.
@@ -22,6 +22,8 @@ _LATE_S = 0.1
 _UNANSWERED_S = 1.0
 # A younger request may have crossed the closing of an idle connection, which no server can prevent.
 _ACCEPTED_S = 0.04
+# The times of a wait are rounded to milliseconds.
+_ROUNDING_S = 0.003
 
 
 class CallerState(NamedTuple):
@@ -72,9 +74,7 @@ class CallerState(NamedTuple):
         return not (is_server and self.has_failed_checks and not self._unanswered())
 
     def _calls(self) -> list[Wait]:
-        return [
-            wait for wait in self.waits if not wait.is_served and (wait.peer, wait.port) == self.call.link[1:]
-        ]
+        return _waits_for(self.call, self.waits)
 
     def _withheld(self) -> list[Wait]:
         return [wait for wait in self._calls() if wait.is_withheld and wait.outcome == "open"]
@@ -93,20 +93,45 @@ def longest_response_s(waits: Sequence[Wait], since_s: float = 0.0) -> float:
     return max((wait.seconds for wait in waits if wait.is_served and wait.began_s >= since_s), default=0.0)
 
 
-def multiplied_latency(call: Call, *, usual_s: float, delayed_s: float, latency_s: float) -> str:
+def multiplied_latency(call: Call, waits: Sequence[Wait], *, usual_s: float, latency_s: float) -> str:
     """Return the evidence that one request waits for many responses in a row; "" if it does not.
 
+    The count of responses and the added time must both show it. A busy machine adds time, and other work of the caller
+    adds responses.
+
     Args:
+        waits: Those of the caller while each response of the callee is late by `latency_s`.
         usual_s: The caller's time to respond without a fault.
-        delayed_s: The same while each response of the callee is late by `latency_s`.
     """
-    round_trips = (delayed_s - usual_s) / latency_s
-    if round_trips < (HTTP_ROUND_TRIPS_MAX if call.is_http else ROUND_TRIPS_MAX):
-        return ""
-    return (
-        f"a delay of {latency_s:g} s became {delayed_s:.1f} s for one request to {call.caller}, "
-        f"so it waits for about {round(round_trips)} responses in a row"
-    )
+    responses = [wait for wait in _waits_for(call, waits) if wait.is_withheld]
+    requests = [wait for wait in waits if wait.is_served and wait.began_s >= 0]
+    for request in sorted(requests, key=lambda wait: -wait.seconds):
+        round_trips = min(_count_in_a_row(responses, request), round((request.seconds - usual_s) / latency_s))
+        if round_trips > (HTTP_ROUND_TRIPS_MAX if call.is_http else ROUND_TRIPS_MAX):
+            return (
+                f"a delay of {latency_s:g} s became {request.seconds:.1f} s for one request to {call.caller}, "
+                f"so it waits for about {round_trips} responses in a row"
+            )
+    return ""
+
+
+def _count_in_a_row(waits: Sequence[Wait], request: Wait) -> int:
+    """Return the greatest number of waits that follow one another during a request."""
+    count = 0
+    free_s = request.began_s
+    for wait in sorted(waits, key=_end_s):
+        if wait.began_s >= free_s - _ROUNDING_S and _end_s(wait) <= _end_s(request) + _ROUNDING_S:
+            count += 1
+            free_s = _end_s(wait)
+    return count
+
+
+def _end_s(wait: Wait) -> float:
+    return wait.began_s + wait.seconds
+
+
+def _waits_for(call: Call, waits: Sequence[Wait]) -> list[Wait]:
+    return [wait for wait in waits if not wait.is_served and (wait.peer, wait.port) == call.link[1:]]
 
 
 def retry_storm(call: Call, *, attempts: int, expected: float, seconds: float) -> str:

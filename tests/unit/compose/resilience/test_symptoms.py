@@ -53,12 +53,27 @@ def test_the_fault_lasts_only_while_the_verdict_is_open() -> None:
     assert not is_open(replace(CALL, is_subscription=True), calling(3))
 
 
+def latency(
+    count: int, seconds: float, *, call: Call = CALL, usual_s: float = 0.1, gap_s: float = 0.5
+) -> str:
+    responses = [calling(0.5, "answered")._replace(began_s=0.1 + index * gap_s) for index in range(count)]
+    waits = [*responses, serving(seconds, "answered")]
+    return symptoms.multiplied_latency(call, waits, usual_s=usual_s, latency_s=0.5)
+
+
 def test_a_transaction_is_no_multiplied_latency_but_a_loop_of_calls_is() -> None:
-    assert not symptoms.multiplied_latency(CALL, usual_s=0.1, delayed_s=2.7, latency_s=0.5)
-    assert "0.5 s became 5.4 s" in symptoms.multiplied_latency(
-        CALL, usual_s=0.1, delayed_s=5.4, latency_s=0.5
-    )
-    assert symptoms.multiplied_latency(replace(CALL, is_http=True), usual_s=0.1, delayed_s=2.7, latency_s=0.5)
+    assert not latency(5, 2.7)
+    assert "0.5 s became 5.4 s" in latency(10, 5.4)
+    assert latency(5, 2.7, call=replace(CALL, is_http=True))
+
+
+def test_a_busy_machine_multiplies_no_latency() -> None:
+    assert not latency(5, 5.4)
+    assert not latency(10, 5.4, gap_s=0.01)
+
+
+def test_polling_during_a_slow_request_multiplies_no_latency() -> None:
+    assert not latency(10, 5.4, usual_s=5.0)
 
 
 def test_a_few_retries_are_no_storm() -> None:
