@@ -17,6 +17,7 @@ The analysis is pure:
 
 calls.py          the graph of dependencies
 symptoms.py       the signs of weaknesses in the waits of connections
+estimate.py       the time that is left
 logs.py           the lines of a log that are evidence
 results.py        the records of a test
 findings.py       one finding for each cause, with the texts of weaknesses.py

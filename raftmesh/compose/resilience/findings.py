@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from raftmesh.compose.resilience.calls import Graph
 from raftmesh.compose.resilience.results import Data, Effect, Finding, Result
-from raftmesh.compose.resilience.weaknesses import DATA_KINDS, WEAKNESSES
+from raftmesh.compose.resilience.weaknesses import DATA_KINDS, TIMING_KINDS, WEAKNESSES
 
 EVIDENCE_MAX = 2
 EVIDENCE_LENGTH_MAX = 200
@@ -31,6 +31,21 @@ class Cause:
     service: str
     callee: str = ""
     shown_by: list[tuple[Result, str]] = field(default_factory=list)
+
+    @property
+    def id(self) -> str:
+        """The name under which it is accepted, such as `crash:web:db`."""
+        return f"{self.kind}:{subject_of(self)}"
+
+    @property
+    def scenarios(self) -> set[str]:
+        """The names of the scenarios that show it."""
+        return {result.scenario for result, _ in self.shown_by}
+
+    @property
+    def damage(self) -> set[frozenset[str]]:
+        """The signatures of the failed verifications that it explains."""
+        return {signature(result.symptoms.damage) for result, _ in self.shown_by if self.kind in DATA_KINDS}
 
     def involves(self, service: str) -> bool:
         """Return whether it concerns a service, or the fault of a call from or to that service shows it."""
@@ -83,6 +98,27 @@ def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[st
     for result in results:
         _add_hang(causes, result)
     return causes.all
+
+
+def doubtful_scenarios(results: Sequence[Result], graph: Graph, optional: Collection[str] = ()) -> set[str]:
+    """Return the scenarios that alone show a cause which a stall of the machine could also explain.
+
+    A stall can exceed a time limit, or set off a weakness elsewhere. Damage is only in doubt if a cause with more
+    evidence does the same, so no kind of damage goes unreported.
+    """
+    causes = find_causes(results, graph, optional)
+    explained = {shape for cause in causes if len(cause.scenarios) > 1 for shape in cause.damage}
+    doubtful: set[str] = set()
+    # A repetition replaces the whole result, so that must not be the only evidence of anything else.
+    needed: set[str] = set()
+    for cause in causes:
+        if len(cause.scenarios) > 1 or cause.kind == "no-restart-policy":
+            continue
+        if cause.kind in TIMING_KINDS or cause.damage & explained:
+            doubtful |= cause.scenarios
+        else:
+            needed |= cause.scenarios
+    return doubtful - needed
 
 
 def _add_direct_symptoms(causes: _Causes, result: Result, optional: Collection[str]) -> None:
@@ -151,13 +187,27 @@ def _damage_order(result: Result, graph: Graph) -> tuple[int, int]:
     return stage, -len(graph.callers_of(target.caller or target.service))
 
 
+def _causes_with_damage(known: Sequence[Cause], shape: frozenset[str]) -> list[Cause]:
+    """Return the causes that each do this damage or, if one fault has set off several, that do it together."""
+    if same := [cause for cause in known if shape in cause.damage]:
+        return same
+    whole = _amounts(shape)
+    parts = [(cause, _amounts(other)) for cause in known for other in cause.damage]
+    parts = [(cause, part) for cause, part in parts if part and part <= whole]
+    is_complete = {amount for _, part in parts for amount in part} == whole
+    return [cause for cause, _ in parts] if is_complete else []
+
+
+def _amounts(shape: frozenset[str]) -> set[str]:
+    """Return the clauses of a signature that have an ID, or a number other than zero."""
+    return {clause.strip() for line in shape for clause in re.split("[,;]", line) if "#" in clause}
+
+
 def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result], graph: Graph) -> Cause:
     target = result.target
     shape = signature(result.symptoms.damage)
     known = causes.of_kind(*DATA_KINDS)
-    alike = [
-        cause for cause in known if any(signature(row.symptoms.damage) == shape for row, _ in cause.shown_by)
-    ]
+    alike = _causes_with_damage(known, shape)
     is_among_peers = target.action == "partition" or target.caller in graph.peers_of(target.service)
     if is_among_peers:
         # The members of a cluster may be services of their own.

@@ -14,16 +14,18 @@ from raftmesh.compose.faults import paused
 from raftmesh.compose.resilience.commands import Command
 from raftmesh.compose.resilience.deployment import Container, Interrupted
 from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
-from raftmesh.compose.resilience.findings import signature
+from raftmesh.compose.resilience.findings import find_causes, signature
 from raftmesh.compose.resilience.load import Unstable
 from raftmesh.compose.resilience.recovery import Watch, describe
-from raftmesh.compose.resilience.results import Data, Result, Run, Symptoms, Target
+from raftmesh.compose.resilience.results import UNVERIFIABLE, Data, Result, Run, Symptoms, Target
 from raftmesh.compose.resilience.scenarios import Scenario
 from raftmesh.compose.resilience.testbed import Testbed
 from raftmesh.compose.resilience.verification import SETTLE_S, Verifier
 
 # After a relapse, a recovery needs this many bursts of successful checks.
 RELAPSE_BURSTS = 5
+# A doubtful finding is withdrawn if none of this many repetitions shows it.
+REPETITIONS = 2
 
 
 class Runner:
@@ -120,8 +122,11 @@ class Runner:
             self._expects_damage = True
         if self._settings.reset:
             await self._prepare_data()
-        else:
-            await verifier.tolerate_damage(load.warm_up, timeout_s)
+            return
+        # A worker that is stuck would fail every later verification.
+        if workers := self._report.graph.workers:
+            await self._restart(workers)
+        await verifier.tolerate_damage(load.warm_up, timeout_s)
 
     async def _reset(self) -> None:
         if self._settings.reset is None:
@@ -152,6 +157,34 @@ class Runner:
             raise
         result.seconds = round(time.monotonic() - began_s, 1)
         return result
+
+    async def repeat(self, scenario: Scenario) -> Result:
+        """Run a scenario again, and replace its result if a finding does not recur. Returns the one that counts."""
+        results = self._report.results
+        index = [row.scenario for row in results].index(scenario.name)
+        first = results[index]
+        unconfirmed = self._finding_ids()
+        for _ in range(REPETITIONS):
+            # The first result would shorten the waits, and so confirm itself.
+            del results[index]
+            try:
+                again = await self.run(scenario)
+                unconfirmed -= self._finding_ids()
+            finally:
+                results[:] = [row for row in results if row.scenario != scenario.name]
+                results.insert(index, first)
+            if not unconfirmed or again.effect is None or again.data in UNVERIFIABLE:
+                return first
+        results[index] = again
+        self._report.warnings.append(
+            f"{scenario.name} showed {', '.join(sorted(unconfirmed))} once, but not in {REPETITIONS} repetitions, "
+            "so that is no finding; the machine may have been too busy"
+        )
+        return again
+
+    def _finding_ids(self) -> set[str]:
+        causes = find_causes(self._report.results, self._report.graph, self._settings.optional)
+        return {cause.id for cause in causes}
 
     def _earlier_without_traffic(self, target: Target) -> Result | None:
         for row in self._report.results:

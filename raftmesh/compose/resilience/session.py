@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import signal
 import sys
 import tempfile
-import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,10 +16,12 @@ import aiohttp
 from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.project import engine_socket
+from raftmesh.compose.resilience import estimate
 from raftmesh.compose.resilience.calls import EXTERNAL
 from raftmesh.compose.resilience.commands import Shell
 from raftmesh.compose.resilience.deployment import Deployment, Interrupted
 from raftmesh.compose.resilience.experiment import NO_DEPS_HINT
+from raftmesh.compose.resilience.findings import doubtful_scenarios
 from raftmesh.compose.resilience.injection import build_injector_image
 from raftmesh.compose.resilience.results import Data, Report, Result
 from raftmesh.compose.resilience.runner import Runner
@@ -34,12 +34,6 @@ from raftmesh.compose.resilience.scenarios import (
 from raftmesh.compose.resilience.settings import Settings
 from raftmesh.compose.resilience.testbed import Testbed, showing_progress
 from raftmesh.compose.resilience.verdict import INTERRUPTED
-
-# A scenario waits for the check before, during and after its fault.
-_CHECKS_PER_SCENARIO = 3
-# The initial estimate of its further time beyond its fault, and its weight as a number of measured scenarios.
-_OVERHEAD_S = 6.0
-_ESTIMATE_WEIGHT = 12
 
 
 @dataclass(frozen=True)
@@ -103,6 +97,9 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
         async with deployment.fixed_addresses():
             try:
                 await _run_with_progress(runner, scenarios, bed)
+                # In a selection, most findings have only one scenario, and the user is already repeating it.
+                if not plan.patterns and not plan.tests_control_plane:
+                    await _confirm_findings(runner, scenarios, bed)
             finally:
                 for (_, former), (_, current) in deployment.forwarders.moves.items():
                     report.warnings.append(f"the published port {former} has changed, and is now {current}")
@@ -110,21 +107,38 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
 
 
 async def _run_with_progress(runner: Runner, scenarios: Sequence[Scenario], bed: Testbed) -> None:
-    began_s = time.monotonic()
-    expected_s = _CHECKS_PER_SCENARIO * bed.load.crowded_s + bed.settings.duration_s + _OVERHEAD_S
-    for done, scenario in enumerate(scenarios):
-        spent_s = time.monotonic() - began_s + _ESTIMATE_WEIGHT * expected_s
-        left_min = math.ceil(spent_s / (done + _ESTIMATE_WEIGHT) * (len(scenarios) - done) / 60)
-        print(
-            f"[{done + 1}/{len(scenarios)}, about {left_min} min left] {scenario.name}: ",
-            end="",
-            flush=True,
-        )
-        outcome = "stopped"
-        try:
-            outcome = _outcome(await runner.run(scenario))
-        finally:
-            print(outcome, flush=True)
+    plan_s = [_planned_s(scenario, bed) for scenario in scenarios]
+    for number, scenario in enumerate(scenarios, start=1):
+        spent_s = [result.seconds for result in bed.report.results]
+        least, most = estimate.minutes_left(plan_s, spent_s, recovery_s=bed.limits.recovery_s)
+        await _show(f"{number}/{len(scenarios)}, {least or 'up'} to {most} min left", runner.run, scenario)
+
+
+def _planned_s(scenario: Scenario, bed: Testbed) -> float:
+    target = scenario.target
+    ended = bed.deployment.instances(target.service) if target.ends_service else []
+    health_s = max((instance.health_delay_s for instance in ended if instance.probe), default=0.0)
+    return estimate.planned_s(
+        check_s=bed.load.crowded_s,
+        waits_s=bed.settings.duration_s + bed.settings.verify_delay_s + health_s,
+        restarts=bool(ended or scenario.mesh_fault),
+    )
+
+
+async def _confirm_findings(runner: Runner, scenarios: Sequence[Scenario], bed: Testbed) -> None:
+    doubtful = doubtful_scenarios(bed.report.results, bed.report.graph, bed.settings.optional)
+    for scenario in scenarios:
+        if scenario.name in doubtful:
+            await _show("again, to rule out chance", runner.repeat, scenario)
+
+
+async def _show(progress: str, run: Callable[[Scenario], Awaitable[Result]], scenario: Scenario) -> None:
+    print(f"[{progress}] {scenario.name}: ", end="", flush=True)
+    outcome = "stopped"
+    try:
+        outcome = _outcome(await run(scenario))
+    finally:
+        print(outcome, flush=True)
 
 
 async def _limitations(deployment: Deployment) -> list[str]:

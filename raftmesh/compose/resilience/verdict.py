@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
-from raftmesh.compose.resilience.findings import Cause, describe, find_causes, subject_of
+from raftmesh.compose.resilience.findings import Cause, describe, find_causes
 from raftmesh.compose.resilience.results import UNVERIFIABLE, Accepted, Data, Report, Result, Status
 from raftmesh.compose.resilience.weaknesses import DATA_KINDS, RECOVERY_KINDS
 
@@ -30,25 +30,18 @@ def judge(report: Report, accepted: Mapping[str, Accepted], optional: Collection
             causes.append(Cause("regression", result.scenario, shown_by=[(result, regression)]))
     accepted_ids = {name for entry in accepted.values() for name in entry.findings}
     new = [
-        cause
-        for cause in causes
-        if _id(cause) not in accepted_ids and not _is_accepted_by_row(cause, accepted)
+        cause for cause in causes if cause.id not in accepted_ids and not _is_accepted_by_row(cause, accepted)
     ]
-    new_ids = set(map(_id, new))
-    known = describe([cause for cause in causes if _id(cause) not in new_ids])
+    new_ids = {cause.id for cause in new}
+    known = describe([cause for cause in causes if cause.id not in new_ids])
     for finding in known:
         finding.is_accepted = True
     report.findings = [*describe(new), *known]
 
     for result in report.results:
-        shown = [cause for cause in causes if any(row is result for row, _ in cause.shown_by)]
-        result.findings = list(map(_id, shown))
+        result.findings = [cause.id for cause in causes if result.scenario in cause.scenarios]
         result.status, result.reasons = _status(result, new_ids, accepted.get(result.scenario))
     conclude(report)
-
-
-def _id(cause: Cause) -> str:
-    return f"{cause.kind}:{subject_of(cause)}"
 
 
 def _regression(result: Result, limit: Accepted | None) -> str:

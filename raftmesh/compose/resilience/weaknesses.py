@@ -110,3 +110,5 @@ WEAKNESSES = {
 }
 DATA_KINDS = ("lost-data", "interrupted-write", "unhandled-failure", "unsafe-retry", "split-brain")
 RECOVERY_KINDS = ("no-recovery", "failed-restart")
+# Their evidence is a time limit or a failed check, which a busy machine can also cause.
+TIMING_KINDS = (*RECOVERY_KINDS, "missing-timeout", "missing-failover", "required-dependency")

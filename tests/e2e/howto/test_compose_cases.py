@@ -96,6 +96,15 @@ def test_a_new_crash_is_noticed_and_explained_by_its_log() -> None:
     )
 
 
+def test_a_finding_that_does_not_recur_is_only_a_warning() -> None:
+    start(web="unlucky_web")
+    # The status is that of another finding: these services exit at once at their stop signal.
+    run("--duration 1s --recovery-timeout 8s", status=1)
+    assert "cut:web:api:8000 showed no-recovery:web:api once" in str(report()["warnings"])
+    assert "no-recovery:web:api" not in findings()
+    assert len(report()["results"]) == 12
+
+
 def test_only_the_worker_without_a_timeout_is_named() -> None:
     start(careful="worker 1", careless="worker 0")
     run("--scenario hang:careful --scenario hang:careless", status=1)

@@ -54,6 +54,20 @@ def fragile_web():
         os._exit(3)
 
 
+def unlucky_web():
+    """Stay broken until a restart, but only after the first failure since the first success."""
+    if "IS_STUCK" in os.environ:
+        raise OSError("stuck")
+    try:
+        call()
+        Path("has-worked").touch()
+    except OSError:
+        if Path("has-worked").exists():
+            Path("was-stuck").touch(exist_ok=False)
+            os.environ["IS_STUCK"] = "yes"
+        raise
+
+
 def banking_web():
     key = time.time_ns()
     for name in ("debits", "credits"):

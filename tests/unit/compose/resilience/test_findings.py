@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftmesh.compose.resilience.calls import Call, Graph
-from raftmesh.compose.resilience.findings import describe, find_causes, signature
+from raftmesh.compose.resilience.findings import describe, doubtful_scenarios, find_causes, signature
 from raftmesh.compose.resilience.results import Data, Effect, Result, Symptoms, Target
 
 LINKS = [("nginx", "web"), ("web", "db"), ("web", "pay"), ("web", "kv"), ("kv", "kv")]
@@ -101,6 +101,25 @@ def test_a_loss_at_rest_is_a_cause_of_its_own() -> None:
         row("lose:db", damage="exit status 1: 3 lost, 1 doubled"),
     )
     assert found == {"lost-data:db": ["kill:db", "lose:db"], "unsafe-retry:web:db": ["hang:web:db"]}
+
+
+def test_a_fault_that_sets_off_two_known_weaknesses_adds_no_third() -> None:
+    known = row("error:web:pay", damage=LOST), row("hang:web:db", damage=DOUBLED)
+    both = row("hang:nginx:web", damage="exit status 1: 3 lost, 1 doubled")
+    assert list(findings(*known, both)) == ["unhandled-failure:web:pay", "unsafe-retry:web:db"]
+    assert list(findings(known[0], both)) == ["unhandled-failure:web:pay", "unsafe-retry:nginx:web"]
+
+
+def test_a_time_limit_that_only_one_scenario_exceeds_is_in_doubt() -> None:
+    cut = row("cut:web:db", unrecovered=["web"])
+    assert doubtful_scenarios([cut, row("kill:pay", crashes={"web": "it exited"})], GRAPH) == {"cut:web:db"}
+    assert not doubtful_scenarios([cut, row("kill:db", unrecovered=["web"])], GRAPH)
+
+
+def test_damage_is_only_in_doubt_if_another_cause_does_the_same() -> None:
+    known = row("kill:db", damage=LOST), row("lose:db", damage=LOST)
+    assert doubtful_scenarios([*known, row("cut:web:pay", damage=LOST)], GRAPH) == {"cut:web:pay"}
+    assert not doubtful_scenarios([*known, row("cut:web:pay", damage=DOUBLED, unrecovered=["web"])], GRAPH)
 
 
 def test_the_signature_of_a_verification_ignores_amounts_but_not_zero() -> None:
