@@ -450,6 +450,7 @@ class Experiment:
         failed = sum(bool(run.failure) for run in self._load.runs(self._load.interrupted))
         dropped = self._dropped_requests
         if exit_code == _KILLED:
+            self._result.symptoms.has_missed_grace_period = True
             evidence = f"{victim.name} did not exit on its stop signal, and was killed after {victim.stop_timeout_s} s"
         elif dropped and failed:
             evidence = f"{victim.name} exited with status {exit_code}, and cut off {dropped} of its requests"

@@ -47,6 +47,13 @@ class Cause:
         """The signatures of the failed verifications that it explains."""
         return {signature(result.symptoms.damage) for result, _ in self.shown_by if self.kind in DATA_KINDS}
 
+    @property
+    def depends_on_timing(self) -> bool:
+        """Whether a busy machine can cause the same evidence."""
+        if self.kind == "ungraceful-shutdown":
+            return all(result.symptoms.has_missed_grace_period for result, _ in self.shown_by)
+        return self.kind in TIMING_KINDS
+
     def involves(self, service: str) -> bool:
         """Return whether it concerns a service, or the fault of a call from or to that service shows it."""
         calls = [result.target for result, _ in self.shown_by if result.target.caller]
@@ -114,7 +121,7 @@ def doubtful_scenarios(results: Sequence[Result], graph: Graph, optional: Collec
     for cause in causes:
         if len(cause.scenarios) > 1 or cause.kind == "no-restart-policy":
             continue
-        if cause.kind in TIMING_KINDS or cause.damage & explained:
+        if cause.depends_on_timing or cause.damage & explained:
             doubtful |= cause.scenarios
         else:
             needed |= cause.scenarios

@@ -126,6 +126,7 @@ class Symptoms(Struct, rename="camel", omit_defaults=True):
         unrecovered: The services that did not work again by themselves.
         damage: The failure of the verification.
         is_lost_at_rest: The service also loses data when it is killed while no check runs.
+        has_missed_grace_period: The service was killed, because it did not exit in time after its stop signal.
     """
 
     unbounded_wait: str = ""
@@ -139,6 +140,7 @@ class Symptoms(Struct, rename="camel", omit_defaults=True):
     obstacle: str = ""
     damage: str = ""
     is_lost_at_rest: bool = False
+    has_missed_grace_period: bool = False
 
 
 class Result(Struct, rename="camel"):

@@ -116,6 +116,12 @@ def test_a_time_limit_that_only_one_scenario_exceeds_is_in_doubt() -> None:
     assert not doubtful_scenarios([cut, row("kill:db", unrecovered=["web"])], GRAPH)
 
 
+def test_a_late_exit_is_in_doubt_but_a_dropped_request_is_not() -> None:
+    late = row("stop:web", ungraceful_shutdown="it was killed", has_missed_grace_period=True)
+    abrupt = row("stop:pay", ungraceful_shutdown="it cut off 3 requests")
+    assert doubtful_scenarios([late, abrupt], GRAPH) == {"stop:web"}
+
+
 def test_damage_is_only_in_doubt_if_another_cause_does_the_same() -> None:
     known = row("kill:db", damage=LOST), row("lose:db", damage=LOST)
     assert doubtful_scenarios([*known, row("cut:web:pay", damage=LOST)], GRAPH) == {"cut:web:pay"}
