@@ -82,3 +82,13 @@ def test_one_bad_instance_of_two_does_not_make_its_zone_bad() -> None:
 def test_requests_return_to_a_slow_zone_when_the_other_one_begins_to_answer_404() -> None:
     *_, moved = sent_to_other_zone((HEALTHY, HEALTHY), (SLOW, HEALTHY), (SLOW, NOT_FOUND))
     assert moved <= 14
+
+
+@pytest.mark.parametrize("first", [0, 3, 6, 9])
+def test_bad_requests_neither_prevent_a_failover_nor_hide_a_zone_that_serves_nothing(first: int) -> None:
+    healthy = f"{{200, 5, bad_requests = {first}}}"
+    slow = f"{{200, 600, bad_requests = {first}}}"
+    before, moved, wasted = sent_to_other_zone((healthy, HEALTHY), (slow, HEALTHY), (slow, NOT_FOUND))
+    assert before == 0
+    assert moved > 1100
+    assert wasted <= 22

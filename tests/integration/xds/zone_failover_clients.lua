@@ -28,6 +28,7 @@ end
 
 -- Send ten requests a second, and return how many went to the other zone. Each zone is {status, latency in ms}.
 -- With `cheap_every = N`, the own zone serves every Nth request quickly all the same.
+-- With `bad_requests = K`, three of ten requests, from the Kth on, get 404 in either zone.
 local function send(seconds, own_zone, other_zone)
   local sent_away = 0
   for number = 1, seconds * 1000 / STEP_MS do
@@ -37,8 +38,13 @@ local function send(seconds, own_zone, other_zone)
     end
     local stream = new_stream()
     envoy_on_request(stream)
-    if stream.metadata[SUBSET_TAG] == "remote" then
+    local subset = stream.metadata[SUBSET_TAG] or "local"
+    if subset == "remote" then
       sent_away = sent_away + 1
+    end
+    if own_zone.bad_requests and (number - own_zone.bad_requests) % 10 < 3 then
+      respond_later(stream, subset, 404, (subset == "remote" and other_zone or own_zone)[2])
+    elseif subset == "remote" then
       respond_later(stream, "remote", unpack(other_zone))
     elseif own_zone.cheap_every and number % own_zone.cheap_every == 0 then
       respond_later(stream, "local", 200, 5)

@@ -20,6 +20,9 @@ local URGENT_TRIAL_INTERVAL_MS = 1000
 local REMOTE_EXPIRY_MS = 60000
 -- Each trial in a failing zone costs a request that the own zone might have served.
 local FAILED_REMOTE_EXPIRY_MS = 600000
+-- With three bad requests of ten, a longer run occurs once in 50,000.
+local CLIENT_ERRORS_MAX = 8
+local CLIENT_ERROR_EXPIRY_MS = 600000
 local FAILED = math.huge
 -- The statuses that Envoy's outlier detection also counts as errors.
 local GRPC_ERRORS = { ["2"] = true, ["4"] = true, ["12"] = true, ["13"] = true, ["14"] = true, ["15"] = true }
@@ -31,6 +34,7 @@ local function new_subset(name)
     latencies = {},
     quantile_ms = FAILED,
     unanswered = 0,
+    client_errors = 0,
     skipped = math.huge,
     tried_at = 0,
     used_at = 0,
@@ -49,6 +53,7 @@ local function breaker_of(stream)
       baseline_ms = nil,
       longest_ms = 0,
       bad_since = nil,
+      client_error_at = {},
     }
   end
   return breakers[cluster]
@@ -128,9 +133,23 @@ local function choose_subset(breaker, now)
   return default
 end
 
-local function has_failed(breaker, headers, subset)
-  local status = tonumber(headers:get(":status"))
-  local grpc_status = headers:get("grpc-status")
+-- Note a response's status, and return whether it is a 4xx that says nothing about its zone.
+local function is_client_error(breaker, subset, status, now)
+  if status < 400 or status >= 500 then
+    subset.client_errors = 0
+    return false
+  end
+  subset.client_errors = subset.client_errors + 1
+  if subset == breaker.home then
+    breaker.client_error_at[status] = now
+    return true
+  end
+  local is_usual = elapsed_ms(breaker.client_error_at[status] or 0, now) < CLIENT_ERROR_EXPIRY_MS
+  -- A long run shows a zone that denies the caller, or serves nothing.
+  return is_usual and subset.client_errors <= CLIENT_ERRORS_MAX
+end
+
+local function has_failed(breaker, subset, status, grpc_status)
   if status >= 500 or GRPC_ERRORS[grpc_status] then
     return true
   end
@@ -195,8 +214,17 @@ function envoy_on_response(response)
   -- There is no name if the proxy has responded without choosing an endpoint.
   if name then
     local subset = name == breaker.remote.name and breaker.remote or breaker.home
-    local is_error = mark == "true" or has_failed(breaker, headers, subset)
-    record(breaker, subset, not is_error and tonumber(duration) or FAILED, response:timestamp())
+    local status = tonumber(headers:get(":status"))
+    local now = response:timestamp()
+    if mark ~= "true" and is_client_error(breaker, subset, status, now) then
+      -- Repeat an inconclusive trial soon, unless the zone seems to answer everything like this.
+      if subset.client_errors <= CLIENT_ERRORS_MAX then
+        subset.tried_at = 0
+      end
+    else
+      local is_error = mark == "true" or has_failed(breaker, subset, status, headers:get("grpc-status"))
+      record(breaker, subset, not is_error and tonumber(duration) or FAILED, now)
+    end
   end
   local selector = response:streamInfo():dynamicMetadata():get(LB_METADATA) or {}
   local intended = selector[SUBSET_TAG] == breaker.remote.name and breaker.remote or breaker.home
