@@ -15,6 +15,9 @@ from xds.model.inputs.policy_config import KindConfigs
 from xds.model.routes import Route, Split
 from xds.model.telemetry import TelemetrySource
 
+FailoverClusters = tuple[tuple[str, bool], ...]
+"""The clusters that may get zone subsets (ADR 274), each as its name and whether it has them now."""
+
 
 class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     """The inputs of a destination's cluster.
@@ -33,7 +36,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
         keeps_address, keeps_http_version: Whether calls keep the address and HTTP version that the application chose
             (ADR 246).
         slot_counts, selects_zones, spreads_over_zones, has_backups: See xds/envoy/resources/remote_instances.py.
-        has_zone_subsets: See xds/envoy/resources/zone_failover.py.
+        needs_failover_filter, has_zone_subsets: See xds/envoy/resources/zone_failover.py.
     """
 
     name: str
@@ -59,6 +62,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     selects_zones: bool = False
     spreads_over_zones: bool = False
     has_backups: bool = False
+    needs_failover_filter: bool = False
     has_zone_subsets: bool = False
 
 
@@ -74,7 +78,6 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
         proxy: The client's proxy-wide policy configs.
         client_tags: The client's tags, which are sent with requests for servers that inject faults by tags.
         kafka: Whether Kafka messages are counted, which requires an Envoy that supports it.
-        failover_clusters: The clusters in which a request can select local or remote endpoints (ADR 274).
     """
 
     name: str
@@ -97,7 +100,7 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     kafka: bool = False
     counting: Counting = Counting.NONE
     lean_stats: bool = False
-    failover_clusters: tuple[str, ...] = ()
+    failover_clusters: FailoverClusters = ()
 
     @property
     def http(self) -> bool:

@@ -68,7 +68,7 @@ from xds.model.inputs.other_zones import has_local_member, is_in_other_zones, lo
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.versions import global_split, tagged_split
-from xds.model.outbound import Backend
+from xds.model.outbound import Backend, FailoverClusters
 from xds.model.routes import Route
 from xds.model.telemetry import TelemetrySource
 from xds.model.unmeshed import kubernetes_ports, with_unmeshed
@@ -213,17 +213,15 @@ class Backends:
         for items in self._items.values():
             yield from items
 
-    def failover_clusters(self, routes: Iterable[Route]) -> tuple[str, ...]:
-        """Return the sorted names of the routes' clusters that have a local and a remote subset (ADR 274)."""
-        names = {split.cluster for route in routes for split in route.splits}
-        return tuple(sorted(filter(self._has_zone_subsets, names)))
-
-    def _has_zone_subsets(self, cluster: str) -> bool:
-        for item in self._items.get(cluster, ()):
-            match item.query.args:
-                case (Backend(has_zone_subsets=True),):
-                    return True
-        return False
+    def failover_clusters(self, routes: Iterable[Route]) -> FailoverClusters:
+        """Return those of the routes' clusters for which a listener needs the zone failover filter."""
+        clusters = []
+        for name in sorted({split.cluster for route in routes for split in route.splits}):
+            for item in self._items.get(name, ()):
+                match item.query.args:
+                    case (Backend(needs_failover_filter=True) as backend,):
+                        clusters.append((name, backend.has_zone_subsets))
+        return tuple(clusters)
 
     def add_port(self, facts: Destination, port: DestinationPort, *, keeps_address: bool = False) -> str:
         """Add the cluster for a destination port, and return its name.
@@ -334,8 +332,9 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         backend, place = remote_instances.with_slots(ctx, backend, place, facts, port_number)
     if not external and remote_instances.may_eject(backend):
         backend, place = _with_fallbacks(profile, backend, place)
-    if kind == "MeshMultiZoneService" and _may_leave_zone(ctx, profile, backend, name):
-        backend, place = zone_failover.with_failover(backend, place)
+    if kind == "MeshMultiZoneService":
+        may_leave = _may_leave_zone(ctx, profile, backend, name)
+        backend, place = zone_failover.with_failover(backend, place, may_leave=may_leave)
     backend, place = with_split(backend, place, local_split(ctx, kind, profile.mesh, name, profile.zone))
     services = kubernetes_ports(ctx, facts, port_number)
     backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)
@@ -346,7 +345,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
 def _may_leave_zone(ctx: Context, profile: Profile, backend: Backend, service: str) -> bool:
     """Return whether a client must be ready to choose between the local and remote parts of a MeshMultiZoneService."""
     if Counting.LEAN not in profile.counting:
-        # It may have no filter discovery, so adding the filter later would drain its listener.
+        # It may have no filter discovery, so enabling the filter later would drain its listener.
         return True
     return bool(backend.slot_counts) and has_local_member(ctx, profile.mesh, service, profile.zone)
 

@@ -7,7 +7,7 @@ selects one of these two subsets when Envoy's priorities would choose badly.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from importlib import resources
 
@@ -21,7 +21,7 @@ from xds.envoy.policies.callers import LUA
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import is_http
 from xds.model.inputs.localities import ClientLocality, spreads_over_zones
-from xds.model.outbound import Backend
+from xds.model.outbound import Backend, FailoverClusters
 
 FILTER = "raftmesh.zone_failover"
 SUBSET_TAG = "raftmesh.io/locality"
@@ -38,14 +38,22 @@ local OUTCOME_HEADER = "{OUTCOME_HEADER}"
 {resources.files(__package__).joinpath("zone_failover.lua").read_text()}"""
 
 
-def with_failover(backend: Backend, place: ClientLocality) -> tuple[Backend, ClientLocality]:
-    """Enable the default failover of a MeshMultiZoneService, unless a policy has replaced it."""
+def with_failover(
+    backend: Backend, place: ClientLocality, *, may_leave: bool
+) -> tuple[Backend, ClientLocality]:
+    """Enable the default failover of a MeshMultiZoneService, unless a policy has replaced it.
+
+    Args:
+        may_leave: Whether the client may have to choose between local and remote endpoints.
+    """
     if not place.ejects_by_default or spreads_over_zones(place):
         return backend, place
     if not is_http(backend.protocol):
         # A TCP proxy cannot tell a denial from a served connection, so it would never leave a zone that denies it.
         return backend, replace(place, exhausts_own_zone=True)
-    return msgspec.structs.replace(backend, has_zone_subsets=True), replace(place, has_zone_subsets=True)
+    # An open connection gets new routes, but no new filter. So the filter is there before a second zone needs it.
+    backend = msgspec.structs.replace(backend, needs_failover_filter=True, has_zone_subsets=may_leave)
+    return backend, replace(place, has_zone_subsets=may_leave)
 
 
 def with_subset_tags(endpoints: Sequence[Endpoint], zone: str) -> Iterator[Endpoint]:
@@ -65,13 +73,14 @@ def http_filter() -> Draft:
     return named_extension(FILTER, LUA, {"source_codes": {_SCRIPT_NAME: {"inline_string": SCRIPT}}})
 
 
-def enable_filter(route: Draft, clusters: Collection[str]) -> None:
-    """Enable the filter for those requests of an Envoy route that go to one of these clusters."""
+def enable_filter(route: Draft, clusters: FailoverClusters) -> None:
+    """Enable the filter for those requests of an Envoy route that go to a cluster with subsets."""
+    enabled = {name for name, has_subsets in clusters if has_subsets}
     action = route.get("route", {})
-    if action.get("cluster") in clusters:
+    if action.get("cluster") in enabled:
         _enable(route, action["cluster"])
     for share in action.get("weighted_clusters", {}).get("clusters", ()):
-        if share["name"] in clusters:
+        if share["name"] in enabled:
             _enable(share, share["name"])
 
 

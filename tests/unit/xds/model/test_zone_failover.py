@@ -53,8 +53,10 @@ def test_only_multi_zone_service_outbounds_get_the_failover_filter() -> None:
 
 def test_a_new_proxy_runs_the_failover_filter_only_if_the_service_is_also_in_its_own_zone() -> None:
     local = mesh_service("api", 80, vip="241.0.0.9") | {"labels": {"app": "api"}}
-    assert FILTER not in str(config(features=DECIDED_FEATURES))
-    assert FILTER in str(config(local, features=DECIDED_FEATURES))
+    remote_only = str(config(features=DECIDED_FEATURES))
+    assert FILTER in remote_only, "open connections must have the filter when a route enables it"
+    assert "LuaPerRoute" not in remote_only
+    assert "LuaPerRoute" in str(config(local, features=DECIDED_FEATURES))
 
 
 @pytest.mark.parametrize(

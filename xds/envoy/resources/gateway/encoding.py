@@ -33,7 +33,7 @@ from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalize_hostname
 from xds.model.gateway import GatewayHost, GatewayListener
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs
-from xds.model.outbound import Outbound
+from xds.model.outbound import FailoverClusters, Outbound
 from xds.model.routes import Route, precedence
 from xds.types import ROUTE, RUNTIME, Encoded, HttpDiscovery, SplitOptions
 
@@ -58,7 +58,6 @@ class Host(NamedTuple):
         configs: The policy configs for its destinations.
         misdirected: Whether its requests belong to another listener, and so get status 421.
         listener: The host name of its MeshGateway listener.
-        failover_clusters: See Outbound.
     """
 
     name: str
@@ -66,7 +65,7 @@ class Host(NamedTuple):
     configs: KindConfigs = ()
     misdirected: bool = False
     listener: str = ""
-    failover_clusters: tuple[str, ...] = ()
+    failover_clusters: FailoverClusters = ()
 
 
 @dataclass(frozen=True, slots=True)
