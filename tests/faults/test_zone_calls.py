@@ -202,12 +202,12 @@ async def _start_gateway(zones: TwoZones) -> Proxy:
     return gateway
 
 
-async def _curl(client: Proxy, url: str, count: int) -> Counter[str]:
+async def _curl(client: Proxy, url: str, count: int, *options: str) -> Counter[str]:
     """Send requests one after the other, and count them by instance; the failed and slow ones under ""."""
     write_out = ",%{http_code},%header{x-raftmesh-outcome}\n"
     command = ["curl", "-sk", "--noproxy", "*", "--rate", "20/s", "-w", write_out, f"{url}/[1-{count}]"]
     # A single connection would stay with one worker thread.
-    command += ["-H", "Connection: close"]
+    command += ["-H", "Connection: close", *options]
     served: Counter[str] = Counter()
     for line in (await client.run(*command, timeout_s=count)).splitlines():
         instance, status, internal_header = line.split(",", 2)
@@ -249,6 +249,9 @@ async def test_gateways_and_weighted_routes_fail_over_for_each_backend_separatel
         await eventually(are_at_home, "west serves all requests")
         # Each worker thread must have seen the normal latency.
         await send_all(60)
+        for url in gateway_urls:
+            impatient = await _curl(caller, url, 30, "-H", "x-envoy-upstream-rq-timeout-ms: 1")
+            assert not impatient[""], "a client cannot choose the gateway's timeout"
         await zones.set_faults(active=True)
         for served in await send_all(300):
             # Without a failover, about 150 would be slow.

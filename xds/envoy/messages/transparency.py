@@ -61,6 +61,11 @@ _RETRY_HEADERS = (
     "x-envoy-retriable-status-codes",
     "x-envoy-hedge-on-per-try-timeout",
 )
+_TIMEOUT_HEADERS = (
+    "x-envoy-upstream-rq-timeout-ms",
+    "x-envoy-upstream-rq-per-try-timeout-ms",
+    "x-envoy-upstream-stream-duration-ms",
+)
 
 
 class FlowControl(NamedTuple):
@@ -158,12 +163,17 @@ def pool_upgrades_apart(manager: Draft) -> None:
     )
 
 
-def complete_gateway(draft: Draft) -> None:
-    """Set a builtin gateway listener's HTTP options and default timeouts, and strip its clients' retry headers."""
+def complete_gateway(draft: Draft, *, strips_timeouts: bool) -> None:
+    """Set a builtin gateway listener's HTTP options and default timeouts, and strip its clients' retry headers.
+
+    Args:
+        strips_timeouts: Whether to strip their timeout headers too, because each timeout counts against an instance.
+    """
+    stripped = _RETRY_HEADERS + _TIMEOUT_HEADERS if strips_timeouts else _RETRY_HEADERS
     complete_listener(draft, AT_GATEWAY)
     for manager in hcm.managers(draft):
         # Envoy obeys these headers from private addresses, which all clients have behind a TCP load balancer.
-        removals = {"mutations": [{"remove": name} for name in _RETRY_HEADERS]}
+        removals = {"mutations": [{"remove": name} for name in stripped]}
         manager["early_header_mutation_extensions"] = [
             named_extension("retry_headers", _HEADER_MUTATION, removals)
         ]

@@ -31,6 +31,7 @@ from xds.envoy.resources import zone_failover
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
 from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalize_hostname
 from xds.model.gateway import GatewayHost, GatewayListener
+from xds.model.inputs.client import Counting
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.outbound import FailoverClusters, Outbound
@@ -177,7 +178,8 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
         hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
     hooks.GATEWAY_LISTENER.apply(draft, value)
-    transparency.complete_gateway(draft)
+    # Only for an Envoy that has started with this feature: a running one would drain its HTTPS connections.
+    transparency.complete_gateway(draft, strips_timeouts=Counting.LEAN in value.counting)
     if value.fails_over:
         for manager in hcm.managers(draft):
             hcm.insert_http_filter(manager, zone_failover.http_filter())
