@@ -17,17 +17,19 @@ from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.grants import admitting, lists_caller
 from mesh.analysis.registry import Needs, analyzer
-from mesh.analysis.status.population import Group, Population, shape_of
+from mesh.analysis.status.population import Callee, Group, Population, backend_refs, backends_of, shape_of
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.naming import service_id
+from mesh.policy.matching.proxy import item_of
 from mesh.policy.matching.targetref import matched
-from mesh.policy.values import Item
+from mesh.policy.values import Item, elements
 from mesh.proxies.coverage import has_mtls, intended_identity
 from mesh.proxies.identity import caller_name, services_of, valid_id
 from mesh.proxies.ingress_addresses import advertised_addresses, members_by_zone, resolved_hosts
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.records import UNREACHABLE_ZONES
+from mesh.registry import ROUTE_KINDS
 from mesh.resource import Resource
 from mesh.wording import NAMED_MAX, some_of
 from mesh.work import spend
@@ -48,7 +50,7 @@ class _Caller(NamedTuple):
 
     Attributes:
         has_identity: Whether its SPIFFE IDs come from a MeshIdentity, as opposed to `Mesh.mtls`.
-        is_declared: Whether it has an outbound for the service. A transparent proxy may call any service.
+        is_declared: Whether it has an outbound or route for the service. A transparent proxy may call any service.
     """
 
     name: str
@@ -82,19 +84,51 @@ def check_failover(service: Resource, context: AnalysisContext) -> Iterator[Diag
             yield replace(problem, remedy="; ".join(remedy for _, remedy in obstacles[:NAMED_MAX]))
 
 
-def _population(context: AnalysisContext, mesh: str) -> tuple[Population, list[Group]]:
-    population = Population(context.view, mesh)
-    return population, [group for group in population.groups() if group.is_caller]
+def _calling_groups(context: AnalysisContext, mesh: str) -> list[Group]:
+    groups = Population(context.view, mesh).groups()
+    # Zone proxies only forward the calls of others.
+    return [group for group in groups if group.is_caller and not group.dataplane.spec.networking.listeners]
+
+
+def _routes_by_backend(context: AnalysisContext, mesh: str) -> dict[Callee, list[Item]]:
+    """Return the routes that lead to each MeshMultiZoneService."""
+    routes: dict[Callee, list[Item]] = {}
+    for kind in sorted(ROUTE_KINDS):
+        for route in map(item_of, context.view.list(kind, mesh)):
+            refs = [ref for _, ref in backend_refs(route) if ref["kind"] == "MeshMultiZoneService"]
+            for key in {
+                backend.meta.key for ref in refs for backend in backends_of(context.view, route, ref)
+            }:
+                routes.setdefault(key, []).append(route)
+    return routes
+
+
+def _follows_route(reader: Reader, group: Group, route: Item) -> bool:
+    """Return whether a route applies to a builtin gateway, or to a declared outbound of a sidecar."""
+    if not group.selection(route).selected:
+        return False
+    for entry in elements(route, "to"):
+        target = entry["targetRef"]
+        if target["kind"] == "Mesh":
+            is_called = group.is_forwarding or bool(group.outbounds)
+        else:
+            keys = (destination.meta.key for destination in backends_of(reader, route, target))
+            is_called = not group.outbounds.isdisjoint([target.get("name"), *keys])
+        if is_called:
+            return True
+    return False
 
 
 def _callers(service: Resource, context: AnalysisContext) -> Iterator[_Caller]:
-    population, groups = context.shared(_population, service.mesh)
-    spend(len(groups))
+    groups = context.shared(_calling_groups, service.mesh)
+    routes = context.shared(_routes_by_backend, service.mesh).get(service.key, [])
+    spend(len(groups) * (1 + len(routes)))
     for group in groups:
-        dataplane = group.dataplane
-        # Zone proxies only forward the calls of others.
-        if dataplane.spec.networking.listeners or not population.calls(group, service.key):
+        is_routed = any(_follows_route(context.view, group, route) for route in routes)
+        is_declared = is_routed or service.key in group.outbounds
+        if not is_declared and not group.is_transparent:
             continue
+        dataplane = group.dataplane
         zone = context.zone or dataplane.zone
         identity = intended_identity(context.view, dataplane, on_global=context.is_global)
         if identity is None:
@@ -106,7 +140,7 @@ def _callers(service: Resource, context: AnalysisContext) -> Iterator[_Caller]:
             zone=zone,
             spiffe_ids=tuple(filter(None, spiffe_ids)),
             has_identity=identity is not None,
-            is_declared=service.key in group.outbounds,
+            is_declared=is_declared,
         )
 
 

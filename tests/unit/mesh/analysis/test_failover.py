@@ -16,6 +16,7 @@ from mesh.records import UNREACHABLE_ZONES
 from mesh.resource import DISPLAY_NAME, Resource
 from mesh.view import View
 from tests.support.identity.documents import identity, permission
+from tests.support.mesh.gateways import mesh_gateway
 from tests.support.xds.model.other_zones import ingress
 
 WEB = "spiffe://default.east.mesh.local/service/web"
@@ -106,3 +107,32 @@ def test_a_zone_reports_an_ingress_that_its_control_plane_cannot_reach() -> None
     assert not warnings(analysis, east)
     warning = warnings(analysis, east, probed=UNREACHABLE_ZONES.resource(["west"], "default"))
     assert "cannot connect to its ingress" in warning and "--advertise" in warning
+
+
+@pytest.mark.parametrize("caller", ["edge", "other"])
+def test_a_gateway_or_sidecar_that_only_a_route_leads_to_the_service_is_reported(caller: str) -> None:
+    local_api = {"kind": "MeshService", "labels": {DISPLAY_NAME: "api", "kuma.io/zone": "east"}}
+    builtin = {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}}
+    outbound = {"port": 1000, "backendRef": local_api | {"port": 80}}
+    parts = {
+        "gateway": resource(
+            mesh_gateway("default", "edge", [{"port": 80, "protocol": "HTTP"}]), is_global=True
+        ),
+        "edge": in_zone("east", dataplane("edge", networking={"inbound": [], "gateway": builtin})),
+        "other": in_zone("east", dataplane("other", networking={"outbound": [outbound]})),
+        "east_permission": in_zone(
+            "east", permission(*(WEB.replace("web", name) for name in ("web", "edge", "other")))
+        ),
+    }
+    assert not warnings(None, ON_GLOBAL, **parts)
+
+    selected: Json = {"kind": "MeshGateway", "name": "edge"} if caller == "edge" else {"kind": "Mesh"}
+    called: Json = {"kind": "Mesh"} if caller == "edge" else local_api
+    rule = {
+        "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
+        "default": {"backendRefs": [OUTBOUND["backendRef"]]},
+    }
+    route = policy("MeshHTTPRoute", "route", targetRef=selected, to=[{"targetRef": called, "rules": [rule]}])
+    warning = warnings(None, ON_GLOBAL, route=resource(route, is_global=True), **parts)
+    assert f"mesh allow {caller}@east" in warning
+    assert warning.count("mesh allow") == 1
