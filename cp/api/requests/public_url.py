@@ -53,5 +53,10 @@ def _forwarded(request: web.Request, field: str) -> str:
 
 
 def _names_an_upstream(request: web.Request) -> bool:
-    """Recognize nginx's defaults: HTTP/1.0, and the name of the `upstream` block in place of the client's host."""
-    return request.version < HttpVersion11 and "." not in request.host and ":" not in request.host
+    """Recognize nginx's defaults: HTTP/1.0, and the target of `proxy_pass` in place of the client's host."""
+    if request.version >= HttpVersion11:
+        return False
+    is_block_name = "." not in request.host and ":" not in request.host
+    own_address = request.get_extra_info("sockname")
+    is_replica = isinstance(own_address, tuple) and request.host.endswith(f":{own_address[1]}")
+    return is_block_name or is_replica

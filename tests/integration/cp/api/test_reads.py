@@ -6,6 +6,7 @@ import asyncio
 import re
 from typing import Any
 
+import aiohttp
 import pytest
 
 from chaos import builders
@@ -81,6 +82,13 @@ async def test_pagination_links_use_the_scheme_and_host_from_x_forwarded_headers
     page = await open_api.get("/meshes?size=1", headers=headers | {"Host": "inner"})
     assert page.json["next"].startswith(f"{origin}/meshes?")
     assert page.headers["Cache-Control"] == "no-store"
+
+
+async def test_pagination_links_are_relative_if_nginx_names_the_replica_as_the_host(open_api: Api) -> None:
+    await meshes(open_api, "m1", "m2")
+    async with aiohttp.ClientSession(version=aiohttp.HttpVersion10) as like_nginx:
+        response = await like_nginx.get(f"{open_api.base}/meshes?size=1")
+        assert (await response.json())["next"].startswith("/meshes?")
 
 
 async def test_a_partitioned_replica_closes_watches_and_marks_reads_as_stale(
