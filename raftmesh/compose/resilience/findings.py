@@ -97,7 +97,10 @@ def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[st
         results, key=lambda result: (not result.target.caller, result.target.action == "lose")
     )
     for result in precise_first:
-        _add_missing_recovery(causes, result)
+        if not _is_stuck_after_own_sidecar(result):
+            _add_missing_recovery(causes, result)
+    for result in filter(_is_stuck_after_own_sidecar, results):
+        _add_missing_reconnection(causes, result)
     damaged = [result for result in results if result.data is Data.FAILED]
     for result in sorted(damaged, key=lambda result: _damage_order(result, graph)):
         cause = _cause_of_damage(causes, result, damaged, graph)
@@ -182,6 +185,19 @@ def _add_missing_recovery(causes: _Causes, result: Result) -> None:
         else:
             cause = causes.get("no-recovery", service, target.service or "the control plane")
         cause.shown_by.append((result, result.symptoms.obstacle))
+
+
+def _is_stuck_after_own_sidecar(result: Result) -> bool:
+    is_stuck = result.symptoms.unrecovered == [result.target.service] and not result.symptoms.crashes
+    return is_stuck and result.target.fault == "restart-sidecar"
+
+
+def _add_missing_reconnection(causes: _Causes, result: Result) -> None:
+    """Blame a call that is known not to recover, because the restart of a sidecar closes all of its connections."""
+    service = result.target.service
+    known = [cause for cause in causes.of_kind("no-recovery") if cause.service == service]
+    cause = known[0] if known else causes.get("no-recovery", service, f"{service}-sidecar")
+    cause.shown_by.append((result, result.symptoms.obstacle))
 
 
 def _damage_order(result: Result, graph: Graph) -> tuple[int, int]:

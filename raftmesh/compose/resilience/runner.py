@@ -48,6 +48,7 @@ class Runner:
         # The containers as they were before the latest fault, and its Unix time.
         self._before: list[Container] = []
         self._began_at_s = 0.0
+        self._has_failed_concurrently = False
 
     # --- without faults ---------------------------------------------------------------------------
 
@@ -252,7 +253,10 @@ class Runner:
             elif previous.recovery_seconds is not None:
                 previous.recovery_seconds = round(previous.recovery_seconds + recovery.seconds, 1)
         elif error.is_concurrent and not bed.load.is_serial:
-            bed.fall_back_to_serial(error.failure)
+            # A single failure may be a stall of the machine, which must not weaken all later scenarios.
+            if self._has_failed_concurrently:
+                bed.fall_back_to_serial(error.failure)
+            self._has_failed_concurrently = True
         else:
             raise error
 
@@ -453,8 +457,13 @@ class Runner:
         recovery = await watch.wait(self._bed.limits.recovery_s)
         if recovery.is_concurrent and not self._bed.load.is_serial:
             # Our own load may be too much for this machine.
-            self._bed.fall_back_to_serial(recovery.obstacle)
+            failure = recovery.obstacle
+            self._bed.load.is_serial = True
             recovery = await watch.wait(self._bed.limits.recovery_s)
+            self._bed.load.is_serial = False
+            # If it still fails, then one replica is broken, and the single check had met another by chance.
+            if not recovery.obstacle:
+                self._bed.fall_back_to_serial(failure)
         return not recovery.obstacle
 
     async def _repair_all(self, scenario: Scenario) -> None:

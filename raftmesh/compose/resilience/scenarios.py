@@ -129,13 +129,17 @@ def _service_scenarios(deployment: Deployment, graph: Graph, kind: str, service:
     ]
 
 
-def control_plane_scenarios(deployment: Deployment) -> list[Scenario]:
-    """Return the scenarios for the overlay's replicas and sidecars. Raises ComposeError without three replicas."""
+def require_replicas(deployment: Deployment) -> None:
+    """Raise ComposeError unless the overlay runs three replicas."""
     if len(deployment.replicas) < len(REPLICAS):
         raise ComposeError(
             f"--control-plane: the project {deployment.project!r} does not run three replicas; "
             "start it with the commands that `raftmesh compose init --replicas 3` prints"
         )
+
+
+def control_plane_scenarios(deployment: Deployment, graph: Graph) -> list[Scenario]:
+    """Return the scenarios for the overlay's replicas and sidecars."""
     scenarios = [
         Scenario(name, description, Target(name), mesh_fault=fault)
         for name, (fault, description) in CONTROL_PLANE_FAULTS.items()
@@ -143,13 +147,16 @@ def control_plane_scenarios(deployment: Deployment) -> list[Scenario]:
     owners = deployment.owners()
     for sidecar in deployment.containers:
         # The sidecar of a finished job has no application.
-        if sidecar.role == "sidecar" and owners.get(sidecar.namespace):
+        if sidecar.role == "sidecar" and (service := owners.get(sidecar.namespace)):
             instance = sidecar.service.removesuffix("-sidecar")
+            # The service's own calls lose their connections, too.
+            callers = {call.caller for call in graph.calls if call.caller == service}
             scenario = Scenario(
                 name=f"restart-sidecar:{instance}",
                 description=f"The sidecar of {instance} restarts, which closes its connections.",
-                target=Target("restart-sidecar", owners[sidecar.namespace]),
-                services={owners[sidecar.namespace]},
+                target=Target("restart-sidecar", service),
+                services={service},
+                clients={*callers, *graph.callers_of(service)},
                 mesh_fault=partial(_restart_sidecar, sidecar),
             )
             scenarios.append(scenario)

@@ -29,6 +29,7 @@ from raftmesh.compose.resilience.scenarios import (
     Scenario,
     application_scenarios,
     control_plane_scenarios,
+    require_replicas,
     select,
 )
 from raftmesh.compose.resilience.settings import Settings
@@ -76,7 +77,8 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
                 raise ComposeError(
                     f"{flag} {service}: is not a service of this project; use one of {', '.join(known)}"
                 )
-    scenarios = control_plane_scenarios(deployment) if plan.tests_control_plane else []
+    if plan.tests_control_plane:
+        require_replicas(deployment)
     with tempfile.TemporaryDirectory(prefix="raftmesh-test-") as directory:
         bed = Testbed(deployment, Shell(Path(directory, "checks"), deployment.checkpoint), settings, report)
         runner = Runner(bed)
@@ -87,7 +89,10 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
             report.warnings.append(
                 "the check causes no TCP traffic in this project; does it call the right address?"
             )
-        scenarios = scenarios or application_scenarios(deployment, report.graph, settings.latency_s)
+        if plan.tests_control_plane:
+            scenarios = control_plane_scenarios(deployment, report.graph)
+        else:
+            scenarios = application_scenarios(deployment, report.graph, settings.latency_s)
         scenarios = select(scenarios, plan.patterns, settings.excluded)
         report.not_run = [scenario.name for scenario in scenarios]
         _announce(report, scenarios, plan)

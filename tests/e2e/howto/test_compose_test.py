@@ -98,7 +98,8 @@ def test_the_block_of_the_readme_ends_in_a_report() -> None:
     # The example has weaknesses, which the exit status reports.
     assert " passed, " in shell(as_it_is, status=1)
     shell("\n".join(add_mesh))
-    assert " passed, " in shell(with_mesh, status=1)
+    output = shell(with_mesh, status=1)
+    assert "\n1 finding. " in output and "beside itself" not in output, output
     # The example never reconnects to its database, and the restart of either sidecar ends that connection.
     failed = {name for name, result in results().items() if result["status"] == "failed"}
     assert failed == {"restart-sidecar:db", "restart-sidecar:vote", "restart-sidecar:vote-2"}

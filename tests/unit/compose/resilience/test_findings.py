@@ -64,6 +64,13 @@ def test_a_missing_recovery_is_blamed_on_the_caller_that_a_fault_of_its_call_has
     assert found == {"no-recovery:web:db": ["cut:web:db", "kill:db"], "failed-restart:pay": ["kill:pay"]}
 
 
+def test_a_dead_connection_is_one_finding_whichever_sidecar_has_closed_it() -> None:
+    own = row("restart-sidecar:web", unrecovered=["web"])
+    assert findings(own) == {"no-recovery:web:web-sidecar": ["restart-sidecar:web"]}
+    found = findings(own, row("restart-sidecar:db", unrecovered=["web"]))
+    assert found == {"no-recovery:web:db": ["restart-sidecar:db", "restart-sidecar:web"]}
+
+
 @pytest.mark.parametrize(
     ("damage", "expected"),
     [
