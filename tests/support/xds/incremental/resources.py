@@ -412,6 +412,8 @@ PROXIES = (
         "feature-embedded-dns",
         "feature-port-probes",
         "feature-otel-via-kuma-dp",
+        "feature-traffic-stats",
+        "feature-lean-requests",
         **ADMIN,
     ),
     node("api-1", *UNIFIED, "feature-opa-agent", workDir="/tmp"),
