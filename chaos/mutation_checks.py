@@ -29,18 +29,17 @@ DEADLINE_S = 60.0
 
 
 def of_build(build: Build, seeds: int = RANDOM_SEEDS) -> list[str]:
-    """The violations of a build: of each directed schedule that fails, or else of random ones."""
-    found = []
+    """The first violation of a build, in the directed schedules or else in random ones, if there is one."""
     for name in SCENARIOS:
         try:
             Directed(name).run(build)
         except Broken as violation:
-            found.append(f"{name}: {type(violation).__name__}: {violation}")
-    for seed in range(0 if found else seeds):
+            return [f"{name}: {type(violation).__name__}: {violation}"]
+    for seed in range(seeds):
         failure = Schedule(seed, build).violation()
         if failure is not None:
-            found.append(f"seed {seed}: {type(failure).__name__}: {failure}")
-    return found
+            return [f"seed {seed}: {type(failure).__name__}: {failure}"]
+    return []
 
 
 def of_cores(build: simulated_link.Build) -> list[str]:

@@ -14,8 +14,9 @@ from tests.generated_outages.alarms import Alarms
 from tests.generated_outages.results import RIGHT_SHARE_MIN
 from tests.generated_outages.staging import drawn, records_directory, stage_all
 
-NOISE_S = 1800
-pytestmark = [pytest.mark.isolated(root=True, timeout_s=2 * NOISE_S), pytest.mark.long]
+# Twice the time for which the slowest alert waits. `--effort` multiplies it.
+NOISE_S = 600
+pytestmark = [pytest.mark.isolated(root=True, timeout_s=3600), pytest.mark.long]
 
 
 @pytest.mark.skipif(not shutil.which("prometheus"), reason="needs prometheus")
@@ -27,7 +28,7 @@ async def test_noise_raises_no_alarm(
         noise.running(shop, pytestconfig.option.seed) as background,
     ):
         alarms = Alarms(shop, background, records_directory())
-        await alarms.watch(NOISE_S)
+        await alarms.watch(NOISE_S * pytestconfig.option.effort)
     assert not alarms.raised
 
 
