@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import socket
 import ssl
 import time
 from collections.abc import AsyncIterator
@@ -16,9 +18,9 @@ import yaml
 from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import Replica
+from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.proxies import Service
+from raftmesh.demo.proxies import Proxy, Service
 from raftmesh.demo.scenario import ROUTE_PATH, route_to
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import default_mesh, ready, views_are_right
@@ -49,13 +51,27 @@ async def started(tmp_path_factory: pytest.TempPathFactory, client: Api) -> Asyn
     await ready(client, mesh.replicas)
     await default_mesh(client, mesh)
     await mesh.declare_services(client)
-    for service in mesh.services:
-        await mesh.start_service(service, client)
     try:
+        await asyncio.gather(
+            *(start_in_order(service, mesh.replicas[0], client) for service in mesh.services)
+        )
         yield mesh
         await views_are_right(mesh)
     finally:
         await mesh.stop()
+
+
+async def start_in_order(service: Service, issuer: Replica, api: Api) -> None:
+    """Start a proxy once its application listens, because a change of readiness also changes its configuration."""
+
+    def is_listening() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((HOST, service.port)) == 0
+
+    await service.process.start()
+    await eventually(is_listening, f"{service.name} listens")
+    proxy = Proxy(service.name, service.proxy, service.inbound, service.token_path)
+    await proxy.start(await proxy.bound_token(api, issuer.api))
 
 
 @pytest_asyncio.fixture(loop_scope="module")
