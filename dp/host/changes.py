@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import hashlib
 import os
 import select
 import socket
 import struct
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from dp.host.sockets import list_listeners
 
@@ -35,14 +36,45 @@ _GROUPS: Final = {
 }
 _ANY_PORT: Final = 0
 _MESSAGES_MAX: Final = 10_000
-_LIBC: Final = ctypes.CDLL(None)
-# IPT_SO_GET_INFO fills a struct ipt_getinfo: the table's name, the offsets of its chains, and its size.
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+# IPT_SO_GET_INFO fills a struct ipt_getinfo, which begins with the table's name and ends with the size of its rules.
 _GET_INFO: Final = 64
-_INFO: Final = struct.Struct("32s52x")
-_LEGACY_FAMILIES: Final = {
-    "/proc/thread-self/net/ip_tables_names": (socket.AF_INET, socket.IPPROTO_IP),
-    "/proc/thread-self/net/ip6_tables_names": (socket.AF_INET6, socket.IPPROTO_IPV6),
-}
+_INFO: Final = struct.Struct("32s48xI")
+# IPT_SO_GET_ENTRIES fills a struct ipt_get_entries, in which the rules follow the table's name and their size.
+_GET_ENTRIES: Final = 65
+_ENTRIES_HEADER: Final = struct.Struct("32sI4x")
+_COUNTERS_BYTES: Final = 16
+
+
+class _LegacyFamily(NamedTuple):
+    """The kernel's interface to the legacy tables of one IP version.
+
+    Attributes:
+        listing: The file with the names of the tables.
+        rule_header: A struct ipt_entry or ip6t_entry, of which only the rule's length is read. It ends with the
+            counters.
+    """
+
+    listing: str
+    family: socket.AddressFamily
+    level: int
+    rule_header: struct.Struct
+
+
+_LEGACY_FAMILIES: Final = (
+    _LegacyFamily(
+        listing="/proc/thread-self/net/ip_tables_names",
+        family=socket.AF_INET,
+        level=socket.IPPROTO_IP,
+        rule_header=struct.Struct("90xH20x"),
+    ),
+    _LegacyFamily(
+        listing="/proc/thread-self/net/ip6_tables_names",
+        family=socket.AF_INET6,
+        level=socket.IPPROTO_IPV6,
+        rule_header=struct.Struct("142xH24x"),
+    ),
+)
 
 
 class HostChanges:
@@ -109,17 +141,34 @@ def _file_version(path: str | Path) -> tuple[int, int, int] | None:
 
 
 def _legacy_tables() -> Iterator[bytes]:
-    """Yield the layout of each table of the legacy iptables. Adding or deleting a rule changes it."""
-    for listing, (family, level) in _LEGACY_FAMILIES.items():
+    """Yield a digest of each table of the legacy iptables."""
+    for legacy in _LEGACY_FAMILIES:
         # A kernel without these tables has no such file.
-        with contextlib.suppress(OSError), open(listing, "rb") as names:
+        with contextlib.suppress(FileNotFoundError), open(legacy.listing, "rb") as names:
             for name in names.read().split():
-                yield _table_info(family, level, name)
+                yield hashlib.sha256(_read_rules(legacy, name)).digest()
 
 
-def _table_info(family: socket.AddressFamily, level: int, name: bytes) -> bytes:
-    info = ctypes.create_string_buffer(_INFO.pack(name), _INFO.size)
-    # Python's getsockopt cannot pass the table's name to the kernel.
-    with socket.socket(family) as control:
-        _LIBC.getsockopt(control.fileno(), level, _GET_INFO, info, ctypes.byref(ctypes.c_uint(_INFO.size)))
-    return info.raw
+def _read_rules(legacy: _LegacyFamily, table: bytes) -> bytearray:
+    """Return a table's rules, with their counters set to zero. Raises OSError, also if it is replaced meanwhile."""
+    _, size = _INFO.unpack(_get_option(legacy, _GET_INFO, _INFO.pack(table, 0)))
+    response = _get_option(legacy, _GET_ENTRIES, _ENTRIES_HEADER.pack(table, size) + bytes(size))
+    rules = bytearray(response[_ENTRIES_HEADER.size :])
+    offset = 0
+    while offset < size:
+        (length,) = legacy.rule_header.unpack_from(rules, offset)
+        # Otherwise each packet would look like a change.
+        header_end = offset + legacy.rule_header.size
+        rules[header_end - _COUNTERS_BYTES : header_end] = bytes(_COUNTERS_BYTES)
+        offset += length
+    return rules
+
+
+def _get_option(legacy: _LegacyFamily, option: int, request: bytes) -> bytes:
+    """Call getsockopt with an initialized buffer, which Python's own cannot do. Raises OSError."""
+    buffer = ctypes.create_string_buffer(request, len(request))
+    length = ctypes.c_uint(len(request))
+    with socket.socket(legacy.family) as control:
+        if _LIBC.getsockopt(control.fileno(), legacy.level, option, buffer, ctypes.byref(length)):
+            raise OSError(ctypes.get_errno(), "cannot read a table of the legacy iptables")
+    return buffer.raw

@@ -52,6 +52,9 @@ async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(
 
     flush = f"{iptables} -t nat -F"
     # The second flush leads to the same tables as the first one.
-    for loss in (flush, flush, f"{iptables} -t nat -D OUTPUT 1", "ip route flush table default"):
+    losses = [flush, flush, f"{iptables} -t nat -D OUTPUT 1", "ip route flush table default"]
+    # This keeps the number and the size of the rules.
+    losses.append(f"{iptables}-save -t nat | sed 's/--to-ports 15001/--to-ports 15009/' | {iptables}-restore")
+    for loss in losses:
         await host.shell(loss)
         await eventually(are_back, f"the rules are back after `{loss}`", REPAIR_S, poll_s=0.1)
