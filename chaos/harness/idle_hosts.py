@@ -53,7 +53,8 @@ async def install_idle_host(
     # A package has compiled modules. The host cannot write any, and compiling them at each start takes memory.
     packages = [str(tree / name) for name in ("dp", "mesh", "raftmesh", "raftmesh_api", "raftstore")]
     await run(sys.executable, "-m", "compileall", "-q", *packages)
-    cluster = await harness.cluster(size=1)
+    # The runner and Envoy have more to do with several replicas than with one.
+    cluster = await harness.cluster(size=3)
     await harness.mesh(cluster, skipCreatingInitialPolicies=[])
     # A join token names the CA that lies beside the certificate.
     cluster.ca_path.with_name("ca.crt").write_text(cluster.ca_path.read_text())

@@ -39,6 +39,10 @@ class Listing(NamedTuple):
     ca_version: int = 0
     must_renew: bool = False
 
+    def is_like(self, other: Listing | None) -> bool:
+        """Return whether another listing has the same replicas and CA. Each replica lists itself first."""
+        return other is not None and (set(self.addresses), self.ca) == (set(other.addresses), other.ca)
+
 
 class ReplicaPoller:
     """Keeps `options.replicas` current, and calls `renew` when the proxy's token needs another signature."""
@@ -71,7 +75,7 @@ class ReplicaPoller:
             if listing is not None:
                 backoff.succeeded()
             # After a change, some connections may lead to a former replica, or rely on a former CA.
-            if listing is None or listing != previous or listing.refresh_s > KEEPALIVE_PAUSE_S_MAX:
+            if listing is None or not listing.is_like(previous) or listing.refresh_s > KEEPALIVE_PAUSE_S_MAX:
                 kept.close()
             previous = listing
             await asyncio.sleep(max(listing.refresh_s, PAUSE_S_MIN) if listing else backoff.failed())

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from dp.discovery.known_replicas import KnownReplicas
+from dp.discovery.polling import Listing
 
 FIRST, SECOND, BALANCER = (f"https://{host}:5678" for host in ("cp-1", "cp-2", "balancer"))
 
@@ -19,3 +20,10 @@ def test_saved_replica_addresses_are_ignored_if_the_ca_or_configured_address_cha
     KnownReplicas(tmp_path / "replicas", [FIRST], "ca").update([SECOND])
     assert KnownReplicas(tmp_path / "replicas", [FIRST], "another ca").addresses == (FIRST,)
     assert KnownReplicas(tmp_path / "replicas", [BALANCER], "ca").addresses == (BALANCER,)
+
+
+def test_listings_of_the_same_replicas_in_another_order_are_alike() -> None:
+    listing = Listing((FIRST, SECOND), refresh_s=2, ca="ca")
+    assert listing.is_like(Listing((SECOND, FIRST), refresh_s=2.2, ca="ca"))
+    assert not listing.is_like(listing._replace(addresses=(FIRST,)))
+    assert not listing.is_like(listing._replace(ca="another ca"))
