@@ -70,7 +70,9 @@ def _chains(table: Table) -> Iterator[tuple[str, list[Rule]]]:
 
 def forwarded_ports(listed: str) -> set[int]:
     """Return the TCP ports that are forwarded with DNAT, given the output of `nft list ruleset`."""
-    matches = re.findall(r"tcp dport ([\d-]+|\{[\d, -]+\}) .*\bdnat\b", listed)
+    # The condition `ct status dnat` forwards nothing.
+    statement = r"dnat (?:ip6? (?:prefix |addr \. port )?)?to"
+    matches = re.findall(rf"tcp dport ([\d-]+|\{{[\d, -]+\}}) .*\b{statement} ", listed)
     return ports_in(matches)
 
 
