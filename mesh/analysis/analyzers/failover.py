@@ -147,18 +147,23 @@ def _callers(service: Resource, context: AnalysisContext) -> Iterator[_Caller]:
 def _port_obstacles(service: Resource, zone: str, members: Sequence[Resource]) -> Iterator[_Obstacle]:
     name = members[0].display_name
     served = {port.port: port.app_protocol for member in members for port in member.spec.ports or ()}
+    # A further proxy would change the ports of the whole service, and so break its present callers.
+    command = f"its `raftmesh dp run` or `dp install` in zone {zone}"
     for port in service.spec.ports:
         if port.port not in served:
             reason = f"{name} has no port {port.port} there"
+            flag = f"--port {port.port}:APP_PORT/{port.app_protocol}"
+            change = f"add `{flag}` to {command}, where APP_PORT is the application's port"
         elif not _is_compatible(port.app_protocol, served[port.port]):
             reason = f"port {port.port} of {name} is {served[port.port]} there instead of {port.app_protocol}"
+            change = f"end `--port {port.port}` with `/{port.app_protocol}` in {command}"
         else:
             continue
-        if members[0].namespace:
-            command = f"kubectl edit service {name} --namespace {members[0].namespace}"
-        else:
-            command = f"raftmesh dp run {name} --port {port.port} --protocol {port.app_protocol}"
-        yield _Obstacle(reason, f"correct spec.ports, or declare the port in zone {zone} with `{command}`")
+        if namespace := members[0].namespace:
+            change = (
+                f"declare the port in zone {zone} with `kubectl edit service {name} --namespace {namespace}`"
+            )
+        yield _Obstacle(reason, f"correct spec.ports, or {change}")
 
 
 def _is_compatible(called_as: str, served_as: str) -> bool:

@@ -15,6 +15,8 @@ PORT_SYNTAX = "[SERVICE=]PORT[:APP_PORT][/PROTOCOL]"
 OUTBOUND_SYNTAX = "LOCAL_PORT=[KIND/]NAME[@ZONE]:PORT"
 # The default inbound ports need no root, and are below the range that Linux uses for outgoing connections.
 LISTEN_PORTS = range(20_000, 30_000)
+# Instances on one host often have consecutive ports, which a small step would meet. It has no factor of the range's size.
+_SHARED_PORT_STEP = 1001
 _PORT = re.compile(
     r"(?:(?P<service>[^=]+)=)?(?P<port>[0-9]{1,5})(?::(?P<app_port>[0-9]{1,5}))?(?:/(?P<protocol>\w+))?"
 )
@@ -90,7 +92,13 @@ def inbounds_beside(ports: Sequence[ServicePort], listen_ports: Sequence[int]) -
     """
     if listen_ports and len(listen_ports) != len(ports):
         raise BadInput("--listen-port: must be specified once for each --port, in the same order")
-    defaults = [_default_listen_port(port.app_port) for port in ports]
+    defaults: list[int] = []
+    for port in ports:
+        default = _default_listen_port(port.app_port)
+        # Several ports of a service may lead to one port of the application.
+        while default in defaults:
+            default = (default + _SHARED_PORT_STEP) % len(LISTEN_PORTS) + LISTEN_PORTS.start
+        defaults.append(default)
     inbounds = []
     for port, listen_port in zip(ports, listen_ports or defaults, strict=True):
         inbound = port.inbound()

@@ -32,6 +32,11 @@ def test_instances_on_one_host_get_distinct_names_and_inbound_ports_but_one_serv
     assert {(inbound.target_port, inbound.section) for inbound in inbounds} == {(8080, "8080")}
 
 
+def test_two_service_ports_can_lead_to_one_application_port() -> None:
+    inbounds = described("--port 8071 --port 8070:8071").spec.networking.inbound
+    assert [(inbound.port, inbound.target_port) for inbound in inbounds] == [(28071, 8071), (29072, 8070)]
+
+
 def test_with_a_transparent_proxy_the_inbound_port_is_the_service_port() -> None:
     (inbound,) = described("--port 5432/tcp --transparent-proxy").spec.networking.inbound
     assert (inbound.port, inbound.app_protocol, inbound.service_address) == (5432, "tcp", "")

@@ -62,8 +62,8 @@ def warnings(
     [
         ("west_permission", None, "no permission allows web@east", ALLOW),
         ("denial", permission(WEB, name="no", action="deny"), '"no" denies web@east', "raftmesh apply"),
-        ("west_member", mesh_service("api", 81), "has no port 80", "dp run api --port 80"),
-        ("west_member", mesh_service("api", 80, "tcp"), "is tcp there", "--protocol http"),
+        ("west_member", mesh_service("api", 81), "has no port 80", "add `--port 80:APP_PORT/http` to its"),
+        ("west_member", mesh_service("api", 80, "tcp"), "is tcp there", "end `--port 80` with `/http`"),
         ("ingress", None, "no ingress", "--proxy-type ingress"),
         ("identity", None, "need mTLS", "mesh init"),
     ],
