@@ -151,6 +151,17 @@ async def test_traffic_shifts_away_from_a_failing_zone_and_returns_when_it_recov
         assert_bounds(results)
 
 
+async def test_a_caller_that_starts_while_its_zone_is_slow_fails_over(harness: MeshHarness) -> None:
+    cell = (Case("http", "slow", is_whole_zone=True), Placement.FAILOVER)
+    async with TwoZones(harness, [cell[0]]) as zones:
+        await zones.start(has_egress=False)
+        await zones.set_faults(active=True)
+        caller, _ = zones.outbound(cell)
+        await caller.kill()
+        await caller.start()
+        assert_bounds(await send(zones, [cell], 60, "slow from the start"))
+
+
 async def _deny_in_east(zones: TwoZones, case: Case) -> None:
     """Let east deny all callers, and wait until the case's instance there does."""
     await zones.east.put({**zones.harness.permission("denial", {"*": "Deny"}), "labels": {ORIGIN: "zone"}})
@@ -247,8 +258,6 @@ async def test_gateways_and_weighted_routes_fail_over_for_each_backend_separatel
             return all(served.keys() <= set(WEST) for served in await send_all(30))
 
         await eventually(are_at_home, "west serves all requests")
-        # Each worker thread must have seen the normal latency.
-        await send_all(60)
         for url in gateway_urls:
             impatient = await _curl(caller, url, 30, "-H", "x-envoy-upstream-rq-timeout-ms: 1")
             assert not impatient[""], "a client cannot choose the gateway's timeout"

@@ -61,6 +61,17 @@ def test_requests_leave_a_bad_zone_and_return(own: str) -> None:
     assert after <= 101
 
 
+def test_a_thread_that_starts_during_a_slowdown_leaves_the_zone_and_returns() -> None:
+    during, after = sent_to_other_zone((SLOW, HEALTHY), (HEALTHY, HEALTHY))
+    assert during > 1140
+    assert after <= 101
+
+
+@pytest.mark.parametrize(("other", "trials"), [(SLOW, 3), (DENIES, 1), (HANGS, 1)])
+def test_a_service_that_is_always_slow_tries_another_zone_only_at_first(other: str, trials: int) -> None:
+    assert sent_to_other_zone((SLOW, other), (SLOW, other)) == [trials, 0]
+
+
 @pytest.mark.parametrize("other", [DENIES, HANGS, NOT_FOUND])
 def test_long_polls_stay_in_the_local_zone_after_a_few_failed_attempts_in_a_broken_remote_zone(
     other: str,

@@ -23,6 +23,9 @@ local FAILED_REMOTE_EXPIRY_MS = 600000
 -- With three bad requests of ten, a longer run occurs once in 50,000.
 local CLIENT_ERRORS_MAX = 8
 local CLIENT_ERROR_EXPIRY_MS = 600000
+-- The first request to another zone also waits for a new connection.
+local BASELINE_TRIALS = 3
+local BASELINE_RESPONSES_MIN = WINDOW / 2
 local FAILED = math.huge
 -- The statuses that Envoy's outlier detection also counts as errors.
 local GRPC_ERRORS = { ["2"] = true, ["4"] = true, ["12"] = true, ["13"] = true, ["14"] = true, ["15"] = true }
@@ -51,6 +54,7 @@ local function breaker_of(stream)
       home = new_subset("local"),
       remote = new_subset("remote"),
       baseline_ms = nil,
+      baseline_trials = 0,
       longest_ms = 0,
       bad_since = nil,
       client_error_at = {},
@@ -93,7 +97,7 @@ local function begin_trial(subset, interval_ms, now)
 end
 
 local function is_home_bad(breaker, home_ms, now)
-  -- A service that has always been slow is healthy.
+  -- A service that has always been slow, in all zones, is healthy.
   if not is_slower(home_ms, breaker.baseline_ms or GRACE_MS) then
     breaker.bad_since = nil
     return false
@@ -110,6 +114,19 @@ local function remote_latency_ms(breaker, now)
   return latency_ms(breaker.remote, now)
 end
 
+-- A thread whose first requests met a slow zone would take that for normal, so it asks another zone a few times.
+local function begin_baseline_trial(breaker, remote_ms, now)
+  local is_always_slow = #breaker.home.latencies >= BASELINE_RESPONSES_MIN and is_slower(breaker.baseline_ms or 0, 0)
+  if not is_always_slow or remote_ms == FAILED or breaker.baseline_trials == BASELINE_TRIALS then
+    return false
+  end
+  if not begin_trial(breaker.remote, URGENT_TRIAL_INTERVAL_MS, now) then
+    return false
+  end
+  breaker.baseline_trials = breaker.baseline_trials + 1
+  return true
+end
+
 -- Return the subset for a request; nil to leave the choice to Envoy's priorities.
 local function choose_subset(breaker, now)
   local home_ms = latency_ms(breaker.home, now) or stall_ms(breaker.home, now)
@@ -117,7 +134,7 @@ local function choose_subset(breaker, now)
   -- Ejections must not move requests to zones that serve none of them.
   local default = remote_ms == FAILED and breaker.home or nil
   if not is_home_bad(breaker, home_ms, now) then
-    return default
+    return begin_baseline_trial(breaker, remote_ms, now) and breaker.remote or default
   end
   if remote_ms and is_slower(home_ms, remote_ms) then
     return begin_trial(breaker.home, TRIAL_INTERVAL_MS, now) and breaker.home or breaker.remote
@@ -181,8 +198,10 @@ local function record(breaker, subset, latency, now)
     subset.skipped = math.huge
   end
   subset.used_at = now
-  if subset == breaker.home and latency < FAILED then
+  if latency < FAILED then
     breaker.baseline_ms = math.min(latency, breaker.baseline_ms or FAILED)
+  end
+  if subset == breaker.home and latency < FAILED then
     breaker.longest_ms = math.max(latency, breaker.longest_ms)
   end
 end
