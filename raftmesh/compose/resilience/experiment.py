@@ -269,7 +269,10 @@ class Experiment:
                 has_failed_checks=bool(self._result.failed_checks),
             )
             self._result.symptoms.unbounded_wait = caller.unbounded_wait(limit_s)
-            if self._result.symptoms.unbounded_wait or not caller.may_be_unbounded(limit_s, began_before_s):
+            if self._result.symptoms.unbounded_wait:
+                self._result.symptoms.has_late_responses = caller.late_responses() > 0
+                return
+            if not caller.may_be_unbounded(limit_s, began_before_s):
                 return
             if self._elapsed_s() > began_before_s + limit_s:
                 return

@@ -122,6 +122,7 @@ def doubtful_scenarios(results: Sequence[Result], graph: Graph, optional: Collec
     # A repetition replaces the whole result, so that must not be the only evidence of anything else.
     needed: set[str] = set()
     for cause in causes:
+        doubtful |= _sole_interruption(cause) | _sole_wait(cause)
         if len(cause.scenarios) > 1 or cause.kind == "no-restart-policy":
             continue
         if cause.depends_on_timing or cause.damage & explained:
@@ -129,6 +130,31 @@ def doubtful_scenarios(results: Sequence[Result], graph: Graph, optional: Collec
         else:
             needed |= cause.scenarios
     return doubtful - needed
+
+
+def _sole_interruption(cause: Cause) -> set[str]:
+    """Return the scenario that alone makes the damage of a disturbed call an interrupted write, if there is one.
+
+    A service is slow after its restart, which can set off an unsafe retry instead.
+    """
+    targets = {result.scenario: result.target for result, _ in cause.shown_by}
+    if cause.kind != "interrupted-write" or not any(target.caller for target in targets.values()):
+        return set()
+    endings = {
+        name for name, target in targets.items() if target.ends_service and target.service == cause.service
+    }
+    return endings if len(endings) == 1 else set()
+
+
+def _sole_wait(cause: Cause) -> set[str]:
+    """Return the scenario that alone shows a missing timeout, if its caller also seemed to have one.
+
+    The hangs of later scenarios confirm nothing, because they only last a few seconds once the cause is known.
+    """
+    waits = [result for result, _ in cause.shown_by if result.symptoms.unbounded_wait]
+    if cause.kind == "missing-timeout" and len(waits) == 1 and waits[0].symptoms.has_late_responses:
+        return {waits[0].scenario}
+    return set()
 
 
 def _add_direct_symptoms(causes: _Causes, result: Result, optional: Collection[str]) -> None:

@@ -127,6 +127,7 @@ class Symptoms(Struct, rename="camel", omit_defaults=True):
         damage: The failure of the verification.
         is_lost_at_rest: The service also loses data when it is killed while no check runs.
         has_missed_grace_period: The service was killed, because it did not exit in time after its stop signal.
+        has_late_responses: During the unbounded wait, the caller answered other requests, as if after a timeout.
     """
 
     unbounded_wait: str = ""
@@ -141,6 +142,7 @@ class Symptoms(Struct, rename="camel", omit_defaults=True):
     damage: str = ""
     is_lost_at_rest: bool = False
     has_missed_grace_period: bool = False
+    has_late_responses: bool = False
 
 
 class Result(Struct, rename="camel"):

@@ -50,7 +50,7 @@ class CallerState(NamedTuple):
         if (stuck and is_stalled) or (is_silent and self._depends_on_connection()):
             return f"{caller} kept its connection open, and still waited for {callee} after {int(limit_s)} s"
         is_retrying = not self._withheld() or any(wait.outcome == "abandoned" for wait in self._calls())
-        if is_stalled and is_retrying and not self._late_responses():
+        if is_stalled and is_retrying and not self.late_responses():
             return f"{caller} kept trying, and had not responded to its own client after {int(limit_s)} s"
         return ""
 
@@ -67,7 +67,7 @@ class CallerState(NamedTuple):
         """
         if self.call.is_subscription or self.call.is_one_way:
             return False
-        late_responses = self._late_responses()
+        late_responses = self.late_responses()
         if late_responses and 2 * late_responses >= len(self._withheld()):
             return False
         is_server = any(wait.is_served for wait in self.waits)
@@ -83,7 +83,8 @@ class CallerState(NamedTuple):
         served = [wait for wait in self.waits if wait.is_served and wait.seconds >= _UNANSWERED_S]
         return [wait for wait in served if wait.outcome in ("open", "abandoned")]
 
-    def _late_responses(self) -> int:
+    def late_responses(self) -> int:
+        """Return the number of requests that it has answered later than any without a fault."""
         served = [wait for wait in self.waits if wait.is_served and wait.outcome == "answered"]
         return sum(wait.seconds > self.usual_s + _LATE_S for wait in served)
 

@@ -135,6 +135,20 @@ def test_damage_is_only_in_doubt_if_another_cause_does_the_same() -> None:
     assert not doubtful_scenarios([*known, row("cut:web:pay", damage=DOUBLED, unrecovered=["web"])], GRAPH)
 
 
+def test_a_single_kill_that_turns_an_unsafe_retry_into_an_interrupted_write_is_in_doubt() -> None:
+    late, kill, lose = (row(name, damage=DOUBLED) for name in ("hang:web:pay", "kill:web", "lose:web"))
+    assert doubtful_scenarios([late, kill], GRAPH) == {"kill:web"}
+    assert not doubtful_scenarios([late, kill, lose], GRAPH)
+    assert not doubtful_scenarios([kill], GRAPH)
+
+
+@pytest.mark.parametrize("has_late_responses", [False, True])
+def test_a_shortened_hang_does_not_confirm_a_missing_timeout(has_late_responses: bool) -> None:
+    wait = row("hang:web:db", Effect.HANGS, unbounded_wait="it waited", has_late_responses=has_late_responses)
+    doubtful = doubtful_scenarios([wait, row("pause:db", Effect.HANGS)], GRAPH)
+    assert doubtful == ({"hang:web:db"} if has_late_responses else set())
+
+
 def test_the_signature_of_a_verification_ignores_amounts_but_not_zero() -> None:
     assert signature(LOST) == signature("exit status 2: 170 lost, 0 doubled") != signature(DOUBLED)
     assert signature("exit status 1: missing a7f 9c2") == signature("exit status 1: missing 31d")
