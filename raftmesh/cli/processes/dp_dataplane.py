@@ -15,7 +15,7 @@ PORT_SYNTAX = "[SERVICE=]PORT[:APP_PORT][/PROTOCOL]"
 OUTBOUND_SYNTAX = "LOCAL_PORT=[KIND/]NAME[@ZONE]:PORT"
 # The default inbound ports need no root, and are below the range that Linux uses for outgoing connections.
 LISTEN_PORTS = range(20_000, 30_000)
-# Instances on one host often have consecutive ports, which a small step would meet. It has no factor of the range's size.
+# Instances on one host often have consecutive ports, which a small step would meet. This one reaches the whole range.
 _SHARED_PORT_STEP = 1001
 _PORT = re.compile(
     r"(?:(?P<service>[^=]+)=)?(?P<port>[0-9]{1,5})(?::(?P<app_port>[0-9]{1,5}))?(?:/(?P<protocol>\w+))?"
