@@ -59,8 +59,15 @@ def _bootstrap(port: int, application_port: int | None, *, skips_when_busy: bool
     return json.dumps(_with_types({"static_resources": {"listeners": [listener], "clusters": [application]}}))
 
 
+@pytest.fixture
+def threads() -> int:
+    return 1
+
+
 @pytest.fixture(params=[False, True], ids=["examines-all", "skips-when-busy"])
-async def client(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
+async def client(
+    request: pytest.FixtureRequest, tmp_path: Path, threads: int
+) -> AsyncIterator[aiohttp.ClientSession]:
     """A client of an application that responds with the status in the path, and always sends the mark itself."""
 
     async def respond(request: web.BaseRequest) -> web.Response:
@@ -73,7 +80,7 @@ async def client(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterato
     ):
         options = [
             "--concurrency",
-            "1",
+            str(threads),
             "--disable-hot-restart",
             "--config-yaml",
             _bootstrap(port, server.port, skips_when_busy=request.param),
@@ -125,3 +132,20 @@ async def test_only_a_lasting_absence_of_successes_is_marked(client: aiohttp.Cli
     await eventually(lambda: is_marked(404), "the instance is marked", 60, poll_s=0.1)
     assert not await is_marked(200)
     assert not await is_marked(404)
+
+
+@pytest.mark.parametrize("threads", [4])
+async def test_a_thread_with_only_bad_requests_marks_none_while_another_one_serves(
+    client: aiohttp.ClientSession,
+) -> None:
+    async with client.get("/200") as response:
+        url = response.url.origin()
+    async with contextlib.AsyncExitStack() as stack:
+        # Each keeps one connection, and so stays with one thread.
+        bad_clients = [await stack.enter_async_context(aiohttp.ClientSession(url)) for _ in range(10)]
+        for _ in range(30 * DURATION_MIN_S):
+            assert not await _is_marked(client, 200)
+            for bad_client in bad_clients:
+                assert not await _is_marked(bad_client, 404)
+            await asyncio.sleep(0.1)
+        await eventually(lambda: _is_marked(bad_clients[0], 404), "the instance is marked", 30, poll_s=0.01)

@@ -41,6 +41,21 @@ local successes = 0
 local gap = 0
 local streak = 0
 
+local function error_duration()
+  return math.max({DURATION_MIN_S}, {GAPS_MIN} * gap)
+end
+
+-- Another thread may get all the good requests. Only statistics are shared, and an older Envoy has none in Lua.
+local function shared_deadline(response)
+  return response.stats and response:stats():gauge("serving_until")
+end
+
+local function is_serving_elsewhere(response, now)
+  local deadline = shared_deadline(response)
+  local remaining = deadline and deadline:value() - now or -1
+  return remaining >= 0 and remaining <= {GAPS_MIN * GAP_S_MAX}
+end
+
 function envoy_on_response(response)
   local now = os.time()
   local is_busy = streak >= BUSY_SUCCESSES
@@ -56,6 +71,10 @@ function envoy_on_response(response)
     streak = now == success_at and streak + 1 or 1
     successes = math.min(successes + 1, 20)
     gap = gap + (math.min(math.abs(now - (success_at or now)), {GAP_S_MAX}) - gap) / successes
+    local deadline = now ~= success_at and shared_deadline(response)
+    if deadline then
+      deadline:set(now + math.floor(error_duration()))
+    end
     success_at = now
     return
   end
@@ -66,8 +85,8 @@ function envoy_on_response(response)
   streak = 0
   errors = errors + 1
   local is_unusual = errors >= math.max(tolerated, {ERRORS_MIN})
-  local duration = math.max({DURATION_MIN_S}, {GAPS_MIN} * gap)
-  if status < 500 and is_unusual and math.abs(now - first_error_at) > duration then
+  local is_lasting = math.abs(now - first_error_at) > error_duration()
+  if status < 500 and is_unusual and is_lasting and not is_serving_elsewhere(response, now) then
     headers:replace("{FAILING_HEADER}", "true")
     response:streamInfo():dynamicMetadata():set("{_METADATA}", "failing", "true")
   end
