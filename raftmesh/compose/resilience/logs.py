@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Sequence
+from urllib.parse import quote, quote_plus
 
 LINES_MAX = 3
 LINE_LENGTH_MAX = 180
-_SECRET_LENGTH_MIN = 6
+_SECRET_LENGTH_MIN = 4
 _ERROR = re.compile(
     r"error|exception|fatal|panic|fail|refused|reset|time.?out|timed out|unhandled|broken", re.I
 )
@@ -16,16 +18,20 @@ _STACK_FRAME = re.compile(r"\s|Traceback |During handling |The above exception |
 _NUMBER = re.compile(r"\w*\d[\w.:-]*")
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 _SECRET_NAME = re.compile("PASS|PWD|SECRET|TOKEN|KEY|CREDENTIAL", re.I)
-_PASSWORD = re.compile(r"(://[^/:@\s]*:)[^@\s]+(?=@)|((?:password|secret|token|key)=|Bearer )[^\s&]+", re.I)
+_PASSWORD = re.compile(r"(://[^/:@\s]*:)\S+(?=@)|((?:password|secret|token|key)=|Bearer )[^\s&]+", re.I)
 
 
 def secrets_in(environment: Iterable[str]) -> list[str]:
-    """Return the values of the variables (as NAME=VALUE) whose names suggest a secret, the longest first."""
-    secrets = []
+    """Return the values of the variables (as NAME=VALUE) whose names suggest a secret, the longest first.
+
+    Each line of a value counts by itself, and in each form in which a program may log it.
+    """
+    secrets: set[str] = set()
     for variable in environment:
         name, _, value = variable.partition("=")
-        if _SECRET_NAME.search(name) and len(value) >= _SECRET_LENGTH_MIN:
-            secrets.append(value)
+        for line in value.splitlines() if _SECRET_NAME.search(name) else ():
+            if len(line) >= _SECRET_LENGTH_MIN:
+                secrets |= {line, json.dumps(line)[1:-1], repr(line)[1:-1], quote(line), quote_plus(line)}
     return sorted(secrets, key=len, reverse=True)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftmesh.compose.resilience.logs import excerpt, secrets_in
 
 
@@ -23,3 +25,16 @@ def test_secrets_are_masked() -> None:
     secrets = secrets_in(["API_KEY=swordfish", "MODE=production"])
     line = "error in production: swordfish, postgres://app:tiger@db/, password=tiger"
     assert excerpt([line], secrets) == ["error in production: ***, postgres://app:***@db/, password=***"]
+
+
+@pytest.mark.parametrize(
+    ("value", "logged", "masked"),
+    [
+        ("first\nsecond", r"{'key': 'first\nsecond'}", r"{'key': '***\n***'}"),
+        ('sword"fish', r'"sword\"fish"', '"***"'),
+        ("sword fish!", "sword%20fish%21 sword+fish%21", "*** ***"),
+        ("", "amqp://app:sword@fish@queue/", "amqp://app:***@queue/"),
+    ],
+)
+def test_escaped_secrets_are_masked(value: str, logged: str, masked: str) -> None:
+    assert excerpt([f"error: {logged}"], secrets_in([f"API_KEY={value}"])) == [f"error: {masked}"]
