@@ -67,12 +67,13 @@ def _is_accepted_by_row(cause: Cause, accepted: Mapping[str, Accepted]) -> bool:
 
 
 def _status(result: Result, new_ids: Collection[str], limit: Accepted | None) -> tuple[Status, list[str]]:
-    if new := [name for name in result.findings if name in new_ids]:
-        return Status.FAILED, new
+    # A finding such as a missing restart policy needs no traffic, and must not hide that the fault tested nothing.
     if result.error:
         return Status.ERROR, [result.error]
     if result.effect is None:
         return Status.NOT_TESTED, [result.untested]
+    if new := [name for name in result.findings if name in new_ids]:
+        return Status.FAILED, new
     # It is not to blame for the earlier damage, but it has not passed either.
     if result.data in UNVERIFIABLE and (limit is None or limit.data is not Data.FAILED):
         return Status.INCONCLUSIVE, ["the data cannot be verified after earlier damage; add --reset"]

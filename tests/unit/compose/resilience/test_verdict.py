@@ -75,6 +75,13 @@ def test_the_last_line_counts_a_crash_and_says_that_the_data_was_not_checked() -
     )
 
 
+def test_a_finding_does_not_hide_that_its_scenario_was_not_tested() -> None:
+    symptoms = Symptoms(no_restart_policy="db has none")
+    report = judged(Result("kill:db", target=KILL, untested="no call reached db", symptoms=symptoms))
+    assert report.verdict.startswith("1 finding. Scenarios: 0 passed, 0 failed, 1 not tested.")
+    assert report.exit_status == 1
+
+
 def test_a_file_without_findings_still_accepts_its_damage_and_its_missing_recovery() -> None:
     report = Report(results=[result(data=Data.FAILED, recovered=False)])
     judge(report, {"kill:db": Accepted(Effect.FAILS_FAST, recovered=False, data=Data.FAILED)})
