@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import textwrap
 from collections.abc import Collection, Sequence
@@ -25,12 +26,14 @@ class Cause:
 
     Attributes:
         shown_by: Each scenario that shows it, with its evidence.
+        prelude: The earlier scenarios without which it may not show, as with a leak that builds up.
     """
 
     kind: str
     service: str
     callee: str = ""
     shown_by: list[tuple[Result, str]] = field(default_factory=list)
+    prelude: list[Result] = field(default_factory=list)
 
     @property
     def id(self) -> str:
@@ -107,7 +110,22 @@ def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[st
         cause.shown_by.append((result, f"the verification failed with {result.symptoms.damage}"))
     for result in results:
         _add_hang(causes, result)
+    for cause in causes.of_kind("crash", "no-recovery"):
+        if len(cause.scenarios) == 1:
+            cause.prelude = _earlier_failures(cause, results)
     return causes.all
+
+
+def _earlier_failures(cause: Cause, results: Sequence[Result]) -> list[Result]:
+    """Return the scenarios in which a cause's call had already failed before the one that shows it."""
+    earlier = itertools.takewhile(lambda result: result.scenario not in cause.scenarios, results)
+    return [
+        result
+        for result in earlier
+        if result.failed_checks
+        and result.target.service == cause.callee
+        and result.target.caller in ("", cause.service)
+    ]
 
 
 def doubtful_scenarios(results: Sequence[Result], graph: Graph, optional: Collection[str] = ()) -> set[str]:
@@ -361,10 +379,10 @@ def subject_of(cause: Cause) -> str:
 
 
 def _essential_scenarios(cause: Cause) -> list[str]:
-    """Return the first scenario of a cause and, if it takes that to tell the cause, the first that ends its service."""
+    """Return a cause's prelude, its first scenario and, for an interrupted write, the first that ends its service."""
     results = [result for result, _ in cause.shown_by]
     endings = [row for row in results if row.target.ends_service and row.target.service == cause.service]
-    essential = [results[0], *(endings[:1] if cause.kind == "interrupted-write" else ())]
+    essential = [*cause.prelude, results[0], *(endings[:1] if cause.kind == "interrupted-write" else ())]
     return list(dict.fromkeys(result.scenario for result in essential))
 
 

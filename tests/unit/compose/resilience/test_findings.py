@@ -149,6 +149,12 @@ def test_a_shortened_hang_does_not_confirm_a_missing_timeout(has_late_responses:
     assert doubtful == ({"hang:web:db"} if has_late_responses else set())
 
 
+def test_a_single_crash_is_repeated_with_the_earlier_failures_of_its_call() -> None:
+    results = [row("cut:web:db"), row("cut:web:pay"), row("error:web:pay", crashes={"web": "it exited"})]
+    (finding,) = describe(find_causes([*results, row("kill:pay")], GRAPH))
+    assert finding.essential_scenarios == ["cut:web:pay", "error:web:pay"]
+
+
 def test_the_signature_of_a_verification_ignores_amounts_but_not_zero() -> None:
     assert signature(LOST) == signature("exit status 2: 170 lost, 0 doubled") != signature(DOUBLED)
     assert signature("exit status 1: missing a7f 9c2") == signature("exit status 1: missing 31d")
