@@ -18,7 +18,7 @@ import click
 from raftmesh.cli.command import group, name_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import discard_output, narration, show, warn
-from raftmesh.cli.parameters import LIFETIME, PATH, Parsed, exclusive, flag, output_option, pass_flags
+from raftmesh.cli.parameters import PATH, Parsed, exclusive, flag, lifetime, output_option, pass_flags
 from raftmesh.cli.tables import fit_table, table
 from raftmesh.compose.application import Application, Choices, ServicePort, analyze, parse_service_port
 from raftmesh.compose.errors import ComposeError
@@ -37,6 +37,8 @@ from raftmesh.compose.resilience.results import Report
 from raftmesh.compose.resilience.settings import FIRST_CHECK_TIMEOUT_S, Settings
 
 _SERVICE_PORT = Parsed("service:port", parse_service_port, None)
+# A usage error, because the exit status 1 means that the test has a finding.
+_LIFETIME = lifetime(None)
 
 
 @group()
@@ -210,7 +212,7 @@ def _command_line(*omitted: str) -> str:
         given = context.params[param.name]
         if param.is_flag:
             words.append(name_of(param))
-        elif param.type is LIFETIME:
+        elif param.type is _LIFETIME:
             words += [name_of(param), f"{given:g}s"]
         else:
             words += [f"{name_of(param)}={value}" for value in (given if param.multiple else [given])]
@@ -228,7 +230,7 @@ class ScenarioFlags:
     )
     verify_delay_s: float | None = flag(
         "--verify-delay",
-        type=LIFETIME,
+        type=_LIFETIME,
         help="the delay before each verification, so that late retries can finish",
     )
     reset: str | None = flag(
@@ -265,28 +267,28 @@ class ScenarioFlags:
     )
     duration_s: float | None = flag(
         "--duration",
-        type=LIFETIME,
+        type=_LIFETIME,
         help="the minimum duration of each fault (default: 2s; 10s with --control-plane)",
     )
     latency_s: float = flag(
         "--latency",
-        type=LIFETIME,
+        type=_LIFETIME,
         default="500ms",
         help="the delay of a slow call's responses (default: 500ms)",
     )
     call_timeout_s: float | None = flag(
         "--call-timeout",
-        type=LIFETIME,
+        type=_LIFETIME,
         help="the longest acceptable wait for one response, or for a failover (default: 10s, or more for slow ones)",
     )
     check_timeout_s: float | None = flag(
         "--check-timeout",
-        type=LIFETIME,
+        type=_LIFETIME,
         help="the time after which a check is ended (default: derived from its usual duration)",
     )
     recovery_timeout_s: float | None = flag(
         "--recovery-timeout",
-        type=LIFETIME,
+        type=_LIFETIME,
         help="how long the check, and then the data, may take to recover (default: 30s, or more for a long check)",
     )
     accepted: Path | None = flag(

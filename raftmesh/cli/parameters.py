@@ -83,9 +83,14 @@ def duration(error: type[Exception]) -> Parsed[float]:
     return Parsed("duration", _parse_duration_s, error)
 
 
+def lifetime(error: type[Exception] | None) -> Parsed[float]:
+    """Return LIFETIME for a command that fails with another exception, or with a usage error for None."""
+    return Parsed("duration", _parse_lifetime_s, error)
+
+
 DURATION = duration(CommandError)
 """`250ms`, `1h30m` or `30d`, in seconds; not negative."""
-LIFETIME = Parsed("duration", _parse_lifetime_s)
+LIFETIME = lifetime(CommandError)
 """The same, greater than 0."""
 MOMENT = Parsed("index|time|age", _parse_moment)
 """A log index, an RFC 3339 time, or an age such as `5m`, as the API takes it."""

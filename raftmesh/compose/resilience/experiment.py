@@ -327,8 +327,8 @@ class Experiment:
                 await self._load.strike(lambda: self._begin(instances, undo), slowdown)
             if target.action == "stop":
                 await self._judge_shutdown()
-            is_called = any(call.callee == target.service for call in self._graph.calls)
-            is_unused = not is_called or any(row.untested for row in self._earlier)
+            # A warm cache may have hidden all calls from the observation, so each service gets one long wait.
+            is_unused = any(row.untested for row in self._earlier)
             await self._measure(self._is_service_met, 0.0 if is_unused else self._bed.limits.recovery_s)
             if self._expects_failover(instances):
                 await self._judge_failover()

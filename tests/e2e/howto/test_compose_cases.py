@@ -85,6 +85,18 @@ def test_a_fault_waits_until_a_cache_expires() -> None:
     assert column("effect") == {"cut:web:api:8000": "fails fast", "kill:api": "fails fast"}
 
 
+def test_a_fault_waits_for_a_call_that_a_warm_cache_has_hidden() -> None:
+    start(web="warm_web")
+    # The reset runs just before the first fault.
+    run("--reset 'touch observed' --scenario kill:api", status=0)
+    assert column("effect") == {"kill:api": "fails fast"}
+
+
+def test_an_invalid_duration_is_not_taken_for_a_finding() -> None:
+    start()
+    assert "must be greater than 0" in run("--duration 0s", status=2)
+
+
 def test_a_new_crash_is_noticed_and_explained_by_its_log() -> None:
     start()
     run("--accepted known.json --update-accepted --scenario kill:api", status=0)

@@ -37,6 +37,12 @@ def caching_web():
     cached_call(time.monotonic() // 6)
 
 
+def warm_web():
+    """Call nothing until 15 s after the test has observed the project."""
+    if os.path.exists("observed") and time.time() > os.path.getmtime("observed") + 15:
+        call()
+
+
 @functools.cache
 def cached_call(_):
     call()
