@@ -30,6 +30,9 @@ STEPS_S_MAX = 2.0
 # A timeout that equals the limit still passes.
 _TIMEOUT_MARGIN_S = 0.4
 _HANG_MARGIN_S = 0.7
+# A call with fewer requests for each check has a cache.
+_CACHED_REQUESTS_MAX = 0.5
+_DELAYED_ACK_S = 0.2
 _KILLED = 128 + signal.SIGKILL
 NO_DEPS_HINT = "if the check uses `docker compose run`, add --no-deps, or Compose starts the service again"
 
@@ -220,7 +223,8 @@ class Experiment:
         slowdown = await self._slow_down([call]) if action == "cut" else None
         await self._load.strike(lambda: self._injectors.begin(dict.fromkeys(callers, fault)), slowdown)
         launched = self._load.launched
-        await self._measure(lambda samples, _: self._hits(samples) > 0, self._bed.limits.recovery_s)
+        stray_hits = await self._stray_hits(call) if action == "cut" else 0
+        await self._measure(lambda samples, _: self._hits(samples) > stray_hits, self._bed.limits.recovery_s)
         if action == "slow":
             await self._judge_latency(call, fault)
             return
@@ -236,6 +240,15 @@ class Experiment:
     def _hits(self, samples: Samples) -> int:
         """Return the number of the caller's packets that have met the fault."""
         return sum(samples[name].hits for name in self._namespaces(self._target.caller) if name in samples)
+
+    async def _stray_hits(self, call: Call) -> int:
+        """Return the hits of a cached call that only acknowledge a response from before the fault."""
+        is_cached = self._bed.baseline.requests.get(call.link, 0) < _CACHED_REQUESTS_MAX
+        if not is_cached or call.is_subscription or call.caller in self._graph.workers:
+            return 0
+        await self._bed.sleep(_DELAYED_ACK_S)
+        has_failed = any(run.failure for run in self._load.runs(self._load.interrupted))
+        return 0 if has_failed else self._hits(await self._injectors.samples())
 
     async def _judge_retries(self, call: Call, checks: int) -> None:
         """Compare the caller's attempts with the usual ones for a number of checks."""
