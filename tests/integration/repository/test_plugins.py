@@ -33,6 +33,14 @@ def test_it():
     if os.environ.get("RESULT"):
         getattr(pytest, os.environ["RESULT"])("as asked")
 """
+SHARING = """
+import os, pytest
+@pytest.fixture(scope="module")
+def deployment(): os.mkdir("deployment")
+@pytest.mark.long
+@pytest.mark.parametrize("case", range(4))
+def test_it(deployment, case): pass
+"""
 
 
 def repository(directory: Path, **modules: str) -> None:
@@ -148,6 +156,24 @@ def test_a_product_change_makes_release_tests_due_unless_the_release_notes_list_
 
     commit_file(tmp_path, "changelog.d/+fixes.testing.md", f"- The suite ran before {fix[:8]}.")
     assert run(tmp_path, "--ledger-check").returncode == 0
+
+
+def test_after_a_release_a_broken_build_is_due_only_if_the_checkers_change(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=LONG, test_b=LONG.replace("test_it", "test_broken_build"))
+    run(tmp_path, "--ledger")
+    release = commit_file(tmp_path, "product.py", "")
+    commit_file(tmp_path, "scripts/releases.txt", f"2.0.0 {release}")
+    due = run(tmp_path, "--ledger-check").stdout
+    assert "::test_it" in due and "::test_broken_build" not in due
+
+    commit_file(tmp_path, "chaos/checker.py", "")
+    assert "::test_broken_build" in run(tmp_path, "--ledger-check").stdout
+
+
+def test_parallel_workers_set_up_the_fixtures_of_a_module_once(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=SHARING)
+    done = run(tmp_path, "--ledger", "-p", "xdist.plugin", "-n", "2", "--dist", "loadgroup")
+    assert results(tmp_path) == ["passed"] * 4, done.stdout
 
 
 def test_the_release_suite_continues_with_the_tests_that_are_due(tmp_path: Path) -> None:

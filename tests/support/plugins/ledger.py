@@ -5,6 +5,7 @@
     pytest -m 'long or release' --ledger-check
 
 The check fails unless each release test has passed on this product code, and each other one since the newest release.
+The result of a broken build's test also outlasts a release, until the checkers change.
 
 Only this plugin writes the file. A test that passes after a failure is `flaky`, until a run with `--cause` says why it
 had failed. A skipped test has not passed.
@@ -17,6 +18,7 @@ import fcntl
 import subprocess
 import time
 from collections.abc import Collection, Generator, Iterable, Iterator
+from functools import cache
 from itertools import chain
 from pathlib import Path
 from typing import Literal
@@ -31,6 +33,7 @@ from tests.support.plugins.isolation import isolation_of, name_of, pass_over
 LEDGER = "tests/ledger.jsonl"
 Result = Literal["passed", "flaky", "failed", "skipped"]
 _COMMIT_DIGITS = 10
+_CHECKERS = ("chaos", "tests/support")
 _RELEASE_PREFIXES = pytest.StashKey[tuple[str, ...]]()
 
 
@@ -102,6 +105,14 @@ def _candidate_commits(config: pytest.Config) -> set[str]:
     return {commit[:_COMMIT_DIGITS] for commit in release_suite.candidate_commits(config.rootpath)}
 
 
+@cache
+def _commits_with_same_checkers(config: pytest.Config, folder: Path) -> frozenset[str]:
+    """Return the commits at which the shared checkers and those in a test folder were as they are now."""
+    paths = (*_CHECKERS, str(folder), f":!{LEDGER}")
+    (changed,) = _commits(config, "--first-parent", "--max-count=1", "HEAD", "--", *paths)
+    return frozenset([changed, *_commits(config, "--first-parent", f"{changed}..HEAD")])
+
+
 def _unit_of(item: pytest.Item) -> str:
     """Return the name of the tests that run together with this one, because they may share fixtures."""
     isolation = isolation_of(item)
@@ -153,7 +164,12 @@ def _due(config: pytest.Config, items: Iterable[pytest.Item]) -> list[pytest.Ite
     entries = read(config.rootpath / LEDGER)
     due = []
     for item in items:
-        commits = of_candidate if item.get_closest_marker("release") else since_release
+        if item.get_closest_marker("release"):
+            commits = of_candidate
+        elif "broken_build" in item.name:
+            commits = since_release | _commits_with_same_checkers(config, item.path.parent)
+        else:
+            commits = since_release
         if not has_passed(entries.get(name_of(item)), commits):
             due.append(item)
     return due
@@ -209,6 +225,13 @@ class _Recorder:
         with _editing(self._path) as entries:
             for test in entries.keys() - set(map(name_of, items)):
                 del entries[test]
+
+    @pytest.hookimpl(specname="pytest_collection_modifyitems", tryfirst=True)
+    def pytest_group_by_module(self, items: list[pytest.Item]) -> None:
+        """Give tests that may share fixtures to one xdist worker, so that these are set up once."""
+        for item in items:
+            if isolation_of(item) is None and not item.get_closest_marker("xdist_group"):
+                item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
