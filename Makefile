@@ -115,16 +115,18 @@ test-applications:
 
 # The scripts that set up Docker or other versions of Python only run without a time limit.
 TIME_LIMIT = $(if $(filter command line,$(origin MINUTES)),--minutes $(MINUTES))
+# Long tests mostly wait, so three run at a time, in the ledger's order. ARGS=-n0 runs one after the other.
+RECORDED = --ledger -n 3 --no-loadscope-reorder $(TIME_LIMIT)
 .PHONY: test-long
 test-long: needs-git setup opa ## run the long tests, the most overdue first, and record them in tests/ledger.jsonl: [MINUTES=40]
 	@$(ON_KUBERNETES) tmp=$$(mktemp -d /tmp/test-XXXX); \
-	$(BIN)/python -m pytest -m long --ledger $(TIME_LIMIT) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
+	$(BIN)/python -m pytest -m long $(RECORDED) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
 	$(if $(TIME_LIMIT)$(ARGS),,@PYTEST_ADDOPTS=--ledger $(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-overlay)
 
 .PHONY: test-release
 test-release: require-programs ## as root, run the release tests that have not passed on this product code, and record them: [MINUTES=40]
 	@$(ON_KUBERNETES) tmp=$$(mktemp -d /tmp/test-XXXX); \
-	$(BIN)/python -m pytest -m 'not compose' --release-suite --ledger $(TIME_LIMIT) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
+	$(BIN)/python -m pytest -m 'not compose' --release-suite $(RECORDED) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
 	$(if $(TIME_LIMIT)$(ARGS),,@PYTEST_ADDOPTS='--release-suite --ledger' $(MAKE) --no-print-directory test-compose HOWTO=yes test-overlay)
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
