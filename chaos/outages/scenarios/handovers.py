@@ -149,7 +149,10 @@ async def runner_upgrade_and_outage(rig: Rig) -> None:
     """Envoys of a former build are replaced. Then, while the control plane is away, they get a newer version."""
     cluster, web, backend = await _caller_and_server(rig, await kit.former_build())
     await rig.traffic(web.proxy, "backend", backend.proxy)
-    await asyncio.gather(_upgrade(rig, web), _upgrade(rig, backend))
+    # Each installation has its own copy of Envoy. Between two releases, both builds have the same version number.
+    installed = rig.directory / "envoy"
+    installed.symlink_to(await kit.former_envoy())
+    await asyncio.gather(*(_upgrade(rig, unit, f"--binary-path={installed}") for unit in (web, backend)))
     await rig.watch(6)  # until the caches have been written
     await cluster.kill()
     await asyncio.gather(_upgrade(rig, web, NEW_ENVOY), _upgrade(rig, backend, NEW_ENVOY))
