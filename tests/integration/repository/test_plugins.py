@@ -166,7 +166,7 @@ def test_after_a_release_a_broken_build_is_due_only_if_the_checkers_change(tmp_p
     due = run(tmp_path, "--ledger-check").stdout
     assert "::test_it" in due and "::test_broken_build" not in due
 
-    commit_file(tmp_path, "chaos/checker.py", "")
+    commit_file(tmp_path, "chaos/checker", "")
     assert "::test_broken_build" in run(tmp_path, "--ledger-check").stdout
 
 
