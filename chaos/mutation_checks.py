@@ -1,10 +1,8 @@
 """Runs deliberately broken builds and servers, for the tests that verify that errors are detected.
 
-A broken build of the simulation lacks one rule (chaos/sim/broken_builds.py). It runs the directed
-schedules, and random ones if these find nothing. A broken server violates one guarantee towards its clients
-(chaos/wrong_servers.py). It runs with the workload and the validators that are also used for real
-processes. The correct build and the correct server run the same tests, and must pass. Broken cores of KDS
-(chaos/kds/broken_cores.py) run over a simulated call between two stores.
+A broken server violates one guarantee towards its clients (chaos/wrong_servers.py). It runs with the workload and
+the validators that are also used for real processes. The correct server runs the same tests, and must pass.
+Broken cores of KDS (chaos/kds/broken_cores.py) run over a simulated call between two stores.
 """
 
 from __future__ import annotations
@@ -14,32 +12,13 @@ import asyncio
 from chaos import wrong_servers
 from chaos.guarantees import Violation
 from chaos.kds import simulated_link
-from chaos.sim.schedules.directed import SCENARIOS, Directed
-from chaos.sim.schedules.random_schedule import Schedule
-from chaos.sim.world.invariants import Violation as Broken
-from chaos.sim.world.replica import Build
 from chaos.workload.clients import Workload
 from chaos.workload.history import History, judge
 from chaos.wrong_servers import Wrong
 
-RANDOM_SEEDS = 6
 KDS_SEEDS = 30
 WRITES_ENOUGH = 250  # acknowledged writes of one run against a server
 DEADLINE_S = 60.0
-
-
-def of_build(build: Build, seeds: int = RANDOM_SEEDS) -> list[str]:
-    """The first violation of a build, in the directed schedules or else in random ones, if there is one."""
-    for name in SCENARIOS:
-        try:
-            Directed(name).run(build)
-        except Broken as violation:
-            return [f"{name}: {type(violation).__name__}: {violation}"]
-    for seed in range(seeds):
-        failure = Schedule(seed, build).violation()
-        if failure is not None:
-            return [f"seed {seed}: {type(failure).__name__}: {failure}"]
-    return []
 
 
 def of_cores(build: simulated_link.Build) -> list[str]:

@@ -4,5 +4,5 @@ The replicas run the production code; only time, network and disks are simulated
 seed, so each run can be repeated exactly.
 
     python -m chaos.simulate replicas          runs the simulation
-    pytest tests/faults/test_simulations.py    verifies that broken builds are detected
+    pytest tests/unit/chaos -k broken_build    verifies that broken builds are detected
 """

@@ -1,8 +1,8 @@
 """Directed schedules: explicit steps that lead to situations which random schedules seldom reach.
 
 Each runs with a given build, and raises a Violation if an invariant is violated. The production build
-passes all of them; the unfiltered core and the broken builds fail (chaos/mutation_checks.py,
-tests/unit/chaos/sim/schedules/test_directed.py). Many reproduce a fault that an audit of pysyncobj 0.3.17 found.
+passes all of them; the unfiltered core and the broken builds fail (tests/unit/chaos/sim/schedules/test_directed.py).
+Many reproduce a fault that an audit of pysyncobj 0.3.17 found.
 """
 
 from __future__ import annotations

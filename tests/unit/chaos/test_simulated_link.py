@@ -19,5 +19,5 @@ def test_kds_sync_violates_no_guarantee_under_random_link_faults(seed: int) -> N
 
 
 @pytest.mark.parametrize("build", BROKEN, ids=lambda build: build.name)
-def test_the_simulation_detects_each_deliberately_broken_kds_implementation(build: Build) -> None:
+def test_each_broken_build_of_kds_is_detected(build: Build) -> None:
     assert of_cores(build)
