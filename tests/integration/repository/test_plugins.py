@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import fcntl
 import os
 import subprocess
 import sys
@@ -9,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from tests.support.packet_filters import needs_redirection
 from tests.support.paths import ROOT
 from tests.support.plugins import ledger
@@ -174,6 +177,22 @@ def test_parallel_workers_set_up_the_fixtures_of_a_module_once(tmp_path: Path) -
     repository(tmp_path, test_a=SHARING)
     done = run(tmp_path, "--ledger", "-p", "xdist.plugin", "-n", "2", "--dist", "loadgroup")
     assert results(tmp_path) == ["passed"] * 4, done.stdout
+
+
+async def test_a_worker_does_not_read_the_ledger_while_another_one_writes_it(tmp_path: Path) -> None:
+    path = tmp_path / "ledger.jsonl"
+    with path.open("w") as writer:
+        fcntl.flock(writer, fcntl.LOCK_EX)
+        reading = asyncio.create_task(asyncio.to_thread(ledger.read, path))
+
+        def has_reached_the_file() -> bool:
+            locks = Path("/proc/locks").read_text().splitlines()
+            is_waiting = any("->" in lock and f":{path.stat().st_ino} " in lock for lock in locks)
+            return is_waiting or reading.done()
+
+        await eventually(has_reached_the_file, "the reader has reached the file")
+        writer.write('{"test": "test_it", "result": "failed", "commit": "0"}')
+    assert list(await reading) == ["test_it"]
 
 
 def test_the_release_suite_continues_with_the_tests_that_are_due(tmp_path: Path) -> None:

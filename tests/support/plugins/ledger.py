@@ -79,16 +79,22 @@ def has_passed(entry: Entry | None, commits: Collection[str]) -> bool:
 
 def read(path: Path) -> dict[str, Entry]:
     """Return the entries by test."""
-    entries = msgspec.json.Decoder(Entry).decode_lines(path.read_bytes())
-    return {entry.test: entry for entry in entries}
+    with path.open("rb") as locked:
+        # The file is incomplete while another worker of xdist writes it.
+        fcntl.flock(locked, fcntl.LOCK_SH)
+        return _decoded(locked.read())
+
+
+def _decoded(lines: bytes) -> dict[str, Entry]:
+    return {entry.test: entry for entry in msgspec.json.Decoder(Entry).decode_lines(lines)}
 
 
 @contextlib.contextmanager
 def _editing(path: Path) -> Iterator[dict[str, Entry]]:
-    with path.open() as locked:
+    with path.open("rb") as locked:
         # The workers of xdist write the same file.
         fcntl.flock(locked, fcntl.LOCK_EX)
-        entries = read(path)
+        entries = _decoded(locked.read())
         yield entries
         path.write_bytes(msgspec.json.Encoder().encode_lines(entries[test] for test in sorted(entries)))
 
