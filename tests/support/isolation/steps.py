@@ -6,7 +6,6 @@ Work is counted as calls of functions, also of those in C, by the profiler: inde
 from __future__ import annotations
 
 import cProfile
-import time
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, TypeVar
@@ -44,17 +43,16 @@ class Loop:
 
     def __init__(self) -> None:
         self.calls: dict[str, int] = {}
-        self.cpu_s: dict[str, float] = {}
         self.ready: list[Callable[[], object]] = []
 
     def step(self, stage: str, function: Callable[[], T]) -> T:
-        profile, began = cProfile.Profile(), time.thread_time()
+        # Only the number of calls matters, and recording their callers costs time.
+        profile = cProfile.Profile(subcalls=False)
         try:
             return profile.runcall(function)
         finally:
             calls = sum(each.callcount for each in profile.getstats())
             self.calls[stage] = max(self.calls.get(stage, 0), calls)
-            self.cpu_s[stage] = max(self.cpu_s.get(stage, 0.0), time.thread_time() - began)
 
     def after(self, seconds: float, call: Callable[[], object]) -> None:
         self.ready.append(call)
