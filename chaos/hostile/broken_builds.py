@@ -91,7 +91,11 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
         "loopback-is-the-administrator": {"cp.api.requests.auth:_authenticate": _trusting_loopback},
     },
     ("unauthenticated", "ClientCostsAreBounded"): {
-        "requests-without-a-budget": {"xds.server.budgets:MemoryBudget.excess": returns(None)},
+        "requests-without-a-budget": {
+            # On a busy machine, this deadline would end the requests before they have filled the memory.
+            "xds.limits:FIRST_REQUEST_TIMEOUT_S": lambda _: 600.0,
+            "xds.server.budgets:MemoryBudget.excess": returns(None),
+        },
     },
     ("zone-credentials", "ZoneContained"): {
         "zone-without-token-from-any-address": {
