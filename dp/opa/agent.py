@@ -95,7 +95,8 @@ class Agent:
                 self._report(str(error))
                 await self._retire(None)
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._changed.wait(), backoff.failed())
+                    async with asyncio.timeout(backoff.failed()):
+                        await self._changed.wait()
 
     async def _apply(self, text: bytes) -> None:
         """Run OPA with a document's policies, or stop it if the document is empty.

@@ -92,8 +92,10 @@ class Shell:
         deadline_s = time.monotonic() + command.timeout_s
         try:
             while (left_s := deadline_s - time.monotonic()) > 0:
+                # In Python 3.11, `wait_for` would lose a cancellation that arrives just when the process ends.
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(process.wait(), min(left_s, POLL_S))
+                    async with asyncio.timeout(min(left_s, POLL_S)):
+                        await process.wait()
                 if stdout.tell() + stderr.tell() + self._journal.stat().st_size > OUTPUT_BYTES_MAX:
                     raise ComposeError(
                         f"{program} has printed over {OUTPUT_BYTES_MAX >> 20} MiB; discard its output"
