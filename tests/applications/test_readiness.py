@@ -141,7 +141,8 @@ async def site(shared_harness: MeshHarness) -> AsyncIterator[Site]:
     add = partial(install_host, shared_harness, cluster)
     ports = f"--port {HTTP_PORT} --port {TCP_PORT}/tcp --port {MAPPED_PORT}:9101/tcp --port 5432/tcp"
     servers = [await add(f"api-{number}", "api", ports) for number in (1, 2, 3)]
-    web = await add("web-1", "web.socket", f"--port {ACTIVATED_PORT} --direct-access api")
+    # At an HTTP port, the request with which `dp install` checks the protocol would start the service.
+    web = await add("web-1", "web.socket", f"--port {ACTIVATED_PORT}/tcp --direct-access api")
     web.virtual_ips = dict.fromkeys((HTTP_PORT, TCP_PORT, MAPPED_PORT), await resolve(web, NAME))
     yield Site(shared_harness, cluster, servers, web)
     for host in (*servers, web):
