@@ -21,6 +21,7 @@ from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from mesh.documents.codec import decode
 from mesh.kinds.base import Kind
+from mesh.kinds.services.slots import SLOTS_LABEL
 from mesh.redaction import redacted_document
 from mesh.registry import KINDS
 from raftstore.service.backup import restore
@@ -94,12 +95,13 @@ def path_of(kind: Kind, document: Json) -> str:
 
 
 def written(document: Json) -> Json:
-    """What a client wrote of a resource. The status, the services of an ingress, and the state and identities of a
-    MeshService are the control plane's, which writes them at any time."""
+    """What a client wrote of a resource. The status, the services of an ingress, and the state, identities and slots
+    of a MeshService are the control plane's, which writes them at any time."""
     computed = ("status", "modificationTime", "availableServices")
     found = {name: value for name, value in document.items() if name not in computed}
     if document["type"] == "MeshService":
         found["spec"] = {k: v for k, v in found["spec"].items() if k not in ("state", "identities")}
+        found["labels"] = {k: v for k, v in found.get("labels", {}).items() if k != SLOTS_LABEL}
     return found
 
 
