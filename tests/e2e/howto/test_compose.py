@@ -145,8 +145,9 @@ def test_all_scenarios_pass() -> None:
 
 def test_a_failing_check_is_reported() -> None:
     check = f"{CHECK} && ! docker compose ps --status paused | grep Paused"
+    # The pause must outlast a whole check, also on a busy machine.
     command = (
-        f"raftmesh compose test --control-plane --scenario pause-leader --duration 1s -- sh -c '{check}'"
+        f"raftmesh compose test --control-plane --scenario pause-leader --duration 5s -- sh -c '{check}'"
     )
     assert "(Paused)" in shell(command, status=1)
 
