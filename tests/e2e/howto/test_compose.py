@@ -144,7 +144,8 @@ def test_all_scenarios_pass() -> None:
 
 
 def test_a_failing_check_is_reported() -> None:
-    check = f"{CHECK} && ! docker compose ps --status paused | grep Paused"
+    # The report would shorten a whole line, whose length depends on the age of the container.
+    check = f"{CHECK} && ! docker compose ps --status paused | grep -o .Paused."
     # The pause must outlast a whole check, also on a busy machine.
     command = (
         f"raftmesh compose test --control-plane --scenario pause-leader --duration 5s -- sh -c '{check}'"
