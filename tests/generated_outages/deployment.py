@@ -113,10 +113,7 @@ class Deployment:
         networking["inbound"] = [self._inbound(service, tags or {}) | (inbound or {})]
         name = f"{service}-{next(self._numbers)}"
         proxy = await self._new_proxy(cluster or self.cluster, name, networking)
-        application = Application(proxy, self.protocol)
-        await application.start()
-        self.exits.callback(application.stop)
-        return Instance(proxy, application)
+        return Instance(proxy, await self._start_application(proxy))
 
     async def add_dependent_instance(self, dependency: str, protocol: Protocol) -> None:
         """Add an instance that calls another service for each request."""
@@ -138,6 +135,7 @@ class Deployment:
             "outbound": [{"port": FIRST_OUTBOUND_PORT, "backendRef": self.backend(name=service)}],
         }
         proxy = await self._new_proxy(self.cluster, f"{self.name}-batch-1", networking, may_redirect=False)
+        await self._start_application(proxy)
         await self.boot(proxy)
         return Request(proxy, "127.0.0.1", FIRST_OUTBOUND_PORT, protocol)
 
@@ -157,14 +155,18 @@ class Deployment:
         """Start a server outside the mesh, in place of instances. It needs an `external_service`."""
         self.kind = "MeshExternalService"
         machine = await self.site.harness.machine(Machine, f"{self.name}-outside")
-        application = Application(machine, self.protocol, machine.address)
-        await application.start()
-        self.exits.callback(application.stop)
-        return machine, application
+        return machine, await self._start_application(machine, machine.address)
 
     async def boot(self, proxy: Proxy) -> None:
         async with self.site.starting:
             await proxy.start()
+
+    async def _start_application(self, machine: Machine, address: str = "127.0.0.1") -> Application:
+        """Start a server. A caller needs one, too: an inbound at which nothing listens is reported as a problem."""
+        application = Application(machine, self.protocol, address)
+        await application.start()
+        self.exits.callback(application.stop)
+        return application
 
     def _inbound(self, service: str, tags: Mapping[str, str]) -> Json:
         tags = {SERVICE_TAG: service, "kuma.io/protocol": self.protocol.declared, **tags}
@@ -232,6 +234,7 @@ class Deployment:
         elif not self.workload.is_redirected:
             networking["outbound"] = [{"port": FIRST_OUTBOUND_PORT, "backendRef": self.backend()}]
         self.caller = await self._new_proxy(self.cluster, f"{self.caller_name}-1", networking)
+        await self._start_application(self.caller)
         await self.boot(self.caller)
         self.request.machine = self.caller
         if self.workload.is_redirected:
