@@ -9,7 +9,8 @@ as a missing mesh or another version, is only returned after a quorum has confir
 write needs no such check, because the log checks its preconditions.
 
 Each request is applied at most once. Its attempt N has the ID `<request id>#N`, so a client that retries with the same
-request ID repeats the same attempts, and the log answers each with its first outcome.
+request ID repeats the same attempts, and the log answers each with its first outcome. A repeated deletion finds nothing
+to delete, and so never reaches the log. Its first outcome is taken from the history.
 """
 
 from __future__ import annotations
@@ -50,6 +51,8 @@ Amend = Callable[[Plan], object]
 # The HTTP statuses that a stale view can cause: invalid (no such mesh), forbidden (no such role), not found,
 # not allowed (managed by Global), in use, and precondition failed.
 _STATE_MAY_REFUSE = frozenset({400, 403, 404, 405, 409, 412})
+# The statuses for the deletion of a resource that is gone, without and with a precondition.
+_IS_GONE = frozenset({404, 412})
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +153,14 @@ class ResourceWriter:
             return await (run_check(planned, self._live.view) if own else self.check_with_view(planned))
 
         for attempt in range(WRITE_RACES_MAX):
-            write_plan = await decided()
+            try:
+                write_plan = await decided()
+            except Problem as refused:
+                applied_at = self._applied_at(origin) if refused.status in _IS_GONE else None
+                if applied_at is None:
+                    raise
+                first_plan = await run_check(planned, self._live.history.at(applied_at - 1))
+                return Written(applied_at, tuple(first_plan.results), first_plan)
             # Keys are costly, so they are generated only now that a plan shows the write to be allowed.
             if meshes := self._without_signing_key(write_plan):
                 left_s = deadline - time.monotonic()
@@ -172,6 +182,16 @@ class ResourceWriter:
             self._metrics.store_conflicts.inc()
         detail = f"write conflict: the resource changed during all {WRITE_RACES_MAX} attempts; retry"
         raise Problem(409, "Conflict", detail)
+
+    def _applied_at(self, origin: Origin) -> int | None:
+        """Return the log index at which a repeated request was applied; None if the history does not show it."""
+        if not origin.retry:
+            return None
+        for entry in self._live.history.newest_first():
+            for event in entry.commit.events:
+                if event.actor == origin.actor and event.request_id.startswith(f"{origin.request_id}#"):
+                    return entry.commit.index
+        return None
 
     def _without_signing_key(self, made: Plan) -> list[str]:
         """Return the meshes that a plan creates without a dataplane token signing key, up to KEYS_PER_WRITE_MAX."""

@@ -64,6 +64,38 @@ async def test_a_write_retried_with_the_same_request_id_is_applied_once_with_the
     assert [(e["op"], e["requestId"], e["reason"]) for e in history] == [("put", "r-1", "because")]
 
 
+@pytest.mark.parametrize("is_conditional", [False, True])
+async def test_a_deletion_retried_with_the_same_request_id_gets_the_same_response(
+    api: Api, is_conditional: bool
+) -> None:
+    await api.mesh()
+    etag = (await api.put(T1, TIMEOUT)).headers["ETag"]
+    headers = {"X-Raftmesh-Request-Id": "r-1"} | ({"If-Match": etag} if is_conditional else {})
+    first = await api.delete(T1, headers=headers)
+    await api.mesh("later")
+    again = await api.delete(T1, headers=headers)
+    assert (first.status, again.status) == (200, 200)
+    assert (again.index, again.json) == (first.index, first.json)
+    other = await api.delete(T1, headers=headers | {"X-Raftmesh-Request-Id": "r"})
+    assert other.status == (412 if is_conditional else 404)
+
+    await api.put(T1, TIMEOUT)
+    assert (await api.delete(T1, headers=headers)).index == first.index
+    assert (await api.get(T1)).status == 200, "the resource that was created since then stays"
+
+
+async def test_a_retried_transaction_with_a_deletion_gets_the_same_response(api: Api) -> None:
+    await api.mesh()
+    await api.put(T1, TIMEOUT)
+    deletion = {"op": "delete", "type": "MeshTimeout", "mesh": "default", "name": T1.rpartition("/")[2]}
+    creation = {"op": "put", "resource": {"type": "Mesh", "name": "new"}}
+    body, headers = {"operations": [deletion, creation]}, {"X-Raftmesh-Request-Id": "r-1"}
+    first = await api.call("POST", "/transactions", body, headers=headers)
+    again = await api.call("POST", "/transactions", body, headers=headers)
+    assert first.status == 200
+    assert (again.status, again.json) == (first.status, first.json)
+
+
 async def test_retries_after_a_504_unknown_outcome_apply_the_write_only_once(api: Api) -> None:
     await api.mesh()
     api.store.refuse = UnknownOutcome("the leader did not respond in time")
