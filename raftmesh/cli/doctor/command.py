@@ -130,7 +130,7 @@ def doctor(
             results = (
                 _check_named(connection, part, name, to, mesh)
                 if part and name
-                else _check_cluster(connection, part, mesh, config)
+                else _check_cluster(connection, part, mesh, config, waits=wait_s > 0)
             )
             if not count(results, "error") or time.monotonic() >= deadline:
                 break
@@ -189,7 +189,7 @@ def _check_named(connection: Connection, part: str, name: str, to: str, mesh: st
 
 
 def _check_cluster(
-    connection: Connection, part: str | None, mesh: str, config: Path | None
+    connection: Connection, part: str | None, mesh: str, config: Path | None, *, waits: bool
 ) -> list[CheckResult]:
     control_plane, results = connection.control_plane(), list[CheckResult]()
     may_be_stopped = bool(config and not connection.cp_addresses)
@@ -213,8 +213,9 @@ def _check_cluster(
     if answered and config and own_address:
         results += _check_zone_name(config, next(iter(answered)))
     if answered and not may_be_stopped:
-        others = list(replicas.examine_others(answered))
-        results += (result for replica in others for result in replica.results)
+        # A script that waits is about to stop the next replica, so one that is still starting must hold it up.
+        others, of_others = replicas.examine_others(answered, must_serve=waits)
+        results += of_others
         results += replicas.compare([*answered.values(), *others])
     if answered and part is None:
         newest = max(answered, key=lambda responder: answered[responder].status.applied_index)

@@ -57,21 +57,36 @@ def examine(client: Client) -> Replica:
     return Replica(response.id, response.version, status, response.settings, results)
 
 
-def examine_others(answered: Mapping[Client, Replica]) -> Iterator[Replica]:
-    """Query the remaining members through one that has responded. `compare` reports those that stay unchecked."""
+def examine_others(
+    answered: Mapping[Client, Replica], *, must_serve: bool
+) -> tuple[list[Replica], list[CheckResult]]:
+    """Query the remaining members through one that has responded. `compare` reports those that stay unchecked.
+
+    Args:
+        must_serve: Whether it is an error if a member has joined the log, but none of its workers responds.
+
+    Returns:
+        The members that responded, and the results for all of them.
+    """
     client = max(answered, key=lambda client: answered[client].status.applied_index)
     status = answered[client].status
     asked = {replica.status.id for replica in answered.values()}
+    others, results = list[Replica](), list[CheckResult]()
     for member in status.members:
         if member.id in asked or not member.connected:
             continue
         before_s = time.time()
         try:
             response = client.request(GET_MEMBER_CHECKS, id=member.id)
-        except CommandError:
+        except CommandError as error:
+            # Any other status, such as that of a missing right, says nothing about the member.
+            if must_serve and error.status == 503:
+                message = "has joined the cluster, but does not serve proxies or the API; see its log"
+                results.append(CheckResult(member.id, "workers", "error", message))
             continue
-        results = _results_of(response, before_s)
-        yield Replica(member.id, response.version, replace(status, id=member.id), response.settings, results)
+        others.append(Replica(member.id, response.version, replace(status, id=member.id), response.settings))
+        results += _results_of(response, before_s)
+    return others, results
 
 
 def _results_of(response: ReplicaChecks, before_s: float) -> list[CheckResult]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import ssl
 import subprocess
 import sys
@@ -538,3 +539,23 @@ async def test_a_removed_replicas_name_may_be_used_again(
     await machines.join(gone.name, token)
     await eventually(lambda: role_is(leader, gone.name, "follower"), "it votes")
     assert (await members(first))[gone.name]["address"] != former_address
+
+
+@pytest.mark.long
+async def test_doctor_waits_for_a_member_that_has_joined_the_log_but_does_not_serve(
+    cluster: LocalMesh, api: Api
+) -> None:
+    first, _, third = cluster.replicas
+    await default_mesh(api, cluster)
+    children = Path(f"/proc/{third.process.pid}/task").glob("*/children")
+    workers = [int(pid) for listed in children for pid in listed.read_text().split()]
+    for pid in workers:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        done = await raftmesh("doctor", "replicas", "--wait=1s", "-o", "json", *at(first))
+    finally:
+        for pid in workers:
+            os.kill(pid, signal.SIGCONT)
+    errors = [(row["where"], row["name"]) for row in json.loads(done.out) if row["status"] == "error"]
+    assert (done.status, errors) == (1, [(third.name, "workers")])
+    assert "not checked" not in await succeed("doctor", "replicas", "--wait=1m", *at(first))
