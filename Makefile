@@ -197,8 +197,8 @@ packages: needs-git needs-micromamba needs-dpkg-deb needs-rpmbuild setup ## buil
 	scripts/package/pack.sh $$work/tree dist && cp $$work/*.whl dist && ls dist
 
 .PHONY: release
-release: needs-git setup ## as root, make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
-	@$(ON_KUBERNETES) VENV=$(VENV) scripts/release.sh $(VERSION)
+release: $(addprefix needs-,git docker buildah micromamba dpkg-deb rpmbuild debootstrap systemd-nspawn) setup ## as root, make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
+	@KUBE_TOOLS=$(KUBE_TOOLS) VENV=$(VENV) scripts/release.sh $(VERSION)
 
 # Run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]
 .PHONY: conformance

@@ -10,12 +10,12 @@ current=$(sed -n 's/^version = "\(.*\)"$/\1/p' pyproject.toml)
 [[ $version =~ ^[0-9]+\.[0-9]+\.[0-9]+$ ]] || fail "VERSION: '$version' is not a version; use for example VERSION=0.3.0"
 printf '%s\n' "$current" "$version" | sort --version-sort --check=quiet || fail "VERSION: $version is older than $current"
 ! git rev-parse --quiet --verify "refs/tags/v$version" >/dev/null || fail "VERSION: the tag v$version exists; use a newer version"
+# A clone may lack the tags.
+! grep --quiet "^$version " scripts/releases.txt || fail "VERSION: $version is already released; use a newer version"
 [[ -z $(git status --porcelain) ]] || fail "the checkout has uncommitted changes; commit or stash them"
-helm=$(PATH=${KUBE_TOOLS:-}/bin:$PATH command -v helm) || fail "helm is missing; put it on the PATH, or into \$KUBE_TOOLS/bin"
-for tool in docker buildah micromamba dpkg-deb rpmbuild debootstrap systemd-nspawn; do
-    command -v $tool >/dev/null || fail "$tool is missing; install it, to build and test the image and the host packages"
-done
 [[ $EUID == 0 ]] || fail "the journey test needs root, to create network namespaces"
+chaos/harness/kubernetes.sh tools /tmp
+helm=$(PATH=$KUBE_TOOLS/bin:$PATH command -v helm) || fail "helm is missing; put it on the PATH, or into \$KUBE_TOOLS/bin"
 "$venv/bin/python" -m pytest -m 'long or release' --ledger-check ||
     fail "run \`make test-release\` and \`make test-long\` until all have passed, and commit the ledger"
 
