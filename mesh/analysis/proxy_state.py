@@ -144,7 +144,7 @@ def _of_omitted_sni(proxy: ProxySummary) -> Iterator[Diagnostic]:
 
 def _of_service(service: ServiceSummary, members: Sequence[ProxySummary]) -> Iterator[Diagnostic]:
     subject = "Service", service.mesh, service.name, service.zone
-    stopped = {proxy.name: ports for proxy in members if (ports := _stopped_ports(proxy, service))}
+    stopped = {proxy.name: ports for proxy in members if (ports := stopped_ports(proxy, service))}
     if stopped:
         yield _of_stopped_applications(service, stopped)
     if stopped and len(stopped) == len(members):
@@ -157,7 +157,7 @@ def _of_service(service: ServiceSummary, members: Sequence[ProxySummary]) -> Ite
         yield diagnostic("no-proxies", subject, f"has no available proxy{left_out}")
 
 
-def _stopped_ports(proxy: ProxySummary, service: ServiceSummary) -> list[UnreadyPort]:
+def stopped_ports(proxy: ProxySummary, service: ServiceSummary) -> list[UnreadyPort]:
     """Return the ports of a service at which the application of a connected proxy does not listen."""
     if proxy.status == "offline":
         return []

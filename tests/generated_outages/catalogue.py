@@ -36,7 +36,7 @@ CASES = [
     Case("application/crashes", "application-unreachable", protocol=Protocol.TCP),
     Case("application/responds-500", "application-errors"),
     Case("application/fails-in-trailers", "grpc-errors", "INTERNAL", Protocol.GRPC),
-    Case("application/fails-its-probe", "no-healthy-endpoint", "not ready"),
+    Case("application/fails-its-probe", "application-unreachable", "does not listen"),
     Case("application/dependency-crashes", "application-unreachable"),
     Case("application/speaks-no-http", "wrong-protocol"),
     Case("application/is-slow", "slow-application"),

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from mesh.analysis.analyzers.denied_traffic import denies_everything
 from mesh.analysis.diagnostic import diagnostic
+from mesh.analysis.proxy_state import stopped_ports
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
@@ -45,6 +46,7 @@ from xds.envoy.policies import revocation
 
 PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
+_NOT_ACCEPTING = "has instances whose application does not accept connections"
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 DNS_LOOKUP_S = 60.0  # Envoy keeps the former cluster until the first lookup of a new host name has ended
 
@@ -107,6 +109,10 @@ def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
             cause = destinations.without_instances(symptom.evidence, symptom.target)
             cause.suspects = any_of(cause.suspects, of_routes_to(symptom))
         return cause
+    instances = symptom.evidence.instances(service)
+    if instances and all(stopped_ports(instance, service) for instance in instances):
+        # A failing serviceProbe has removed them; otherwise they would be endpoints of last resort.
+        return ProbableCause(symptom.problem("application-unreachable", _NOT_ACCEPTING, ""))
     elsewhere = [
         namesake
         for namesake in symptom.evidence.services(service.mesh, service.name)
@@ -463,9 +469,7 @@ def _not_loaded(symptom: Symptom) -> ProbableCause:
     return ProbableCause(symptom.problem("destination-not-loaded", message))
 
 
-_UNREACHABLE = _of_instance(
-    "application-unreachable", "has instances whose application does not accept connections"
-)
+_UNREACHABLE = _of_instance("application-unreachable", _NOT_ACCEPTING)
 _UNTRUSTED = tls_rule("certificate-rejected", "cannot be called, because a certificate is rejected")
 _MISMATCH = tls_rule("tls-mismatch", "cannot be called, because the two ends do not agree on TLS")
 _TOKENS_REFUSED = _policy("tokens-refused", "refuses requests that {} does not allow", "MeshJWT")

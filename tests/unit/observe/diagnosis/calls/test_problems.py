@@ -611,6 +611,13 @@ def test_a_route_without_backends_is_not_reported_for_traffic_to_another_gateway
     assert brief(found) == expected
 
 
+def test_a_stopped_application_is_named_although_its_callers_see_no_endpoint() -> None:
+    stopped = insight("b-1", instance={"stopped": [{"address": "10.0.0.1", "port": 80}]})
+    (problem,) = problems(call("ab", Failure(Reason.NO_ENDPOINTS, 503)), stopped)
+    assert (problem.code, problem.instances, len(problem.calls)) == ("application-unreachable", ("b-1",), 1)
+    assert "does not listen on 10.0.0.1:80" in problem.detail
+
+
 def test_timeouts_at_a_frozen_sole_instance_are_merged_into_the_no_healthy_endpoint_problem() -> None:
     edges = call("ab", Failure(Reason.TIMEOUT, instance="b-1"))
     (problem,) = problems(edges, insight("b-1", disconnectTime=ago(20)))
