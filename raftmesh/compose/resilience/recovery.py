@@ -176,7 +176,9 @@ class Watch:
             if any(wait.is_served and wait.outcome == "open" for wait in waits):
                 starting.update({service} - {call.callee for call in self._graph.calls if call.is_one_way})
             is_regular = any(call.caller == service and not call.is_rare for call in self._graph.calls)
-            if service in self._graph.workers and is_regular and not any(sample.flows for sample in own):
+            # A response proves nothing, because it may be meant for the process that the fault has ended.
+            has_called = any(flow.kind == "request" for sample in own for flow, _ in sample.flows)
+            if service in self._graph.workers and is_regular and not has_called:
                 starting.add(service)
         return starting
 
