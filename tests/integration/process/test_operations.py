@@ -44,12 +44,14 @@ class Done:
 
 async def raftmesh(*arguments: str) -> Done:
     """Run `raftmesh ARGUMENTS` as a user does."""
+    # A replica would take the paths of Kuma's programs for settings, and warn about them.
+    environ = {name: value for name, value in os.environ.items() if not name.startswith("KUMA_")}
     process = await asyncio.create_subprocess_exec(
         *python("raftmesh.cli", *arguments),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         cwd=ROOT,
-        env={**os.environ, "PYTHONUNBUFFERED": "1"},
+        env={**environ, "PYTHONUNBUFFERED": "1"},
     )
     out, err = await process.communicate()
     return Done(process.returncode or 0, out.decode(), err.decode())
