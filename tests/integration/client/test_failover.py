@@ -50,12 +50,25 @@ async def test_a_transaction_whose_response_is_lost_is_retried_with_a_warning_an
     assert "with the same request id" in caplog.text
 
 
+async def test_a_deletion_whose_response_is_lost_is_retried_and_succeeds(open_api: Api, cli: Cli) -> None:
+    await open_api.mesh("m")
+    async with losing_responses(open_api, b"DELETE ") as lossy:
+        ran = await cli("delete", "mesh", "m", "--cp-address", lossy, api=open_api)
+    assert (await open_api.get("/meshes/m")).status == 404
+    assert (ran.status, ran.out) == (0, 'deleted Mesh "m"\n')
+    assert ran.err.startswith(f"Warning: {lossy}: ")
+
+
 async def test_a_deletion_whose_response_is_lost_reports_an_unknown_outcome_instead_of_not_found(
     open_api: Api, cli: Cli
 ) -> None:
     await open_api.mesh("m")
-    async with losing_responses(open_api, b"DELETE ") as lossy:
-        ran = await cli("delete", "mesh", "m", "--cp-address", lossy, api=open_api)
+    async with (
+        losing_responses(open_api, b"DELETE ") as lossy,
+        # It responds to the repeated deletion with 404, as a replica of release 0.4.0 does.
+        losing_responses(open_api, b"PUT ") as older,
+    ):
+        ran = await cli("delete", "mesh", "m", "--cp-address", lossy, "--cp-address", older, api=open_api)
     assert (await open_api.get("/meshes/m")).status == 404
     assert ran.status == 1 and "Error: the write may or may not have been applied" in ran.err
     assert ran.err.startswith(f"Warning: {lossy}: ")
