@@ -63,7 +63,7 @@ demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit test-smoke test-demo test-sim
-REST := integration docs test-slow test-deployments test-side-by-side test-kubernetes
+REST := integration test-slow test-deployments test-side-by-side test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -106,12 +106,12 @@ test-side-by-side: setup
 test-faults: opa test-wheel-newest
 	$(BIN)/python -m pytest tests/faults tests/fault_matrix -m 'not long' -rfEs -n 3 --dist worksteal $(ARGS)
 
-# Both run in one process, and leave much of the second core idle.
-.PHONY: test-deployments test-applications
+# Each runs in one process, and leaves much of the second core idle. The longest is first, so that both jobs end together.
+.PHONY: test-deployments test-applications test-pairwise
 test-deployments: setup opa
-	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-applications conformance
-test-applications:
-	$(BIN)/python -m pytest tests/applications tests/pairwise -m 'not long' -rfEs $(ARGS)
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-applications test-pairwise conformance docs
+test-applications test-pairwise: test-%:
+	$(BIN)/python -m pytest tests/$* -m 'not long' -rfEs $(ARGS)
 
 # The scripts that set up Docker or other versions of Python only run without a time limit.
 TIME_LIMIT = $(if $(filter command line,$(origin MINUTES)),--minutes $(MINUTES))
