@@ -14,7 +14,7 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -25,6 +25,7 @@ from chaos.harness import kit
 from chaos.harness.namespaces import Network
 from chaos.harness.traffic import Request, Traffic, request
 from chaos.waiting import eventually
+from raftmesh.demo.processes import Process
 from tests.support.howto.hosts import (
     OUTPUT_S,
     Host,
@@ -169,6 +170,13 @@ async def wait_for_streams(journey: Journey, proxies: int) -> None:
     await eventually(are_connected, f"{proxies} proxies are connected to east", OUTPUT_S, poll_s=1)
 
 
+async def wait_for_discovery(runner: Process, replicas: Sequence[Host]) -> None:
+    async def knows_all() -> bool:
+        return all(f"https://{host.address}:5678" in runner.log_tail() for host in replicas)
+
+    await eventually(knows_all, "the runner has learned all replicas", OUTPUT_S)
+
+
 async def start_replica(journey: Journey, cluster: str, host: Host, command: str) -> None:
     await host.start(REPLICA, command)
     await host.expect("curl -sf -o /dev/null localhost:5680/ready && echo ready", "ready\n")
@@ -245,6 +253,9 @@ async def two_services(journey: Journey) -> None:
 
 async def three_replicas(journey: Journey) -> None:
     await join_replicas(journey, CLUSTER, "east-2", "east-3")
+    # A runner asks for the replicas every two seconds, and the next step could end the only one it knows sooner.
+    for host, service in (("east", "backend"), ("east-web", "web")):
+        await wait_for_discovery(journey.hosts[host].applications[service], journey.replicas["east"])
 
 
 async def a_replaced_host(journey: Journey) -> None:
