@@ -20,11 +20,13 @@ events {}
 http { server { listen 80; listen [::]:80; location / { %s; } } }
 """
 # It has the order of Debian's databases, and makes each call once.
+# systemd reaches network.target a few milliseconds before networkd has set the address and the routes.
 _JOB_UNIT = """[Unit]
 After=network.target
 [Service]
 Type=oneshot
 RemainAfterExit=yes
+ExecStartPre=/bin/sh -c 'until ip route | grep -q default; do sleep 0.01; done'
 ExecStart=-/usr/bin/redis-cli -h {peer} rpush calls first
 ExecStop=/bin/sleep 2
 ExecStop=-/usr/bin/redis-cli -h {peer} rpush calls last
