@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import socket
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -46,10 +46,10 @@ class Plan:
     stops: cases on whose paths zone proxies are stopped. within_s: the time for each step of a case.
     """
 
-    cases: Sequence[Case]
-    declined: Mapping[Case, Rule] = field(default_factory=dict)
-    examples: Sequence[Rule] = ()
-    stops: Sequence[Case] = ()
+    cases: list[Case] = field(default_factory=list)
+    declined: dict[Case, Rule] = field(default_factory=dict)
+    examples: list[Rule] = field(default_factory=list)
+    stops: list[Case] = field(default_factory=list)
     build: str = ""
     within_s: float = 60.0
 

@@ -20,7 +20,7 @@ CASES_MAX = 2
 @pytest.mark.parametrize("name", BROKEN)
 async def test_broken_build(name: str, machines_directory: Path) -> None:
     broken = BROKEN[name]
-    plan = Plan([], build=name, within_s=STEP_S)
+    plan = Plan(build=name, within_s=STEP_S)
     if broken.caught_by:
         wanted = values_in(broken.caught_by).items()
         cases = covering.pairs(covering.OPTIONAL)
@@ -29,7 +29,7 @@ async def test_broken_build(name: str, machines_directory: Path) -> None:
         ][:CASES_MAX]
     else:
         # On the way to another zone, Envoy tries the next zone proxy by itself (ADR 271), which hides the bug.
-        plan.stops = STOPS[1:]
+        plan.stops += STOPS[1:]
     run = await play(plan, machines_directory)
     assert any(isinstance(error, Violated) and broken.evidence in str(error) for error in run.failures), (
         run.failures

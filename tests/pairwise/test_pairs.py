@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
 from tests.pairwise import covering
-from tests.pairwise.dimensions import Case
+from tests.pairwise.dimensions import Case, OtherZone
 from tests.pairwise.limits import RULES
 from tests.pairwise.rules import Rule
 from tests.pairwise.running import Plan, Run, play
@@ -18,6 +20,7 @@ from tests.support.plugins.isolation import selected
 pytestmark = ONE_SITE
 WORLDS_IN_CI = covering.sample(covering.pairs(covering.OPTIONAL))
 UNSUPPORTED = covering.witnesses()
+Runs = Mapping[OtherZone, Run]
 
 
 def is_long(case: Case) -> bool:
@@ -25,39 +28,43 @@ def is_long(case: Case) -> bool:
 
 
 @pytest.fixture(scope="module")
-def run(request: pytest.FixtureRequest, machines_directory: Path) -> Run:
-    cases = [chosen["case"] for chosen in selected(request, test_case)]
-    plan = Plan(
-        cases=[case for case in cases if not why_skipped(case)],
-        declined={
-            chosen["case"]: UNSUPPORTED[chosen["case"]] for chosen in selected(request, test_unsupported)
-        },
-        examples=[chosen["rule"] for chosen in selected(request, test_unsupported_config_is_reported)],
-        stops=[
-            chosen["case"]
-            for chosen in selected(
-                request, test_no_call_fails_while_a_redundant_zone_proxy_shuts_down_gracefully
-            )
-        ],
-    )
-    return asyncio.run(play(plan, machines_directory))
+def runs(request: pytest.FixtureRequest, machines_directory: Path) -> Runs:
+    """Each kind of other zone gets a site of its own, so that its idle programs do not slow the other cases."""
+    plans = defaultdict[OtherZone, Plan](Plan)
+    for chosen in selected(request, test_case):
+        if not why_skipped(case := chosen["case"]):
+            plans[case.other_zone].cases.append(case)
+    for chosen in selected(request, test_unsupported):
+        if not why_skipped(case := chosen["case"]):
+            plans[case.other_zone].declined[case] = UNSUPPORTED[case]
+    for chosen in selected(request, test_unsupported_config_is_reported):
+        plans[OtherZone.RAFTMESH].examples.append(chosen["rule"])
+    for chosen in selected(request, test_no_call_fails_while_a_redundant_zone_proxy_shuts_down_gracefully):
+        plans[chosen["case"].other_zone].stops.append(chosen["case"])
+    by_zone = {}
+    for number, (other_zone, plan) in enumerate(plans.items()):
+        # A longer name would make the paths of sockets too long.
+        directory = machines_directory / str(number)
+        directory.mkdir()
+        by_zone[other_zone] = asyncio.run(play(plan, directory))
+    return by_zone
 
 
 @pytest.mark.parametrize("case", [parameter(case, is_long=is_long(case)) for case in covering.pairs()])
-def test_case(run: Run, case: Case) -> None:
-    run.check(case)
+def test_case(runs: Runs, case: Case) -> None:
+    runs[case.other_zone].check(case)
 
 
 @pytest.mark.parametrize("case", [parameter(case, is_long=is_long(case)) for case in UNSUPPORTED])
-def test_unsupported(run: Run, case: Case) -> None:
-    run.check(case)
+def test_unsupported(runs: Runs, case: Case) -> None:
+    runs[case.other_zone].check(case)
 
 
 @pytest.mark.parametrize("rule", [rule for rule in RULES if rule.example])
-def test_unsupported_config_is_reported(run: Run, rule: Rule) -> None:
-    run.check(rule.reason)
+def test_unsupported_config_is_reported(runs: Runs, rule: Rule) -> None:
+    runs[OtherZone.RAFTMESH].check(rule.reason)
 
 
 @pytest.mark.parametrize("case", [parameter(case, is_long=False) for case in STOPS])
-def test_no_call_fails_while_a_redundant_zone_proxy_shuts_down_gracefully(run: Run, case: Case) -> None:
-    run.check(case)
+def test_no_call_fails_while_a_redundant_zone_proxy_shuts_down_gracefully(runs: Runs, case: Case) -> None:
+    runs[case.other_zone].check(case)
