@@ -15,6 +15,7 @@ import socket
 import struct
 import subprocess
 import sys
+import termios
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -196,14 +197,30 @@ def closes(channel):
     channel.close()
 
 
+def unacknowledged_bytes(connection):
+    return struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))[0]
+
+
+def close_once_delivered(channel):
+    """Close when the last bytes have arrived. A reset discards segments that are unsent, or that it overtakes."""
+    channel.send(LAST_BYTES)
+    # A single segment on loopback has arrived already. During its delayed acknowledgement, a proxy would read
+    # the bytes without seeing the reset, which is the easy case.
+    if channel.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) < len(LAST_BYTES):
+        deadline = time.monotonic() + PATIENCE_S
+        while unacknowledged_bytes(channel.socket) and time.monotonic() < deadline:
+            time.sleep(0.001)
+    channel.close()
+
+
 def resets(channel):
     channel.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    closes(channel)
+    close_once_delivered(channel)
 
 
 def leaves_input_unread(channel):
     select.select([channel.socket], [], [], PATIENCE_S)
-    closes(channel)
+    close_once_delivered(channel)
 
 
 def dies(channel):
