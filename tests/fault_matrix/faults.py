@@ -78,9 +78,10 @@ async def instance_is_cut_off(scene: Scene) -> None:
 
 @fault(UnreachableIsNotDead)
 async def runner_is_killed(scene: Scene) -> None:
-    """The runner of the only server is killed twice, and returns. Its Envoy or gRPC server keeps running."""
+    """The runner of the only server is killed, and returns. Its Envoy or gRPC server keeps running."""
     # gRPC returns to its runner after a random back-off, so one absence may end just in time.
-    for away_s in (30, 50):
+    absences_s = (30, 50) if scene.case.workload is Workload.PROXYLESS else (50,)
+    for away_s in absences_s:
         os.kill(scene.server.process.pid, signal.SIGKILL)
         await scene.rig.watch(away_s)
         await scene.server.start()

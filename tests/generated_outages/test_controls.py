@@ -14,8 +14,8 @@ from tests.generated_outages.alarms import Alarms
 from tests.generated_outages.results import RIGHT_SHARE_MIN
 from tests.generated_outages.staging import drawn, records_directory, stage_all
 
-# Twice the time for which the slowest alert waits. `--effort` multiplies it.
-NOISE_S = 600
+# The slowest alert waits five minutes, so a false condition of the first two fires. `--effort` multiplies it.
+NOISE_S = 420
 pytestmark = [pytest.mark.isolated(root=True, timeout_s=3600), pytest.mark.long]
 
 
