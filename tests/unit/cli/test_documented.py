@@ -62,10 +62,9 @@ def test_the_docs_checker_extracts_command_lines_and_detects_invalid_ones() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", COMMANDS)
-def test_every_command_is_documented(command: str) -> None:
+def test_every_command_is_documented() -> None:
     told = {arguments(line)[0] for document in DOCUMENTS for line, _ in shown(document) if arguments(line)}
-    assert command in told
+    assert set(COMMANDS) - told == set()
 
 
 def test_make_targets_in_code_blocks_exist() -> None:
