@@ -16,6 +16,7 @@ from tests.generated_outages.staging import drawn, records_directory, stage_all
 
 # The slowest alert waits five minutes, so a false condition of the first two fires. `--effort` multiplies it.
 NOISE_S = 420
+OUTAGES_PER_BUILD = 3
 pytestmark = [pytest.mark.isolated(root=True, timeout_s=3600), pytest.mark.long]
 
 
@@ -32,11 +33,15 @@ async def test_noise_raises_no_alarm(
     assert not alarms.raised
 
 
-@pytest.mark.parametrize("broken", broken_builds.BUILDS)
-async def test_broken_build(broken: str, machines_directory: Path) -> None:
+async def test_broken_builds(machines_directory: Path) -> None:
+    """The builds share one site, in which each falsifies other outages."""
     outages = drawn(seed=1)
-    busiest = sorted(outages, key=lambda name: -outages[name].calls_per_minute)[:5]
-    environ = at_start(machines_directory / "hook", broken_builds.install, broken)
-    results = await stage_all(machines_directory, 1, busiest, environ=environ)
-    grades = [result.label for result in results if result.verdict is not None and result.harmed]
-    assert grades.count("right") < RIGHT_SHARE_MIN * len(grades)
+    busiest = sorted(outages, key=lambda name: -outages[name].calls_per_minute)
+    build_by_outage = dict(zip(busiest, list(broken_builds.BUILDS) * OUTAGES_PER_BUILD, strict=False))
+    assignments = [f"{outage}={build}" for outage, build in build_by_outage.items()]
+    environ = at_start(machines_directory / "hook", broken_builds.install, *assignments)
+    results = await stage_all(machines_directory, 1, list(build_by_outage), environ=environ)
+    graded = [result for result in results if result.verdict is not None and result.harmed]
+    for build in broken_builds.BUILDS:
+        grades = [result.label for result in graded if build_by_outage[result.name] == build]
+        assert grades.count("right") < RIGHT_SHARE_MIN * len(grades), build
