@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Any
 
 import aiohttp
@@ -14,6 +16,8 @@ import pytest
 from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS, TAGGED_SERVICES
 from chaos.stored_resources import resource, value_of
+from cp.auth import tokens
+from cp.auth.tokens import new_key
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from mesh.features import version_record
@@ -87,12 +91,20 @@ async def view_is_right(worker: Worker) -> None:
 ApiFactory = Callable[..., Awaitable[Api]]
 
 
+@cache
+def _signing_key(number: int) -> bytes:
+    return new_key()
+
+
 @pytest.fixture
-async def make_api() -> AsyncIterator[ApiFactory]:
+async def make_api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ApiFactory]:
     """Starts workers; each call may change settings by environment variable.
 
     At the end of the test their views are compared with their stores.
     """
+    # Generating RSA keys would take longer than most tests. Those of one test differ, and later tests reuse them.
+    numbers = itertools.count()
+    monkeypatch.setattr(tokens, "new_key", lambda: _signing_key(next(numbers)))
     # Workers may share a store, so it is closed after all of them have been checked.
     async with AsyncExitStack() as stores, AsyncExitStack() as stack:
         session = await stack.enter_async_context(aiohttp.ClientSession())
