@@ -106,10 +106,12 @@ test-side-by-side: setup
 test-faults: opa test-wheel-newest
 	$(BIN)/python -m pytest tests/faults tests/fault_matrix -m 'not long' -rfEs -n 3 --dist worksteal $(ARGS)
 
-# Each runs in one process, and leaves much of the second core idle. The longest is first, so that both jobs end together.
-.PHONY: test-deployments test-applications test-pairwise
+# The first two keep one core busy each, and end at about the same time. The conformance cases then have both.
+.PHONY: test-deployments test-applications test-pairwise test-conformance
 test-deployments: setup opa
-	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-applications test-pairwise conformance docs
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-applications test-pairwise test-conformance docs
+test-conformance:
+	$(BIN)/python -m pytest tests/conformance -rfEs -n 2 --dist worksteal $(ARGS)
 test-applications test-pairwise: test-%:
 	$(BIN)/python -m pytest tests/$* -m 'not long' -rfEs $(ARGS)
 
