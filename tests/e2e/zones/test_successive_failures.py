@@ -37,6 +37,8 @@ Hosts = dict[str, Terminal]
 ZONES = ("east", "west", "north")
 # Two minutes at ten requests a second.
 REQUESTS = 1200
+# An event that leaves all proxies running starts no ejection, whose end the requests would have to outlast.
+CONTROL_PLANE_REQUESTS = 400
 SLOW_S = 1.0
 DIAGNOSIS_S = 180
 # Each caller's zone and local port. The first shows the same fault inside one zone.
@@ -67,7 +69,7 @@ def outcomes(hosts: Hosts, call: tuple[str, int]) -> list[bool]:
 
 
 @contextlib.contextmanager
-def within_bounds(hosts: Hosts, event: str) -> Iterator[None]:
+def within_bounds(hosts: Hosts, event: str, requests: int = REQUESTS) -> Iterator[None]:
     """Assert that callers in another zone see at most twice the bad requests of a local one, plus 2 % of all."""
     first = {call: len(outcomes(hosts, call)) for call in CALLS}
     yield
@@ -75,7 +77,7 @@ def within_bounds(hosts: Hosts, event: str) -> Iterator[None]:
     def since(call: tuple[str, int]) -> list[bool]:
         return outcomes(hosts, call)[first[call] :]
 
-    eventually_blocking(lambda: all(len(since(call)) >= REQUESTS for call in CALLS), event, 400, poll_s=1)
+    eventually_blocking(lambda: all(len(since(call)) >= requests for call in CALLS), event, 400, poll_s=1)
     print(event, {call: f"{sum(since(call))} of {len(since(call))}" for call in CALLS})
     for call in (TO_WEST, TO_ANY_ZONE):
         assert sum(since(call)) <= 2 * sum(since(INSIDE_WEST)) + 0.02 * len(since(call)), (event, call)
@@ -172,12 +174,12 @@ def test_three_zones_survive_successive_failures_and_move_to_a_new_global(hosts:
     run(hosts["north"], "ip link set eth0 up")
     run(hosts["global"], "raftmesh zone status | grep -cw connected", "3")
 
-    with within_bounds(hosts, "Global is lost"):
+    with within_bounds(hosts, "Global is lost", CONTROL_PLANE_REQUESTS):
         kill(hosts["global"], "cp")
         for zone in ZONES:
             expect_doctor(hosts[zone], "zone-disconnected")
 
-    with within_bounds(hosts, "the zones move"):
+    with within_bounds(hosts, "the zones move", CONTROL_PLANE_REQUESTS):
         start_replica(hosts["successor"], f"RAFTMESH_MODE=global {CP_RUN}")
         for zone in ZONES:
             run(hosts[zone], "raftmesh zone leave")
