@@ -129,6 +129,8 @@ def test_a_timeout_mends_a_call_that_hangs() -> None:
 
 
 def test_each_kind_of_fault_takes_effect_through_the_mesh() -> None:
+    # Without the page's timeout, the loss of the database makes the check hang.
+    shell(MEND.script)
     scenarios = "--scenario cut:api --scenario slow:web --scenario kill-one --scenario lose:db"
     results = json.loads(shell(f"raftmesh compose test {scenarios} -o json -- {CHECK}"))["results"]
     assert {result["scenario"]: result["effect"] for result in results} == {
