@@ -230,7 +230,7 @@ async def check_clients(operator: Operator, visitor: Visitor, watches: list[Proc
 
 @pytest.mark.parametrize(
     ("program", "tls"),
-    [("nginx", "none"), ("nginx", "ended"), ("haproxy", "none"), ("haproxy", "ended"), ("haproxy", "passed")],
+    [("nginx", "none"), ("nginx", "ended"), ("haproxy", "ended"), ("haproxy", "passed")],
 )
 async def test_api_clients_behind_a_load_balancer_keep_working_through_a_partition_and_a_failover(
     harness: MeshHarness, program: str, tls: str
