@@ -82,8 +82,8 @@ ClocksDoNoHarm:
 NamingIsUnnoticed:
 - faults/test_outages.py::test_scenario[zone-is-named]
 CredentialsAreKept:
-- fault_matrix/test_fault_matrix.py::test_case[disk-is-full,sidecar,
-- fault_matrix/test_fault_matrix.py::test_case[five-weeks-pass,sidecar,
+- fault_matrix/test_fault_matrix.py::test_fault[disk-is-full]
+- fault_matrix/test_fault_matrix.py::test_fault[five-weeks-pass]
 BadInstancesAreAvoided:
 - faults/test_outages.py::test_scenario[instances-respond-with-errors]
 - faults/test_outages.py::test_scenario[instance-responds-with-404]

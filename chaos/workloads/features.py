@@ -83,8 +83,14 @@ POLICIES: Mapping[str, Json] = {
 }
 """The spec of one policy of each kind. `policies` adds the provider of the MeshJWT."""
 
-_REVOKED = RevokedInstance(Instance("default", "default", "stolen-1"))
 _COLLECTOR = {"kind": TELEMETRY_BACKEND, "labels": {"app": "collector"}}
+
+
+def _revocation_list(mesh: str) -> Json:
+    revoked = RevokedInstance(Instance(mesh, "default", "stolen-1"))
+    data = base64.b64encode(revoked.encode().encode()).decode()
+    return {"type": "Secret", "name": revocation_list_name(mesh), "data": data}
+
 
 RESOURCES: Mapping[str, list[Json]] = {
     BINDING_POLICY: [
@@ -95,13 +101,7 @@ RESOURCES: Mapping[str, list[Json]] = {
             "spec": at_servers({"deny": [{"spiffeID": {"type": "Exact", "value": "spiffe://other/guest"}}]}),
         }
     ],
-    REVOKED_INSTANCE: [
-        {
-            "type": "Secret",
-            "name": revocation_list_name("default"),
-            "data": base64.b64encode(_REVOKED.encode().encode()).decode(),
-        }
-    ],
+    REVOKED_INSTANCE: [_revocation_list("default")],
     MULTI_ZONE_SERVICE: [
         {
             "type": MULTI_ZONE_SERVICE,
@@ -149,10 +149,10 @@ def policies(features: Collection[str], jwt_provider: Json) -> dict[str, Json]:
     return {kind: spec for kind, spec in specs.items() if kind in features}
 
 
-def other_resources(features: Collection[str]) -> list[Json]:
+def other_resources(features: Collection[str], mesh: str = "default") -> list[Json]:
     """Return the documents of the active features that are no kind of policy."""
     documents = []
-    for feature, resources in RESOURCES.items():
+    for feature, resources in {**RESOURCES, REVOKED_INSTANCE: [_revocation_list(mesh)]}.items():
         if feature in features:
-            documents += [resource | {"mesh": "default"} for resource in resources]
+            documents += [resource | {"mesh": mesh} for resource in resources]
     return documents

@@ -1,32 +1,35 @@
-"""The faults. Each begins with a scene under traffic, and must work with any workload, credential and features.
+"""The faults. Each begins with a site under traffic, and must work with any workloads, credentials and features.
 
-After each, the runner of the matrix checks that changes still reach both proxies.
+After each, the runner of the matrix checks that changes still reach all proxies.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
 from chaos.commands import run
 from chaos.guarantees import Violation
+from chaos.harness.proxies import Proxy
 from chaos.outages.promises import CredentialsAreKept, NeverBackwards, UnreachableIsNotDead
 from chaos.outages.scenarios.data_loss.restores import held, is_released, watch_until
 from chaos.outages.scenarios.unreachable import make_unreachable
 from chaos.workloads.dimensions import Credential, Workload
 from tests.fault_matrix.scene import DAY_S, Scene, state_disk
+from tests.fault_matrix.site import Site
 
-Play = Callable[[Scene], Awaitable[None]]
+Play = Callable[[Site], Awaitable[None]]
 
 SHORT_TOKEN_S = 60
 
 
 @dataclass(frozen=True)
 class Fault:
-    """A fault, the promise that must hold under it, and what it needs of the scene."""
+    """A fault, the promise that must hold under it, and what it needs of the site."""
 
     play: Play
     promise: type[Violation]
@@ -52,176 +55,191 @@ def fault(
 # --- silence -------------------------------------------------------------------------------------
 
 
+@contextlib.asynccontextmanager
+async def _open_streams(site: Site) -> AsyncIterator[None]:
+    async with contextlib.AsyncExitStack() as streams:
+        for scene in site.scenes:
+            await streams.enter_async_context(scene.open_stream())
+        yield
+
+
 @fault(UnreachableIsNotDead, replicas=3)
-async def replicas_die(scene: Scene) -> None:
+async def replicas_die(site: Site) -> None:
     """The leader loses power, then the other two replicas do, one after the other. Then all return."""
-    async with scene.open_stream():
-        for replica in (await scene.cluster.leader(), *await scene.cluster.followers()):
+    async with _open_streams(site):
+        for replica in (await site.cluster.leader(), *await site.cluster.followers()):
             await replica.die()
-            await scene.rig.watch(10)
-        await scene.cluster.start()
-        await scene.rig.watch(15)
+            await site.rig.watch(10)
+        await site.cluster.start()
+        await site.rig.watch(15)
 
 
 @fault(UnreachableIsNotDead)
-async def instance_is_cut_off(scene: Scene) -> None:
+async def instance_is_cut_off(site: Site) -> None:
     """A second instance starts, and loses the control plane until it counts as unreachable."""
-    async with scene.open_stream():
-        second = await scene.add_proxy("backend-2")
-        await scene.boot(second)
-        await scene.traffic.served_by(second)
-        async with scene.rig.cut([second], scene.cluster.replicas):
-            await make_unreachable(scene.rig, scene.cluster, [second])
-            await scene.rig.watch(10)
-        await scene.traffic.served_by(second)
+    seconds: dict[Scene, Proxy] = {}
+    async with _open_streams(site):
+        for scene in site.scenes:
+            seconds[scene] = await scene.add_proxy("backend-second")
+            await scene.boot(seconds[scene])
+            await scene.traffic.served_by(seconds[scene])
+        async with site.rig.cut(seconds.values(), site.cluster.replicas):
+            await site.in_each(lambda scene: make_unreachable(site.rig, site.cluster, [seconds[scene]]))
+            await site.rig.watch(10)
+        await site.in_each(lambda scene: scene.traffic.served_by(seconds[scene]))
 
 
 @fault(UnreachableIsNotDead)
-async def runner_is_killed(scene: Scene) -> None:
-    """The runner of the only server is killed, and returns. Its Envoy or gRPC server keeps running."""
+async def runner_is_killed(site: Site) -> None:
+    """The runner of the only server is killed twice, and returns. Its Envoy or gRPC server keeps running."""
     # gRPC returns to its runner after a random back-off, so one absence may end just in time.
-    absences_s = (30, 50) if scene.case.workload is Workload.PROXYLESS else (50,)
-    for away_s in absences_s:
-        os.kill(scene.server.process.pid, signal.SIGKILL)
-        await scene.rig.watch(away_s)
-        await scene.server.start()
-        await scene.rig.watch(20)
+    for away_s in (30, 50):
+        for scene in site.scenes:
+            os.kill(scene.server.process.pid, signal.SIGKILL)
+        await site.rig.watch(away_s)
+        await site.in_each(lambda scene: scene.server.start())
+        await site.rig.watch(20)
 
 
 @fault(UnreachableIsNotDead)
-async def machine_is_duplicated(scene: Scene) -> None:
+async def machine_is_duplicated(site: Site) -> None:
     """A copy of the server's disk starts at another address, which the caller cannot reach, and is killed later."""
-    clone = await scene.add_proxy("backend-clone", copy_of=scene.server)
-    async with scene.rig.cut([scene.caller], [clone]), scene.open_stream():
-        await scene.boot(clone, wait=False)
-        await scene.until_doctor_says(clone.address)
-        await clone.kill()
-        await scene.rig.watch(10)
+    clones = {scene: await scene.add_proxy("backend-clone", copy_of=scene.server) for scene in site.scenes}
+    callers = [scene.caller for scene in site.scenes]
+    async with site.rig.cut(callers, clones.values()), _open_streams(site):
+        await site.in_each(lambda scene: scene.boot(clones[scene], wait=False))
+        await site.until_doctor_says(*(clone.address for clone in clones.values()))
+        await site.in_each(lambda scene: clones[scene].kill())
+        await site.rig.watch(10)
 
 
 # --- restores ------------------------------------------------------------------------------------
 
 
 @fault(NeverBackwards)
-async def restore_before_a_denial(scene: Scene) -> None:
+async def restore_before_a_denial(site: Site) -> None:
     """A backup lacks a denial, which must stay in force until an operator confirms."""
-    cluster = scene.cluster
+    cluster = site.cluster
     backup = await cluster.backup()
-    await scene.deny()
+    await site.deny()
     await cluster.restore(backup)
     await cluster.start()
 
-    async def is_held() -> bool:
-        scene.rig.check(not await scene.is_served(), "the restore has lifted the denial")
-        return (await held(cluster)).get(scene.server.name) == "differs"
+    async def are_held() -> bool:
+        for scene in site.scenes:
+            site.rig.check(not await scene.is_served(), f"the restore has lifted the denial in {scene.mesh}")
+        reasons = await held(cluster)
+        return all(reasons.get(scene.server.name) == "differs" for scene in site.scenes)
 
-    await watch_until(scene.rig, "the server is held", is_held)
-    await scene.rig.watch(3)
-    scene.rig.check(await is_held(), "the server was released without an operator")
+    await watch_until(site.rig, "the servers are held", are_held)
+    await site.rig.watch(3)
+    site.rig.check(await are_held(), "a server was released without an operator")
     await cluster.raftmesh("confirm", "proxies", "--yes")
-    await scene.start_traffic()
+    await site.in_each(Scene.start_traffic)
 
 
 @fault(NeverBackwards)
-async def restore_without_a_change(scene: Scene) -> None:
+async def restore_without_a_change(site: Site) -> None:
     """After the backup, the caller only calls one more service and restarts. So the restore needs no operator."""
-    backup = await scene.cluster.backup()
-    await scene.until_served("report")
-    await scene.rig.watch(10)
-    await scene.rig.verdict()
-    await scene.caller.kill()
-    await scene.boot(scene.caller)
-    await scene.start_traffic()
-    await scene.cluster.restore(backup)
-    await scene.cluster.start()
-    await scene.until_served("mail")
+    backup = await site.cluster.backup()
+    await site.in_each(lambda scene: scene.until_served("report"))
+    await site.rig.watch(10)
+    await site.rig.verdict()
+    await site.in_each(lambda scene: scene.caller.kill())
+    await site.in_each(lambda scene: scene.boot(scene.caller))
+    await site.in_each(Scene.start_traffic)
+    await site.cluster.restore(backup)
+    await site.cluster.start()
+    await site.in_each(lambda scene: scene.until_served("mail"))
 
     async def are_back() -> bool:
-        streams = str(await scene.cluster.call("GET", "/xds/streams"))
-        return all(proxy.name in streams for proxy in scene.proxies)
+        streams = str(await site.cluster.call("GET", "/xds/streams"))
+        return all(proxy.name in streams for proxy in site.proxies)
 
     # A change that is written before a proxy has been compared would count as a difference.
-    await watch_until(scene.rig, "both proxies have reconnected", are_back)
-    await scene.rig.watch(5)
-    await watch_until(scene.rig, "nothing is held", lambda: is_released(scene.cluster))
+    await watch_until(site.rig, "all proxies have reconnected", are_back)
+    await site.rig.watch(5)
+    await watch_until(site.rig, "nothing is held", lambda: is_released(site.cluster))
 
 
 # --- time ----------------------------------------------------------------------------------------
 
 
-async def _switch_off_for(scene: Scene, days: int) -> None:
+async def _switch_off_for(site: Site, days: int) -> None:
     """Kill all machines, let days pass, and start the control plane."""
-    await scene.rig.verdict()
-    await asyncio.gather(scene.cluster.kill(), *(proxy.kill() for proxy in scene.proxies))
-    for clock in scene.clocks:
+    await site.rig.verdict()
+    await asyncio.gather(site.cluster.kill(), site.kill_proxies())
+    for clock in site.clocks:
         clock.jump(days * DAY_S)
-    await scene.cluster.start()
+    await site.cluster.start()
 
 
 @fault(CredentialsAreKept)
-async def four_weeks_pass(scene: Scene) -> None:
+async def four_weeks_pass(site: Site) -> None:
     """Everything is off until the certificates have expired, and the tokens almost have. It recovers by itself."""
-    await _switch_off_for(scene, days=28)
-    if scene.case.credential is Credential.JOIN:
-        await scene.until_doctor_says("has a join token")
-    await asyncio.gather(*map(scene.boot, scene.proxies))
-    await scene.start_traffic()
+    await _switch_off_for(site, days=28)
+    if any(scene.case.credential is Credential.JOIN for scene in site.scenes):
+        await site.until_doctor_says("has a join token")
+    await site.boot_proxies()
 
 
 @fault(CredentialsAreKept)
-async def five_weeks_pass(scene: Scene) -> None:
-    """Everything is off until the tokens have expired. `doctor` says so, and one command readmits the proxies."""
-    await _switch_off_for(scene, days=35)
-    for proxy in scene.proxies:
-        await scene.boot(proxy, wait=False)
-    await scene.until_doctor_says("raftmesh readmit")
-    await scene.cluster.raftmesh("readmit", "expired-tokens", "--yes")
+async def five_weeks_pass(site: Site) -> None:
+    """Everything is off until the tokens have expired. `doctor` says so, and one command readmits a mesh."""
+    await _switch_off_for(site, days=35)
+    for scene in site.scenes:
+        for proxy in scene.proxies:
+            await scene.boot(proxy, wait=False)
+    await site.until_doctor_says("raftmesh readmit")
+    for scene in site.scenes:
+        await site.cluster.raftmesh("readmit", "expired-tokens", "--mesh", scene.mesh, "--yes")
     # A runner exits if it is refused at its start, and its supervisor starts it again.
-    await asyncio.gather(*(proxy.kill() for proxy in scene.proxies))
-    await asyncio.gather(*map(scene.boot, scene.proxies))
-    await scene.start_traffic()
+    await site.kill_proxies()
+    await site.boot_proxies()
 
 
 # --- the runners' disks --------------------------------------------------------------------------
 
 
-async def _reconnect_with_renewed_tokens(scene: Scene) -> None:
-    await scene.rig.watch(SHORT_TOKEN_S)
-    await scene.cluster.kill()
-    await scene.cluster.start()
+async def _reconnect_with_renewed_tokens(site: Site) -> None:
+    await site.rig.watch(SHORT_TOKEN_S)
+    await site.cluster.kill()
+    await site.cluster.start()
 
 
 @fault(CredentialsAreKept, token_lifetime_s=SHORT_TOKEN_S)
-async def disk_is_full(scene: Scene) -> None:
+async def disk_is_full(site: Site) -> None:
     """The runners' disks are full for the lifetime of a token, and the control plane restarts."""
-    for proxy in scene.proxies:
+    for proxy in site.proxies:
         for disk in (proxy.work_dir, state_disk(proxy)):
             await run("dd", "if=/dev/zero", f"of={disk}/filler", "bs=4k", "count=4096", check=False)
-    await _reconnect_with_renewed_tokens(scene)
-    if scene.case.workload is Workload.PROXYLESS and "rotation" in scene.case.features:
-        # gRPC reads its certificate from a file, so the rotation rightly waits until there is space.
-        for proxy in scene.proxies:
-            (proxy.work_dir / "filler").unlink()
+    await _reconnect_with_renewed_tokens(site)
+    for scene in site.scenes:
+        if scene.case.workload is Workload.PROXYLESS and "rotation" in scene.case.features:
+            # gRPC reads its certificate from a file, so the rotation rightly waits until there is space.
+            for proxy in scene.proxies:
+                (proxy.work_dir / "filler").unlink()
 
 
 @fault(CredentialsAreKept, token_lifetime_s=SHORT_TOKEN_S)
-async def disk_is_lost(scene: Scene) -> None:
+async def disk_is_lost(site: Site) -> None:
     """The runners lose their state and cache while they run. A token's lifetime later, everything restarts."""
-    for proxy in scene.proxies:
+    for proxy in site.proxies:
         await run("find", str(state_disk(proxy)), "-mindepth", "1", "-delete")
-    await _reconnect_with_renewed_tokens(scene)
-    await scene.rig.verdict()
-    await asyncio.gather(*(proxy.kill() for proxy in scene.proxies))
-    await asyncio.gather(*map(scene.boot, scene.proxies))
-    await scene.start_traffic()
+    await _reconnect_with_renewed_tokens(site)
+    await site.rig.verdict()
+    # In turn, so that no token expires while its runner waits for the others to start.
+    for scene in site.scenes:
+        await asyncio.gather(*(proxy.kill() for proxy in scene.proxies))
+        await asyncio.gather(*map(scene.boot, scene.proxies))
+    await site.in_each(Scene.start_traffic)
 
 
 @fault(CredentialsAreKept)
-async def disk_is_read_only(scene: Scene) -> None:
+async def disk_is_read_only(site: Site) -> None:
     """The machines restart with their state and cache mounted read-only, as after an error of the file system."""
-    await scene.rig.verdict()
-    for proxy in scene.proxies:
-        await proxy.kill()
+    await site.rig.verdict()
+    await site.kill_proxies()
+    for proxy in site.proxies:
         await run("mount", "-o", "remount,ro", str(state_disk(proxy)))
-    await asyncio.gather(*map(scene.boot, scene.proxies))
-    await scene.start_traffic()
+    await site.boot_proxies()

@@ -7,9 +7,7 @@ from collections.abc import AsyncIterator
 
 import yaml
 
-from chaos.harness.mesh import MESH
 from chaos.workloads.features import at_servers
-from tests.applications.deployment import resource
 from tests.fault_matrix.scene import Scene
 
 _LONGER_THAN_A_CASE = "20m"
@@ -18,7 +16,7 @@ _LONGER_THAN_A_CASE = "20m"
 @contextlib.asynccontextmanager
 async def rotation(scene: Scene) -> AsyncIterator[None]:
     """Pause a CA rotation while proxies trust both CAs, and finish it after the fault."""
-    rotate = ("mesh", "rotate-ca", "--mesh", MESH, "--yes")
+    rotate = ("mesh", "rotate-ca", "--mesh", scene.mesh, "--yes")
     await scene.cluster.raftmesh(*rotate, "--until", "trust")
     yield
     await scene.cluster.raftmesh(*rotate)
@@ -29,7 +27,7 @@ async def guard(scene: Scene) -> AsyncIterator[None]:
     """Guard a harmless change."""
     path = scene.caller.directory / "guarded.yaml"
     path.write_text(
-        yaml.safe_dump(resource("MeshTimeout", "guarded", at_servers({"connectionTimeout": "9s"})))
+        yaml.safe_dump(scene.resource("MeshTimeout", "guarded", at_servers({"connectionTimeout": "9s"})))
     )
     await scene.cluster.raftmesh("apply", "-f", str(path), "--guard", _LONGER_THAN_A_CASE, "--no-wait")
     yield
@@ -39,7 +37,9 @@ async def guard(scene: Scene) -> AsyncIterator[None]:
 async def canary(scene: Scene) -> AsyncIterator[None]:
     """Send half of the calls to another service, which has the same server."""
     steps = ("--steps", "50", "--interval", _LONGER_THAN_A_CASE)
-    await scene.cluster.raftmesh("canary", "backend", "--to", "report", *steps, "--no-wait")
+    await scene.cluster.raftmesh(
+        "canary", "backend", "--mesh", scene.mesh, "--to", "report", *steps, "--no-wait"
+    )
     yield
 
 

@@ -1,4 +1,4 @@
-"""The mesh of one case: a control plane, a caller, and the only server of the service "backend"."""
+"""The mesh of one case: a caller, and the only server of the service "backend"."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from pathlib import Path
 from chaos.commands import CommandFailed, run
 from chaos.harness import kit
 from chaos.harness.clusters import START_S, Cluster
-from chaos.harness.machines import PROXY_UID, Machine
-from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS
+from chaos.harness.machines import PROXY_UID
+from chaos.harness.mesh import HIDING_KINDS, STRICT_MTLS
 from chaos.harness.proxies import APPLICATION_PORT, FIRST_OUTBOUND_PORT, REDIRECTION, STREAM_PATH, Proxy
 from chaos.harness.traffic import TIMEOUT_S, Request, Traffic
 from chaos.outages.rig import Rig
@@ -44,10 +44,6 @@ ISSUER = Issuer()
 DAY_S = 86_400
 # All lead to the same server. "report" and "mail" exist from the start, and "fresh" is created after the fault.
 SERVICES = ("backend", "report", "mail", "fresh")
-_EVERYBODY = [
-    {"spiffeID": {"type": "Prefix", "value": f"spiffe://{domain}"}}
-    for domain in (MESH, f"{MESH}.default.mesh.local")
-]
 
 
 def state_disk(proxy: Proxy) -> Path:
@@ -59,18 +55,23 @@ class Scene:
     """Builds the mesh of a case, and makes calls as its workload does. Methods raise the rig's promise.
 
     Attributes:
-        clocks: The wall clocks of all machines.
+        mesh: The name of its mesh, which the other cases of its site do not share.
+        clocks: The wall clocks of its machines.
         traffic: The caller's steady calls to "backend", of which none may fail.
     """
 
-    cluster: Cluster
     caller: Proxy
     server: Proxy
     traffic: Traffic
 
-    def __init__(self, rig: Rig, case: Case, exits: contextlib.AsyncExitStack) -> None:
+    def __init__(
+        self, rig: Rig, cluster: Cluster, case: Case, number: int, exits: contextlib.AsyncExitStack
+    ) -> None:
         self.rig = rig
+        self.cluster = cluster
         self.case = case
+        self.mesh = f"{case.workload}-{number}"
+        self._number = number
         self.clocks: list[WallClock] = []
         self._exits = exits
         self._token_lifetime = ""
@@ -84,16 +85,12 @@ class Scene:
     def proxies(self) -> tuple[Proxy, Proxy]:
         return self.caller, self.server
 
-    async def start(self, replicas: int, token_lifetime_s: int) -> None:
-        """Start everything, including the traffic."""
+    async def start(self, token_lifetime_s: int) -> None:
+        """Create the mesh, and start its proxies and its traffic."""
         self._token_lifetime = f"{token_lifetime_s}s"
-        self.cluster = await self.rig.cluster(size=replicas, start=False)
-        for replica in self.cluster.replicas:
-            await self._give_clock(replica)
-        await self.cluster.start()
         await self.cluster.put(*self._resources())
-        self.caller = await self.add_proxy("web-1")
-        self.server = await self.add_proxy("backend-1")
+        self.caller = await self.add_proxy("web")
+        self.server = await self.add_proxy("backend")
         await asyncio.gather(*map(self.boot, self.proxies))
         await self.start_traffic()
 
@@ -103,7 +100,7 @@ class Scene:
         """Wait until calls succeed, and keep sending them. `rig.verdict` stops them."""
         await self.until_served("backend")
         self.traffic = await self.rig.traffic_from(
-            "web to backend", [partial(self.call, "backend")], self.server
+            f"web to backend in {self.mesh}", [partial(self.call, "backend")], self.server
         )
 
     async def call(self, service: str) -> Request:
@@ -124,7 +121,9 @@ class Scene:
         return bool((await self.call(service)).served_by)
 
     async def until_served(self, service: str) -> None:
-        await watch_until(self.rig, f"a call to {service} succeeds", partial(self.is_served, service))
+        await watch_until(
+            self.rig, f"a call to {service} in {self.mesh} succeeds", partial(self.is_served, service)
+        )
 
     @contextlib.asynccontextmanager
     async def open_stream(self) -> AsyncIterator[None]:
@@ -139,7 +138,7 @@ class Scene:
 
         await eventually(has_begun, "the stream has begun")
         yield
-        self.rig.check(client.running, f"an open stream was cut: {client.log_tail()}")
+        self.rig.check(client.running, f"an open stream in {self.mesh} was cut: {client.log_tail()}")
         await client.kill()
 
     def _curl(self, service: str, path: str) -> list[str]:
@@ -160,33 +159,28 @@ class Scene:
     # --- the operator -----------------------------------------------------------------------------
 
     async def deny(self) -> None:
-        """Stop the traffic, deny all callers, and wait until that takes effect."""
+        """Deny all callers, and wait until that takes effect."""
 
         async def is_denied() -> bool:
             return not await self.is_served()
 
-        await self.rig.verdict()
-        await self.cluster.put(resource("MeshTrafficPermission", "deny", at_servers({"deny": _EVERYBODY})))
-        await watch_until(self.rig, "the denial takes effect", is_denied)
+        await self.cluster.put(self._permission("deny"))
+        await watch_until(self.rig, f"the denial in {self.mesh} takes effect", is_denied)
 
-    async def check_changes_apply(self) -> None:
-        """Check that the caller learns of a new service, and the server of a denial."""
+    async def add_service(self) -> None:
+        """Create a service, and wait until the caller reaches it."""
         await self.cluster.put(self._service("fresh"))
         await self.until_served("fresh")
-        await self.deny()
-
-    async def until_doctor_says(self, text: str) -> None:
-        async def says() -> bool:
-            await self.rig.watch(2)
-            return text in " ".join((await self.cluster.raftmesh("doctor", check=False)).split())
-
-        await watch_until(self.rig, f"doctor says {text!r}", says)
 
     # --- machines ---------------------------------------------------------------------------------
 
     async def add_proxy(self, name: str, *, copy_of: Proxy | None = None) -> Proxy:
-        """Return a machine that `boot` can start. A copy has the name, credential and disk of its original."""
-        proxy = await self.rig.proxy_machine(self.cluster, name)
+        """Return a machine that `boot` can start. A copy has the name, credential and disk of its original.
+
+        Args:
+            name: Begins with its service. The number of the case is appended.
+        """
+        proxy = await self.rig.proxy_machine(self.cluster, f"{name}-{self._number}")
         proxy.document = self._dataplane((copy_of or proxy).name, proxy.address)
         proxy.options += self._options(proxy)
         if self.case.credential is Credential.JOIN:
@@ -198,7 +192,7 @@ class Scene:
             await self._mount(disk)
         if copy_of:
             await run("cp", "--archive", f"{state_disk(copy_of)}/.", str(state_disk(proxy)))
-        await self._give_clock(proxy)
+        self.clocks.append(await kit.own_clock(proxy))
         return proxy
 
     async def boot(self, proxy: Proxy, *, wait: bool = True) -> None:
@@ -222,9 +216,6 @@ class Scene:
         running = application("python", shared, *arguments, prefix=prefix)
         self._grpc_applications[proxy] = await self._exits.enter_async_context(running)
 
-    async def _give_clock(self, machine: Machine) -> None:
-        self.clocks.append(await kit.own_clock(machine))
-
     async def _mount(self, disk: Path) -> None:
         owner = PROXY_UID if self.case.workload.is_redirected else os.geteuid()
         disk.mkdir()
@@ -243,7 +234,7 @@ class Scene:
     async def _token(self, proxy: Proxy) -> str:
         # This also waits for the signing key of the mesh.
         await self.rig.token_for(self.cluster, proxy.document)
-        request: Json = {"mesh": MESH, "validFor": self._token_lifetime}
+        request: Json = {"mesh": self.mesh, "validFor": self._token_lifetime}
         match self.case.credential:
             case Credential.BOUND:
                 return str(
@@ -257,6 +248,16 @@ class Scene:
         return str(await self.cluster.call("POST", "/tokens/join", request))
 
     # --- resources --------------------------------------------------------------------------------
+
+    def resource(self, kind: str, name: str, spec: Json) -> Json:
+        """Return a resource of this mesh."""
+        return resource(kind, name, spec) | {"mesh": self.mesh}
+
+    def _permission(self, action: str) -> Json:
+        """Return the permission that allows or denies all callers."""
+        domains = (self.mesh, f"{self.mesh}.default.mesh.local")
+        everybody = [{"spiffeID": {"type": "Prefix", "value": f"spiffe://{domain}"}} for domain in domains]
+        return self.resource("MeshTrafficPermission", action, at_servers({action: everybody}))
 
     def _dataplane(self, name: str, address: str) -> Json:
         service = name.partition("-")[0]
@@ -281,7 +282,7 @@ class Scene:
             ]
         return {
             "type": "Dataplane",
-            "mesh": MESH,
+            "mesh": self.mesh,
             "name": name,
             "labels": {"kuma.io/workload": service},
             "networking": {"address": address, **networking},
@@ -290,41 +291,42 @@ class Scene:
     def _resources(self) -> list[Json]:
         mesh: Json = {
             "type": "Mesh",
-            "name": MESH,
+            "name": self.mesh,
             "labels": {PROXYLESS: "true"} if self._is_proxyless else {},
             "meshServices": {"mode": "Exclusive"},
             "skipCreatingInitialPolicies": HIDING_KINDS,
         }
         if IDENTITY in self.case.features:
-            resources = [mesh, resource(IDENTITY, "main", documents.IDENTITY)]
+            resources = [mesh, self.resource(IDENTITY, "main", documents.IDENTITY)]
         else:
             resources = [mesh | {"mtls": STRICT_MTLS}]
-        resources.append(resource("MeshTrafficPermission", "allow", at_servers({"allow": _EVERYBODY})))
+        resources.append(self._permission("allow"))
         resources += [self._service("report"), self._service("mail")]
         specs = policies(self.case.features, ISSUER.provider())
-        resources += [resource(kind, "feature", spec) for kind, spec in specs.items()]
-        resources += other_resources(self.case.features)
+        resources += [self.resource(kind, "feature", spec) for kind, spec in specs.items()]
+        resources += other_resources(self.case.features, self.mesh)
         if self.case.workload is Workload.GATEWAY:
-            resources += _gateway_resources()
+            resources += self._gateway_resources()
         return resources
 
     def _service(self, name: str) -> Json:
         ports = [{"port": PORT, "targetPort": PORT, "appProtocol": self._protocol}]
-        return resource(
+        return self.resource(
             "MeshService", name, {"selector": {"dataplaneTags": {SERVICE: "backend"}}, "ports": ports}
         )
+
+    def _gateway_resources(self) -> list[Json]:
+        listeners = [
+            {"port": _local_port(name), "protocol": "HTTP", "tags": {"to": name}} for name in SERVICES
+        ]
+        resources = [mesh_gateway(self.mesh, "web", listeners)]
+        for name in SERVICES:
+            listener = {"kind": "MeshGateway", "name": "web", "tags": {"to": name}}
+            to = [{"targetRef": {"kind": "Mesh"}, "rules": [route_rule(name, "/")]}]
+            resources.append(self.resource("MeshHTTPRoute", f"to-{name}", {"targetRef": listener, "to": to}))
+        return resources
 
 
 def _local_port(service: str) -> int:
     """Return the port of the caller's outbound, or of the gateway's listener, for a service."""
     return FIRST_OUTBOUND_PORT + SERVICES.index(service)
-
-
-def _gateway_resources() -> list[Json]:
-    listeners = [{"port": _local_port(name), "protocol": "HTTP", "tags": {"to": name}} for name in SERVICES]
-    resources = [mesh_gateway(MESH, "web", listeners)]
-    for name in SERVICES:
-        listener = {"kind": "MeshGateway", "name": "web", "tags": {"to": name}}
-        to = [{"targetRef": {"kind": "Mesh"}, "rules": [route_rule(name, "/")]}]
-        resources.append(resource("MeshHTTPRoute", f"to-{name}", {"targetRef": listener, "to": to}))
-    return resources

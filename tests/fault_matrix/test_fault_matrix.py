@@ -17,30 +17,45 @@ from chaos.workloads.features import FEATURES
 from tests.fault_matrix.faults import FAULTS
 from tests.fault_matrix.operations import OPERATIONS
 from tests.fault_matrix.scene import Scene
+from tests.fault_matrix.site import Site
 from tests.support.policies.opa import needs_opa
 
 # Pods need a cluster, so their cases are in tests/kubernetes/test_fault_matrix.py.
 WORKLOADS = [workload for workload in Workload if workload is not Workload.POD]
 ALL_FEATURES = (*FEATURES, *OPERATIONS)
 IN_CI = Case.parse("disk-is-read-only,on-demand,bound-token,MeshIdentity,MeshJWT,cache")
-COVERING = [pytest.param(case, marks=pytest.mark.long) for case in cases(FAULTS, WORKLOADS, ALL_FEATURES)]
+COVERING = cases(FAULTS, WORKLOADS, ALL_FEATURES)
+
+pytestmark = [needs_opa, pytest.mark.isolated(root=True)]
 
 
-@needs_opa
-@pytest.mark.isolated(root=True)
-@pytest.mark.parametrize("case", [IN_CI, *COVERING], ids=str)
-async def test_case(case: Case, machines_directory: Path, build: Sequence[str]) -> None:
-    fault = FAULTS[case.fault]
+async def play(name: str, of_fault: Sequence[Case], directory: Path, build: Sequence[str]) -> None:
+    """Let the cases of a fault undergo it together. Raises the fault's promise."""
+    fault = FAULTS[name]
     async with Network(0) as network, contextlib.AsyncExitStack() as exits:
-        await use_absent_resolver(machines_directory, network)
-        rig = Rig(machines_directory, network, fault.promise, {}, build)
+        await use_absent_resolver(directory, network)
+        rig = Rig(directory, network, fault.promise, {}, build)
         exits.push_async_callback(rig.close)
-        scene = Scene(rig, case, exits)
-        await scene.start(fault.replicas, fault.token_lifetime_s)
+        site = Site(rig, exits)
+        await site.start(of_fault, fault.replicas, fault.token_lifetime_s)
         async with contextlib.AsyncExitStack() as in_progress:
-            for name, operation in OPERATIONS.items():
-                if name in case.features:
-                    await in_progress.enter_async_context(operation(scene))
-            await fault.play(scene)
-        await scene.check_changes_apply()
+            for scene in site.scenes:
+                for feature, operation in OPERATIONS.items():
+                    if feature in scene.case.features:
+                        await in_progress.enter_async_context(operation(scene))
+            await fault.play(site)
+        # Changes still apply: each caller learns of a new service, and each server of a denial.
+        await site.in_each(Scene.add_service)
+        await site.deny()
         print(await rig.verdict())
+
+
+async def test_one_case(machines_directory: Path, build: Sequence[str]) -> None:
+    await play(IN_CI.fault, [IN_CI], machines_directory, build)
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("fault_matrix")  # a site keeps a core busy, so only one runs at a time
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_fault(fault: str, machines_directory: Path, build: Sequence[str]) -> None:
+    await play(fault, [case for case in COVERING if case.fault == fault], machines_directory, build)

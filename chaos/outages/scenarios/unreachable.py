@@ -60,18 +60,19 @@ STAYS_FROZEN: Patches = {
 }
 
 
-async def _unreachable(cluster: Cluster) -> set[str]:
+async def _unreachable(cluster: Cluster, mesh: str = "default") -> set[str]:
     """The names of the Dataplanes that are unreachable."""
-    items = (await cluster.call("GET", "/meshes/default/dataplane-insights"))["items"]
+    items = (await cluster.call("GET", f"/meshes/{mesh}/dataplane-insights"))["items"]
     return {each["name"] for each in items if each["subscriptions"][-1].get("silent")}
 
 
 async def make_unreachable(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy]) -> None:
-    """Wait until the control plane has given up on these proxies, one way or the other."""
+    """Wait until the control plane has given up on these proxies of one mesh, one way or the other."""
+    (mesh,) = {each.document["mesh"] for each in proxies}
 
     async def given_up() -> bool:
         await rig.watch(0.25)
-        heard = await cluster.names(DATAPLANES) - await _unreachable(cluster)
+        heard = await cluster.names(f"/meshes/{mesh}/dataplanes") - await _unreachable(cluster, mesh)
         return heard.isdisjoint(each.name for each in proxies)
 
     await eventually(given_up, "the proxies are unreachable", 2 * UNANSWERED_S)
