@@ -125,7 +125,8 @@ def test_only_the_worker_without_a_timeout_is_named() -> None:
 
 def test_a_suite_of_short_failures_is_no_missing_timeout() -> None:
     start()
-    run("--scenario hang:web", f"sh -c 'for _ in $(seq 9); do {CHECK}; done'", status=0)
+    # The nine failures take 18 s. A derived timeout would be longer than that if a busy machine slows the check.
+    run("--scenario hang:web --check-timeout 14s", f"sh -c 'for _ in $(seq 9); do {CHECK}; done'", status=0)
     assert column("effect") == {"hang:web:api:8000": "fails slowly"}
 
 
