@@ -37,7 +37,6 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(bool(missing(["nginx", "haproxy"])), reason="needs nginx and haproxy"),
 ]
-ADDRESS = "127.0.0.1:8443"
 POLICIES = "/meshes/default/meshtimeouts"
 DEADLINE_S = 60.0
 NGINX = """daemon off;
@@ -47,7 +46,7 @@ http {{
   access_log off;
   upstream replicas {{ {servers} }}
   server {{
-    listen {address} {ssl};
+    listen 127.0.0.1:{port} {ssl};
     ssl_certificate {certificate};
     ssl_certificate_key {certificate};
     location / {{ proxy_pass {scheme}://replicas; }}
@@ -62,39 +61,63 @@ HAPROXY = """listen api
   timeout connect 5s
   timeout client 50s
   timeout server 50s
-  bind {address} {ssl}
+  bind 127.0.0.1:{port} {ssl}
 {servers}
 """
 
 
-def balancer_command(cluster: Cluster, program: str, tls: str) -> list[str]:
-    """Write a load balancer's configuration, and return its command. `tls` is "none", "ended" or "passed"."""
-    directory = cluster.ca_path.parent
-    name = cluster.replicas[0].name
-    certificate = directory / "balancer.pem"
-    certificate.write_text((directory / f"{name}.pem").read_text() + (directory / f"{name}.key").read_text())
-    servers = [f"{replica.host}:{5681 if tls == 'none' else 5682}" for replica in cluster.replicas]
-    path = directory / "balancer.conf"
-    if program == "nginx":
-        text = NGINX.format(
-            directory=directory,
-            servers=" ".join(f"server {server};" for server in servers),
-            address=ADDRESS,
-            ssl="ssl" if tls == "ended" else "",
-            certificate=certificate,
-            scheme="https" if tls == "ended" else "http",
+@dataclass(frozen=True)
+class Balancer:
+    """A load balancer on the loopback interface. `tls` is "none", "ended" or "passed"."""
+
+    program: str
+    tls: str
+    port: int
+
+    @property
+    def name(self) -> str:
+        return f"{self.program}-{self.tls}"
+
+    @property
+    def url(self) -> str:
+        return f"{'http' if self.tls == 'none' else 'https'}://127.0.0.1:{self.port}"
+
+    def command(self, cluster: Cluster, directory: Path) -> list[str]:
+        """Write the configuration into a directory, and return the command."""
+        identity = cluster.ca_path.with_name(cluster.replicas[0].name)
+        certificate = directory / "balancer.pem"
+        certificate.write_text(Path(f"{identity}.pem").read_text() + Path(f"{identity}.key").read_text())
+        servers = [f"{replica.host}:{5681 if self.tls == 'none' else 5682}" for replica in cluster.replicas]
+        ends_tls = self.tls == "ended"
+        path = directory / "balancer.conf"
+        if self.program == "nginx":
+            text = NGINX.format(
+                directory=directory,
+                servers=" ".join(f"server {server};" for server in servers),
+                port=self.port,
+                ssl="ssl" if ends_tls else "",
+                certificate=certificate,
+                scheme="https" if ends_tls else "http",
+            )
+            path.write_text(text)
+            return ["nginx", "-e", "stderr", "-c", str(path)]
+        options = f"ssl ca-file {cluster.ca_path}" if ends_tls else ""
+        text = HAPROXY.format(
+            mode="tcp" if self.tls == "passed" else "http",
+            port=self.port,
+            ssl=f"ssl crt {certificate}" if ends_tls else "",
+            servers="\n".join(f"  server {server} {server} {options}" for server in servers),
         )
         path.write_text(text)
-        return ["nginx", "-e", "stderr", "-c", str(path)]
-    options = f"ssl ca-file {cluster.ca_path}" if tls == "ended" else ""
-    text = HAPROXY.format(
-        mode="tcp" if tls == "passed" else "http",
-        address=ADDRESS,
-        ssl=f"ssl crt {certificate}" if tls == "ended" else "",
-        servers="\n".join(f"  server {server} {server} {options}" for server in servers),
-    )
-    path.write_text(text)
-    return ["haproxy", "-f", str(path)]
+        return ["haproxy", "-f", str(path)]
+
+
+BALANCERS = (
+    Balancer("nginx", "none", 8443),
+    Balancer("nginx", "ended", 8444),
+    Balancer("haproxy", "ended", 8445),
+    Balancer("haproxy", "passed", 8446),
+)
 
 
 @dataclass
@@ -145,12 +168,9 @@ class Operator:
 
 
 @contextlib.asynccontextmanager
-async def operator_at(cluster: Cluster, url: str) -> AsyncIterator[Operator]:
+async def operator_at(cluster: Cluster, url: str, browser: Browser) -> AsyncIterator[Operator]:
     connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=cluster.ca_path), force_close=True)
-    async with (
-        aiohttp.ClientSession(connector=connector, headers=cluster.headers) as http,
-        chromium() as browser,
-    ):
+    async with aiohttp.ClientSession(connector=connector, headers=cluster.headers) as http:
         operator = Operator(cluster, url, http, browser)
         await eventually(operator.is_served, f"{url} responds")
         yield operator
@@ -206,55 +226,80 @@ async def check_commands(operator: Operator, directory: Path) -> None:
         assert text in await operator.command(*command.split()), command
 
 
-async def check_clients(operator: Operator, visitor: Visitor, watches: list[Process], name: str) -> None:
-    """Write a policy, which all kinds of clients must see, and delete it."""
-    client = operator.client()
-    for value in "abc":
-        written = await asyncio.to_thread(client.apply, document(name, value))
-    assert (await asyncio.to_thread(client.get, KIND, name)).version == written.index
-    # After the load balancer's own error, the first attempt may have been the cause of the conflict (ADR 83).
-    with pytest.raises((raftmesh.Conflict, raftmesh.UnknownOutcome), match=f"is at version {written.index}"):
-        await asyncio.to_thread(client.delete, KIND, name, if_version=1)
-    await visitor.sees(visitor.main, name)
-    for _ in operator.cluster.replicas:
-        output = await operator.command("get", "meshtimeouts")
-        assert name in output and "outdated" not in output
+@dataclass
+class Clients:
+    """The long-lived clients behind one load balancer.
 
-    def has_each_change_once() -> bool:
-        return all(watch.log_path.read_text().count(name) == 3 for watch in watches)
+    Attributes:
+        watches: Processes of `raftmesh history --follow`.
+        readers: Each reads a watch of another replica until it ends.
+    """
 
-    await eventually(has_each_change_once, f"the watches show {name}", DEADLINE_S)
-    assert name in await operator.command("history")
-    await operator.command("delete", "meshtimeout", name, "--yes")
+    balancer: Balancer
+    operator: Operator
+    visitor: Visitor
+    watches: list[Process]
+    readers: list[asyncio.Task[bytes]]
+
+    async def check_a_change(self, phase: str) -> None:
+        """Write a policy, which all kinds of clients must see, and delete it."""
+        operator, name = self.operator, f"{self.balancer.name}-{phase}"
+        client = operator.client()
+        for value in "abc":
+            written = await asyncio.to_thread(client.apply, document(name, value))
+        assert (await asyncio.to_thread(client.get, KIND, name)).version == written.index
+        # After the load balancer's own error, the first attempt may have been the cause of the conflict (ADR 83).
+        with pytest.raises(
+            (raftmesh.Conflict, raftmesh.UnknownOutcome), match=f"is at version {written.index}"
+        ):
+            await asyncio.to_thread(client.delete, KIND, name, if_version=1)
+        await self.visitor.sees(self.visitor.main, name)
+        for _ in operator.cluster.replicas:
+            output = await operator.command("get", "meshtimeouts")
+            assert name in output and "outdated" not in output
+
+        def has_each_change_once() -> bool:
+            return all(watch.log_path.read_text().count(name) == 3 for watch in self.watches)
+
+        await eventually(has_each_change_once, f"the watches show {name}", DEADLINE_S)
+        assert name in await operator.command("history")
+        await operator.command("delete", "meshtimeout", name, "--yes")
+
+    async def check_beside_a_stale_replica(self) -> None:
+        await self.check_a_change("while-cut-off")
+        async with self.operator.signed_in() as newcomer:
+            await newcomer.sees(newcomer.page.get_by_role("contentinfo"), "Live")
+        await eventually(
+            lambda: sum(reader.done() for reader in self.readers) == 1,
+            f"the stale watch through {self.balancer.name} has ended",
+        )
+        for reader in self.readers:
+            reader.cancel()
 
 
-@pytest.mark.parametrize(
-    ("program", "tls"),
-    [("nginx", "none"), ("nginx", "ended"), ("haproxy", "ended"), ("haproxy", "passed")],
-)
-async def test_api_clients_behind_a_load_balancer_keep_working_through_a_partition_and_a_failover(
-    harness: MeshHarness, program: str, tls: str
-) -> None:
-    cluster = await harness.cluster(size=3)
-    await harness.mesh(cluster)
-    url = f"{'http' if tls == 'none' else 'https'}://{ADDRESS}"
+@contextlib.asynccontextmanager
+async def clients_behind(
+    balancer: Balancer, cluster: Cluster, browser: Browser, directory: Path
+) -> AsyncIterator[Clients]:
+    """Start a load balancer, check the short-lived clients through it, and connect the long-lived ones."""
+    directory.mkdir()
     async with contextlib.AsyncExitStack() as stack:
 
         async def spawn(name: str, command: list[str]) -> Process:
-            process = Process(name, command, harness.directory / f"{name}.log")
+            process = Process(name, command, directory / f"{name}.log")
             await process.start()
             stack.push_async_callback(process.stop)
             return process
 
-        await spawn(program, balancer_command(cluster, program, tls))
-        operator = await stack.enter_async_context(operator_at(cluster, url))
+        await spawn(balancer.program, balancer.command(cluster, directory))
+        operator = await stack.enter_async_context(operator_at(cluster, balancer.url, browser))
         await check_paging(operator)
-        if program == "nginx":
+        if balancer.program == "nginx":
             with pytest.raises(raftmesh.ApiError, match="client_max_body_size"):
                 await asyncio.to_thread(operator.client().apply, document("large", "v" * 1_100_000))
-        await check_commands(operator, harness.directory)
+        await check_commands(operator, directory)
         # With round robin, these reach one replica each.
-        streams = [await operator.http.get(f"{url}/meshes?watch=true") for _ in cluster.replicas]
+        streams = [await operator.http.get(f"{balancer.url}/meshes?watch=true") for _ in cluster.replicas]
         for stream in streams:
             assert (await asyncio.wait_for(stream.content.readline(), DEADLINE_S)).startswith(b"id: ")
         readers = [asyncio.create_task(stream.read()) for stream in streams]
@@ -262,20 +307,32 @@ async def test_api_clients_behind_a_load_balancer_keep_working_through_a_partiti
         follow = operator.command_line("history", "--follow", f"--since={since}")
         watches = [await spawn(f"watch-{number}", follow) for number in range(3)]
         visitor = await stack.enter_async_context(operator.signed_in())
-        await check_clients(operator, visitor, watches, "while-healthy")
+        clients = Clients(balancer, operator, visitor, watches, readers)
+        await clients.check_a_change("while-healthy")
+        yield clients
+
+
+async def test_api_clients_behind_load_balancers_keep_working_through_a_partition_and_a_failover(
+    harness: MeshHarness,
+) -> None:
+    """The load balancers share one cluster, and meet each of its faults at the same time."""
+    cluster = await harness.cluster(size=3)
+    await harness.mesh(cluster)
+    async with chromium() as browser, contextlib.AsyncExitStack() as stack:
+        all_clients = [
+            await stack.enter_async_context(
+                clients_behind(balancer, cluster, browser, harness.directory / balancer.name)
+            )
+            for balancer in BALANCERS
+        ]
 
         await cut_off(cluster, await cluster.leader())
-        await check_clients(operator, visitor, watches, "while-cut-off")
-        async with operator.signed_in() as newcomer:
-            await newcomer.sees(newcomer.page.get_by_role("contentinfo"), "Live")
-        await eventually(lambda: sum(reader.done() for reader in readers) == 1, "the stale watch has ended")
-        for reader in readers:
-            reader.cancel()
+        await asyncio.gather(*(clients.check_beside_a_stale_replica() for clients in all_clients))
 
         await cluster.network.heal()
         await cluster.settled()
         await (await cluster.leader()).kill()
-        await check_clients(operator, visitor, watches, "during-failover")
+        await asyncio.gather(*(clients.check_a_change("during-failover") for clients in all_clients))
 
 
 async def test_clients_warn_if_they_only_reach_a_stale_replica(harness: MeshHarness) -> None:
@@ -286,7 +343,10 @@ async def test_clients_warn_if_they_only_reach_a_stale_replica(harness: MeshHarn
     relay = LoadBalancer("127.0.0.1", API_PORT, [replica])
     await relay.open()
     try:
-        async with operator_at(cluster, f"http://127.0.0.1:{API_PORT}") as operator:
+        async with (
+            chromium() as browser,
+            operator_at(cluster, f"http://127.0.0.1:{API_PORT}", browser) as operator,
+        ):
             await cut_off(cluster, replica)
             output = await operator.command("get", "meshtimeouts")
             assert "last-known" in output and output.count("may be outdated") == 1
