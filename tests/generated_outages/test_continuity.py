@@ -21,6 +21,8 @@ from tests.support.protocols.protocol import Protocol
 
 # Longer than the window of the diagnosis, and than a change can take to have an effect.
 PAUSE_S = 40.0
+# Five seconds apart, they span three windows.
+SAMPLES = 18
 HALF_LOST = (
     "add table inet loss; add chain inet loss arriving { type filter hook prerouting priority raw; }; "
     f"add rule inet loss arriving iifname != lo tcp dport {PORT} numgen random mod 2 == 0 drop"
@@ -139,7 +141,7 @@ async def test_packet_loss_is_listed_without_a_pause(machines_directory: Path) -
         names = {deployment.service for deployment in deployments.values()}
         await until_listed(shop, *names)
         samples = []
-        for _ in range(36):
+        for _ in range(SAMPLES):
             await asyncio.sleep(5)
             samples.append({name: problem["code"] for name, problem in (await listed(shop)).items()})
         await asyncio.gather(*(deployment.client.stop() for deployment in deployments.values()))
