@@ -144,7 +144,7 @@ test-smoke: setup
 
 .PHONY: integration
 integration: setup ## run the integration tests that `make test` leaves out, except for the slow ones; needs no root
-	$(call pytest,3,not slow,tests/integration $(addprefix --ignore ,$(SMOKE_TESTS)))
+	$(call pytest,3,not (slow or long),tests/integration $(addprefix --ignore ,$(SMOKE_TESTS)))
 
 # The real OPA, for the tests of MeshOPA (docs/security/opa.md). If it cannot be installed, they are skipped.
 export OPA_TOOLS ?= $(abspath .venv-opa)

@@ -17,7 +17,7 @@ from tests.support.identity.harness import apply, without_failures
 from tests.support.identity.traffic import NEW_ID, OLD_ID, WEST_ID, Migrating
 from tests.support.policies.harness import DEADLINE_S, HOST
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from dp.ports import free_ports
 from tests.support.policies.harness import HOST, World
 from tests.support.zones.documents import IDENTITY
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
 PARTNER = Ca(new_ca("partner", time.time(), 86_400, key_type="ecdsa"))
 OWN_ID = "spiffe://partner.test/service/web"

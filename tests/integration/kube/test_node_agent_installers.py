@@ -23,7 +23,7 @@ from kube.node_agent.agent import INSTALLERS_MAX, Agent, Waiting
 from kube.node_agent.installer import install_in
 from tests.support.packet_filters import needs_redirection
 
-pytestmark = [needs_redirection, pytest.mark.long]
+pytestmark = needs_redirection
 
 _PR_SET_CHILD_SUBREAPER = 36
 

@@ -155,7 +155,6 @@ async def test_only_allowed_clients_reach_the_application(server: Server, case: 
     assert len(server.accepted) == 2 * len(allowed)
 
 
-@pytest.mark.long
 async def test_all_forms_mean_the_same_beside_another_trust_domain(server: Server) -> None:
     """With a MeshTrust, they have other principals and predicates (ADR 257)."""
     pem = new_ca("partner", time.time(), 600, key_type="ecdsa").certificate.decode()
