@@ -63,7 +63,7 @@ demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit test-smoke test-demo test-sim
-REST := integration test-slow test-deployments test-side-by-side test-kubernetes
+REST := test-tiers test-deployments test-side-by-side test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -138,13 +138,14 @@ pytest = tmp=$$(mktemp -d /tmp/test-XXXX); $(BIN)/python -m pytest $(3) \
 
 # Integration tests of each main use: a cluster, Compose, zones, and the API at any replica.
 SMOKE_TESTS := $(addprefix tests/integration/,process/test_raft_cluster.py compose zones/test_traffic.py client/test_discovery.py)
+WITHOUT_SMOKE_TESTS := $(addprefix --ignore ,$(SMOKE_TESTS))
 .PHONY: test-smoke
 test-smoke: setup
-	$(call pytest,3,not slow,$(SMOKE_TESTS))
+	$(call pytest,3,not long,$(SMOKE_TESTS))
 
 .PHONY: integration
 integration: setup ## run the integration tests that `make test` leaves out, except for the slow ones; needs no root
-	$(call pytest,3,not (slow or long),tests/integration $(addprefix --ignore ,$(SMOKE_TESTS)))
+	$(call pytest,3,not (slow or long),tests/integration $(WITHOUT_SMOKE_TESTS))
 
 # The real OPA, for the tests of MeshOPA (docs/security/opa.md). If it cannot be installed, they are skipped.
 export OPA_TOOLS ?= $(abspath .venv-opa)
@@ -172,9 +173,10 @@ test-java: setup
 	    { apt-get update -qq && apt-get install -y -qq --no-install-recommends default-jdk-headless maven; }
 	$(BIN)/python -m pytest tests/integration/proxyless -rs -k java $(ARGS)
 
-.PHONY: test-slow
-test-slow: setup opa
-	$(call pytest,3,slow and not (compose or long),$(TIERS))
+# The tests of `make integration` and the slow ones. In one run, each file is collected and set up only once.
+.PHONY: test-tiers
+test-tiers: setup opa
+	$(call pytest,3,not (unit or compose or long),$(TIERS) $(WITHOUT_SMOKE_TESTS))
 
 .PHONY: test-demo
 test-demo: setup
