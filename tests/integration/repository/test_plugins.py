@@ -112,6 +112,16 @@ def test_ledger_drops_deleted_tests_only_after_a_full_suite_run(tmp_path: Path) 
     assert results(tmp_path) == ["passed"]
 
 
+def test_ledger_drops_a_test_that_is_no_longer_long_but_keeps_a_release_test(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=LONG, test_b=LONG)
+    run(tmp_path, "--ledger")
+    for module in ("a", "b"):
+        commit_file(tmp_path, f"tests/test_{module}.py", "def test_it(): pass")
+    commit_file(tmp_path, SUITE, "Durable: [test_b.py]")
+    run(tmp_path, "-m", "long", "--ledger")
+    assert list(ledger.read(tmp_path / ledger.LEDGER)) == ["tests/test_b.py::test_it"]
+
+
 @pytest.mark.parametrize(
     ("statement", "option", "expected"),
     [

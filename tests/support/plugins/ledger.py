@@ -125,6 +125,10 @@ def _unit_of(item: pytest.Item) -> str:
     return str(item.path) if isolation is None or isolation.shared else name_of(item)
 
 
+def _is_recorded(item: pytest.Item) -> bool:
+    return bool(item.get_closest_marker("long") or item.get_closest_marker("release"))
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("raftmesh")
     group.addoption(
@@ -229,7 +233,7 @@ class _Recorder:
         if config.option.markexpr != "long" or config.option.ignore or config.option.ignore_glob:
             return
         with _editing(self._path) as entries:
-            for test in entries.keys() - set(map(name_of, items)):
+            for test in entries.keys() - {name_of(item) for item in items if _is_recorded(item)}:
                 del entries[test]
 
     @pytest.hookimpl(specname="pytest_collection_modifyitems", tryfirst=True)
@@ -274,8 +278,7 @@ class _Recorder:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
         self._reports = []
-        is_recorded = item.get_closest_marker("long") or item.get_closest_marker("release")
-        self._test = name_of(item) if is_recorded else ""
+        self._test = name_of(item) if _is_recorded(item) else ""
         try:
             handled = yield
         except KeyboardInterrupt:
