@@ -92,42 +92,48 @@ def _revocation_list(mesh: str) -> Json:
     return {"type": "Secret", "name": revocation_list_name(mesh), "data": data}
 
 
-RESOURCES: Mapping[str, list[Json]] = {
-    BINDING_POLICY: [
-        {
-            "type": "MeshTrafficPermission",
-            "name": "binding",
-            "labels": {BINDING: "true"},
-            "spec": at_servers({"deny": [{"spiffeID": {"type": "Exact", "value": "spiffe://other/guest"}}]}),
-        }
-    ],
-    REVOKED_INSTANCE: [_revocation_list("default")],
-    MULTI_ZONE_SERVICE: [
-        {
-            "type": MULTI_ZONE_SERVICE,
-            "name": "everywhere",
-            "spec": {
-                "selector": {"meshService": {"matchLabels": {DISPLAY_NAME: "backend"}}},
-                "ports": [{"port": PORT, "appProtocol": "http"}],
+def _resources_by_feature(mesh: str) -> Mapping[str, list[Json]]:
+    return {
+        BINDING_POLICY: [
+            {
+                "type": "MeshTrafficPermission",
+                "name": "binding",
+                "labels": {BINDING: "true"},
+                "spec": at_servers(
+                    {"deny": [{"spiffeID": {"type": "Exact", "value": "spiffe://other/guest"}}]}
+                ),
+            }
+        ],
+        REVOKED_INSTANCE: [_revocation_list(mesh)],
+        MULTI_ZONE_SERVICE: [
+            {
+                "type": MULTI_ZONE_SERVICE,
+                "name": "everywhere",
+                "spec": {
+                    "selector": {"meshService": {"matchLabels": {DISPLAY_NAME: "backend"}}},
+                    "ports": [{"port": PORT, "appProtocol": "http"}],
+                },
+            }
+        ],
+        TELEMETRY_BACKEND: [
+            {
+                "type": TELEMETRY_BACKEND,
+                "name": "collector",
+                "labels": _COLLECTOR["labels"],
+                "spec": {"endpoint": {"address": "127.0.0.1", "port": 4317}},
             },
-        }
-    ],
-    TELEMETRY_BACKEND: [
-        {
-            "type": TELEMETRY_BACKEND,
-            "name": "collector",
-            "labels": _COLLECTOR["labels"],
-            "spec": {"endpoint": {"address": "127.0.0.1", "port": 4317}},
-        },
-        {
-            "type": "MeshAccessLog",
-            "name": "collector",
-            "spec": at_servers(
-                {"backends": [{"type": "OpenTelemetry", "openTelemetry": {"backendRef": _COLLECTOR}}]}
-            ),
-        },
-    ],
-}
+            {
+                "type": "MeshAccessLog",
+                "name": "collector",
+                "spec": at_servers(
+                    {"backends": [{"type": "OpenTelemetry", "openTelemetry": {"backendRef": _COLLECTOR}}]}
+                ),
+            },
+        ],
+    }
+
+
+RESOURCES = _resources_by_feature("default")
 """The resources of the other features, for the mesh and zone "default"."""
 
 FEATURES = (*POLICIES, *RESOURCES, CACHE, IDENTITY)
@@ -152,7 +158,7 @@ def policies(features: Collection[str], jwt_provider: Json) -> dict[str, Json]:
 def other_resources(features: Collection[str], mesh: str = "default") -> list[Json]:
     """Return the documents of the active features that are no kind of policy."""
     documents = []
-    for feature, resources in {**RESOURCES, REVOKED_INSTANCE: [_revocation_list(mesh)]}.items():
+    for feature, resources in _resources_by_feature(mesh).items():
         if feature in features:
             documents += [resource | {"mesh": mesh} for resource in resources]
     return documents
