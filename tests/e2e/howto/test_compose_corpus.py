@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.compose, pytest.mark.long]
 CORPUS = Path(__file__).with_name("compose_corpus")
 TRUTH = yaml.safe_load((CORPUS / "truth.yaml").read_text())
 FLAGS = {"tickets": "--optional reviews"}
-# Each scenario that leaves lasting damage waits for this limit, and these two applications have many.
+# The first scenario of each kind of lasting damage waits for this limit, and these two applications have most.
 # The third one and the mended twins keep the default.
 FLAGS_IF_WEAK = dict.fromkeys(("shop", "parcels"), "--recovery-timeout 15s")
 BUILD = (
