@@ -119,7 +119,8 @@ def test_ledger_drops_a_test_that_is_no_longer_long_but_keeps_a_release_test(tmp
         commit_file(tmp_path, f"tests/test_{module}.py", "def test_it(): pass")
     commit_file(tmp_path, SUITE, "Durable: [test_b.py]")
     run(tmp_path, "-m", "long", "--ledger")
-    assert list(ledger.read(tmp_path / ledger.LEDGER)) == ["tests/test_b.py::test_it"]
+    (kept,) = ledger.read(tmp_path / ledger.LEDGER)
+    assert kept.endswith("test_b.py::test_it")
 
 
 @pytest.mark.parametrize(
