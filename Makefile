@@ -98,20 +98,20 @@ test-stages:
 test-more-sim:
 	@$(MAKE) --no-print-directory sim SEEDS=60 LINK_SEEDS=6 PROXY_SEEDS=4
 
-# Each of the two keeps about one core busy.
-.PHONY: test-side-by-side test-faults
+# The first two keep about one core busy each. The conformance cases mostly wait, and follow the one that ends first.
+.PHONY: test-side-by-side test-faults test-conformance
 test-side-by-side: setup
-	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-compose test-faults
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-compose test-faults test-conformance
 # The scenarios mostly wait, so more of them than cores run at a time.
 test-faults: opa test-wheel-newest
 	$(BIN)/python -m pytest tests/faults tests/fault_matrix -m 'not long' -rfEs -n 3 --dist worksteal $(ARGS)
-
-# The first two keep one core busy each, and end at about the same time. The conformance cases then have both.
-.PHONY: test-deployments test-applications test-pairwise test-conformance
-test-deployments: setup opa
-	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-applications test-pairwise test-conformance docs
 test-conformance:
 	$(BIN)/python -m pytest tests/conformance -rfEs -n 2 --dist worksteal $(ARGS)
+
+# The first two keep one core busy each, and end at about the same time.
+.PHONY: test-deployments test-applications test-pairwise
+test-deployments: setup opa
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-applications test-pairwise docs
 test-applications test-pairwise: test-%:
 	$(BIN)/python -m pytest tests/$* -m 'not long' -rfEs $(ARGS)
 
