@@ -16,9 +16,6 @@ pytestmark = [pytest.mark.compose, pytest.mark.long]
 CORPUS = Path(__file__).with_name("compose_corpus")
 TRUTH = yaml.safe_load((CORPUS / "truth.yaml").read_text())
 FLAGS = {"tickets": "--optional reviews"}
-# The first scenario of each kind of lasting damage waits for this limit, and these two applications have most.
-# The third one and the mended twins keep the default.
-FLAGS_IF_WEAK = dict.fromkeys(("shop", "parcels"), "--recovery-timeout 15s")
 BUILD = (
     f"docker build --quiet --network host --build-arg BASE=$RAFTMESH_BASE --tag raftmesh-test-corpus {CORPUS}"
 )
@@ -33,8 +30,6 @@ def test_the_findings_are_the_planted_weaknesses(application: str, twin: str, tm
             shutil.copy("mended.env", ".env")
         compose.shell(f"{BUILD} && docker compose up --detach")
         command = f"raftmesh compose test --verify ./verify {FLAGS.get(application, '')}"
-        if twin == "weak":
-            command += f" {FLAGS_IF_WEAK.get(application, '')}"
         print(
             compose.shell(f"{command} -- curl -fsS http://localhost:8080/ 2>&1", status=int(twin == "weak"))
         )
