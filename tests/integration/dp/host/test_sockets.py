@@ -25,7 +25,6 @@ def serve(server: socket.socket) -> None:
             server.sendall(request)
 
 
-@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize("requests", [[b"fast"], [b"slow"], [b"begin", b"slow", b"commit"]], ids=str)
 def test_a_busy_connection_is_reset_only_when_no_request_is_in_flight(requests: list[bytes]) -> None:
