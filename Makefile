@@ -144,7 +144,7 @@ test-smoke: setup
 	$(call pytest,3,not long,$(SMOKE_TESTS))
 
 .PHONY: integration
-integration: setup ## run the integration tests that `make test` leaves out, except for the slow ones; needs no root
+integration: setup ## run the integration tests that `make test` leaves out, except for slow and long ones; needs no root
 	$(call pytest,3,not (slow or long),tests/integration $(WITHOUT_SMOKE_TESTS))
 
 # The real OPA, for the tests of MeshOPA (docs/security/opa.md). If it cannot be installed, they are skipped.
