@@ -6,7 +6,9 @@ async function produce(brokers, topic, partitions, value) {
   const producer = new Kafka({ brokers: brokers.split(","), logLevel: logLevel.NOTHING }).producer();
   await producer.connect();
   const messages = Array.from({ length: Number(partitions) }, (_, partition) => ({ partition, value }));
-  await producer.send({ topic, messages });
+  // One send for all partitions can lose a message, also without a mesh:
+  // findings/kafkajs-skips-a-partition-whose-leader-moves.sh
+  await Promise.all(messages.map((message) => producer.send({ topic, messages: [message] })));
 }
 
 produce(...process.argv.slice(2)).then(() => process.exit(0), (error) => {
