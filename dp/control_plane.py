@@ -16,6 +16,7 @@ from functools import lru_cache, partial
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
+from dp.envoy import pidfd
 from dp.envoy.token_file import can_read_token
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.host import status as host_status
@@ -24,6 +25,7 @@ from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
+from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.proxies.types import PORT_PROBES_FEATURE, PROBE_FEATURE
 from mesh.tasks.backoff import Backoff
@@ -52,6 +54,7 @@ FEATURES = (
     "feature-no-kafka-filter",
     PROBE_FEATURE,
     SHARED_PARTS_FEATURE,
+    reauthorization.FEATURE,
 )
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"
@@ -200,6 +203,8 @@ def _host_features(options: Options) -> Iterator[str]:
         yield PORT_PROBES_FEATURE
     if can_cap_rto():
         yield RTO_MAX_FEATURE
+    if pidfd.can_copy_descriptors():
+        yield reauthorization.CLOSING_FEATURE
 
 
 def redirection_of(options: Options) -> dict[str, Any]:

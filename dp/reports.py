@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 from dp.control_plane import post_json, tls_context
 from dp.envoy import log_file
 from dp.envoy.activity import XdsActivity
-from dp.envoy.admin import REJECTED, Admin
+from dp.envoy.admin import LISTENER_ADDITIONS, REJECTED, STREAM_ENDS, Admin
 from dp.errors import RunnerError
 from dp.http.client import Failed
 from dp.instance.monitor import InstanceMonitor
@@ -31,6 +31,7 @@ from dp.options import Options
 from dp.ticks import next_tick
 from dp.workdir import write_private
 from mesh.conditions import Condition
+from mesh.proxies.reauthorization import Result
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import hedge, race
 
@@ -61,10 +62,7 @@ _NO_REPORTS: Final = "Kuma and older releases of raftmesh do not accept reports"
 NAME_IN_USE: Final = (
     "its name is in use by another machine; give this one its own name and token, or stop the other proxy"
 )
-# Envoy counts the end of each xDS stream as a failed update.
-_STREAM_ENDS: Final = "cluster_manager.cds.update_failure"
 _LISTENER_UPDATES: Final = "listener_manager.listener_modified"
-_LISTENER_ADDITIONS: Final = "listener_manager.listener_added"
 # While an application is stopped, the runner asks this often whether the Dataplane has moved it to another port.
 REFRESH_S: Final = 30.0
 
@@ -108,12 +106,14 @@ class Recorded(NamedTuple):
     Attributes:
         applications: Those that the runner should watch; None from release 0.4.0, which ignores statuses and drains.
         strict_services: If requested, the services that would reject calls if this host left the mesh.
+        peers: If requested, the names of the workload's other instances by their addresses.
     """
 
     state: str
     refused_ports: list[int]
     applications: Sequence[Mapping[str, Any]] | None = None
     strict_services: Sequence[str] = ()
+    peers: Mapping[str, str] = {}
 
 
 class NotRecorded(Exception):
@@ -168,12 +168,17 @@ class Reports:
         log.info("control plane: removed this proxy from the endpoints")
         return True
 
-    async def plan_leaving(self, timeout_s: float) -> Sequence[str]:
-        """Send the current status. Return the services that reject calls if this host leaves. Raises NotRecorded."""
+    async def plan_leaving(self, timeout_s: float) -> Recorded:
+        """Send the current status, and ask what depends on this proxy. Raises NotRecorded."""
         if self._instance is not None:
             self._instance.check()
-        recorded = await _retry(partial(self._report, deregisters=False, plans_to_leave=True), timeout_s)
-        return recorded.strict_services
+        return await _retry(partial(self._report, deregisters=False, plansToLeave=True), timeout_s)
+
+    async def send_result(self, result: Result) -> None:
+        """Report that the denied connections are closed, or which are not. The caller repeats this."""
+        with contextlib.suppress(NotRecorded, TimeoutError):
+            async with asyncio.timeout(ASK_S):
+                await self._report(deregisters=False, reauthorized=result)
 
     def deferred_deregistration(self) -> dict[str, Any]:
         """Return the input of `dp.host.deregistration.deregister`, which includes the token. Raises NotRecorded."""
@@ -252,11 +257,11 @@ class Reports:
 
     async def _read_rejections(self, admin: Admin) -> str:
         """Return Envoy's counters of rejections, and note a lost stream or an updated listener. Raises Failed."""
-        counters = f"^{_STREAM_ENDS}$|^{_LISTENER_UPDATES}$|^{_LISTENER_ADDITIONS}$"
+        counters = f"^{STREAM_ENDS}$|^{_LISTENER_UPDATES}$|^{LISTENER_ADDITIONS}$"
         _, text = await admin.request("GET", f"{REJECTED}|{counters}")
-        stream_ends, text = _take_counter(text, _STREAM_ENDS)
+        stream_ends, text = _take_counter(text, STREAM_ENDS)
         listener_updates, text = _take_counter(text, _LISTENER_UPDATES)
-        listener_additions, text = _take_counter(text, _LISTENER_ADDITIONS)
+        listener_additions, text = _take_counter(text, LISTENER_ADDITIONS)
         instance = self._instance
         if stream_ends != self._stream_ends and instance is not None:
             # The control plane may return with an older status, from a backup.
@@ -265,8 +270,10 @@ class Reports:
             instance.connections.listeners_changed.set()
             # The response says whether a port has become strict.
             instance.must_report.set()
-        if listener_additions != self._listener_additions and instance and instance.connections:
-            instance.connections.listeners_added.set()
+        if listener_additions != self._listener_additions:
+            self._activity.listeners_added.set()
+            if instance and instance.connections:
+                instance.connections.listeners_added.set()
         self._listener_additions = listener_additions
         self._stream_ends = stream_ends
         self._listener_updates = listener_updates
@@ -366,12 +373,10 @@ class Reports:
         report["instance"] = self._instance.status.report if self._instance else None
         return report
 
-    async def _report(
-        self, *, deregisters: bool, drain: Mapping[str, Any] | None = None, plans_to_leave: bool = False
-    ) -> Recorded:
-        """Send one report, with hedged requests to the control planes. Raises NotRecorded."""
+    async def _report(self, *, deregisters: bool, **fields: Any) -> Recorded:
+        """Send one report with further fields, in hedged requests to the control planes. Raises NotRecorded."""
         options = self._options
-        report = self._body(deregisters=deregisters) | {"drain": drain, "plansToLeave": plans_to_leave}
+        report = self._body(deregisters=deregisters) | {"drain": None, "plansToLeave": False} | fields
         ignored: Recorded | None = None
         errors: list[NotRecorded] = []
         addresses = sorted(options.current_addresses(), key=lambda address: address != self._last_address)
@@ -380,7 +385,11 @@ class Reports:
             async for result in results:
                 if isinstance(result, NotRecorded):
                     errors.append(result)
-                elif result.applications is None and (report["instance"] or drain) and not deregisters:
+                elif (
+                    result.applications is None
+                    and (report["instance"] or report["drain"])
+                    and not deregisters
+                ):
                     ignored = result  # during an upgrade, another replica may understand it
                 else:
                     return result
@@ -408,7 +417,13 @@ class Reports:
                 self._last_address = address
                 refused_ports = list(map(int, document["refusedPorts"]))
                 strict = tuple(document.get("strictServices", ()))
-                return Recorded(str(document["state"]), refused_ports, document.get("applications"), strict)
+                return Recorded(
+                    str(document["state"]),
+                    refused_ports,
+                    document.get("applications"),
+                    strict,
+                    dict(document.get("peers", {})),
+                )
         text = " ".join(response.text.split())[:MESSAGE_CHARS_MAX]
         if response.status == 422 and report["drain"]:
             raise NotRecorded(text, may_succeed=False)  # all replicas would say the same

@@ -30,6 +30,7 @@ from dp.envoy.adoption import left_running
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds, no_deregistration
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.process import forbid_core_dump
+from dp.envoy.reauthorizer import Reauthorizer
 from dp.envoy.refusal import watch_refusals
 from dp.errors import AddressChanged, BootstrapRefused, Busy, EnvoyFailed
 from dp.host.address import next_address
@@ -177,7 +178,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             stack.callback(asyncio.ensure_future(host.run()).cancel)
             conditions = partial(_conditions, host, credential, cache, redirection, opa_problem)
             reports = Reports(options, conditions, instance=instance, activity=launcher.activity)
-            await stack.enter_async_context(serve_drains(options, reports))
+            await _serve_requests(options, reports, launcher, stack)
             on_problem = partial(setattr, readiness, "problem")
             watching = asyncio.ensure_future(
                 reports.watch(admin, on_problem, is_adopted=launcher.has_adopted)
@@ -186,6 +187,16 @@ async def _serve(options: Options, signals: Signals) -> None:
             start = partial(launcher.start, config)
             await _run_envoy(options, start, admin, refusal, signals, reports.deregister, host)
             await launcher.handovers.wait(stopping.result())
+
+
+async def _serve_requests(
+    options: Options, reports: Reports, launcher: Launcher, stack: contextlib.AsyncExitStack
+) -> None:
+    """Carry out the drains of this host's commands and the denials of the control plane, until the stack is closed."""
+    await stack.enter_async_context(serve_drains(options, reports, launcher.handovers))
+    additions = launcher.activity.listeners_added
+    reauthorizer = Reauthorizer(options.work_dir, launcher.envoys, additions, reports.send_result)
+    stack.callback(asyncio.ensure_future(reauthorizer.run()).cancel)
 
 
 def _monitor_instance(
@@ -202,6 +213,8 @@ def _monitor_instance(
     is_adopted = left_running(options.work_dir) is not None
     instance = InstanceMonitor(redirection, host.has_lost_rules, is_adopted=is_adopted)
     instance.watch((bootstrap.networking or {}).get("applications", ()))
+    instance.old_envoys = lambda: [old.description for old in launcher.handovers.old_envoys()]
+    launcher.handovers.on_change = instance.check
     instance.check()
     launcher.node_metadata = instance.node_metadata
     stack.callback(asyncio.ensure_future(instance.run()).cancel)

@@ -92,6 +92,8 @@ class SplitOptions(NamedTuple):
         discovers_inspectors: The listener filters of a MeshPassthrough can come and go without a drain.
         omits_tags: The tags stay in the whole listener, for MeshProxyPatch. Envoy would drain it when they change.
         prefix: Begins the names of the parts, in place of the listener's name.
+        connection_log: The file in which chains with mTLS list their open connections, so that the runner can close
+            the denied ones (xds/ecds/reauthorization.py); "" if a denial drains the chain.
     """
 
     http: HttpDiscovery = HttpDiscovery.MANAGER
@@ -103,6 +105,7 @@ class SplitOptions(NamedTuple):
     discovers_inspectors: bool = False
     omits_tags: bool = False
     prefix: str = ""
+    connection_log: str = ""
 
 
 class Access(NamedTuple):
@@ -122,10 +125,12 @@ class Trust(NamedTuple):
 
     Attributes:
         revocable: Those of them whose connections are drained if the next version no longer admits them.
+        by_domain: The same for each trust domain, if Envoy only accepts a CA for its own domain; otherwise empty.
     """
 
     admitted: Access
     revocable: Access
+    by_domain: tuple[tuple[str, Access], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +142,7 @@ class SplitListener:
         route_suffixes: The encoded fields to be added to a route configuration, by its name.
         access: By the names of the filters and route configurations that decide on access.
         authorizers: For each chain, the names in `access` that drain it when they take access away.
+        logged_chains: For the names in `access` whose filter chain has a connection log, the chain's name in that log.
         has_http: Whether an HTTP connection manager was split.
         plain: The whole listener of which this one is a variant (see VARIANT_MARK), if any.
         completed_routes: A cache: the version of a route configuration, and that configuration with its suffix.
@@ -149,6 +155,7 @@ class SplitListener:
     route_suffixes: Mapping[str, bytes] = field(compare=False)
     access: Mapping[str, Access] = field(compare=False)
     authorizers: tuple[tuple[str, ...], ...] = field(compare=False)
+    logged_chains: Mapping[str, str] = field(compare=False)
     has_http: bool = field(compare=False)
     plain: Encoded | None = field(default=None, compare=False)
     completed_routes: dict[str, tuple[str, Encoded]] = field(default_factory=dict, compare=False)

@@ -7,6 +7,8 @@ from typing import Any
 
 from cp.api.context import Context
 from cp.process.extensions import Extension
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.reauthorization import REAUTHORIZED, deliver
 from cp.runtime.queries import WorkerQueryServer
 from cp.runtime.reconciliation.stalls import STALLED_CONTROLLERS, Stalls
 from cp.runtime.view.clock import CLOCK
@@ -16,7 +18,10 @@ from cp.zones.queries.serving import ZoneQueryServer
 
 
 def worker_query_server(
-    context: Context, unreadable: UnreadableRecords, extensions: Iterable[Extension[Any]]
+    context: Context,
+    unreadable: UnreadableRecords,
+    connections: Connections,
+    extensions: Iterable[Extension[Any]],
 ) -> WorkerQueryServer:
     """Return the handlers for queries from the workers of this cluster."""
     server = WorkerQueryServer()
@@ -25,6 +30,7 @@ def worker_query_server(
     server.serve(VIEW_INDEX, lambda _: context.live.view.index)
     server.serve(STALLED_CONTROLLERS, lambda _: stalls.stalled_controllers())
     server.serve(READABILITY, unreadable.respond)
+    server.serve(REAUTHORIZED, lambda delivery: deliver(connections, delivery))
     for extension in extensions:
         extension.worker_queries(context, server)
     return server

@@ -282,7 +282,7 @@ class Worker:
     def _serve_worker_queries(self) -> None:
         self.services.get_or_create(Stalls).environment = self.environment
         if (workers := self.context.workers) is not None:
-            server = worker_query_server(self.context, self.unreadable, self._extensions)
+            server = worker_query_server(self.context, self.unreadable, self.connections, self._extensions)
             self.background.keep("unreadable records", self.unreadable.run)
             self.background.keep("queries of workers", lambda: workers.answer_queries(server.respond))
 
@@ -394,6 +394,7 @@ class Worker:
             holds,
             self.services.get(ReportSinks),
             pods=self.services.get(PodTokens) if self.config.on_kubernetes else None,
+            workers=self.context.workers,
         )
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import time
 from typing import Final
@@ -11,9 +12,14 @@ SETTLE_S: Final = 5.0
 
 
 class XdsActivity:
-    """The time of the last xDS message. It is only known while Envoy's stream passes the runner's relay."""
+    """The time of the last xDS message. It is only known while Envoy's stream passes the runner's relay.
+
+    Attributes:
+        listeners_added: Set whenever the serving Envoy or an old one has added a listener.
+    """
 
     def __init__(self) -> None:
+        self.listeners_added = asyncio.Event()
         self._settled_at = math.inf
 
     def note_message(self) -> None:

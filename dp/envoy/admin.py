@@ -16,6 +16,9 @@ from dp.http.client import Address, Failed, request_async
 REQUEST_TIMEOUT_S = 5.0
 # The path of the counters of rejected configuration.
 REJECTED = r"/stats?usedonly&type=Counters&filter=(\.[lcr]ds|config_discovery)\..*update_rejected$"
+# Envoy counts the end of each xDS stream as a failed update.
+STREAM_ENDS = "cluster_manager.cds.update_failure"
+LISTENER_ADDITIONS = "listener_manager.listener_added"
 
 
 @lru_cache(maxsize=1)

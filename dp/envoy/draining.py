@@ -25,8 +25,6 @@ DEREGISTRATION_TIMEOUT_S: Final = 3.0
 # After the deregistration, Envoy serves until nothing has arrived for this long.
 QUIET_S: Final = 1.5
 NOTICE_S_MAX: Final = 3.0
-# After its deadline, a replaced Envoy has this long to complete the HTTP requests in progress.
-LAST_REQUESTS_S: Final = 5.0
 _ARRIVED: Final = "^listener\\..*\\.downstream_(cx_total|rq_completed)$"
 _NOT_FOR_CALLERS: Final = ("outbound:", "kuma:", "_kuma:", "direct_access")
 _OF_ADDRESS: Final = re.compile(r"listener\.(.*?_\d+)\.")
@@ -83,31 +81,18 @@ async def _drained(
     if others_know:
         await admin.request("POST", "/drain_listeners")
     while time.monotonic() < deadline and not exited.done():
-        _, statistics = await admin.request("GET", f"/stats?filter={_ACTIVE}")
-        if open_connections(statistics) == 0:
+        if await count_connections(admin) == 0:
             return
         await asyncio.wait({exited}, timeout=DRAIN_POLL_S)
 
 
-async def finish_connections(admin: Admin, deadline: float, is_running: Callable[[], bool]) -> int:
-    """Wait until an Envoy without listeners may be stopped. Returns the number of connections that are still open."""
-    connections = 0
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(deadline + LAST_REQUESTS_S - time.monotonic()):
-            while is_running():
-                with contextlib.suppress(Failed):  # a busy Envoy must not lose its connections
-                    _, statistics = await admin.request("GET", f"/stats?filter={_ACTIVE}")
-                    connections = open_connections(statistics)
-                    if not connections:
-                        break
-                    # Envoy does not close idle connections, so a request may begin just before the deadline.
-                    if time.monotonic() >= deadline and not await _has_requests(admin):
-                        break
-                await asyncio.sleep(DRAIN_POLL_S)
-    return connections
+async def count_connections(admin: Admin) -> int:
+    """Return the number of connections that an Envoy has accepted for applications. Raises Failed."""
+    _, statistics = await admin.request("GET", f"/stats?filter={_ACTIVE}")
+    return open_connections(statistics)
 
 
-async def _has_requests(admin: Admin) -> bool:
+async def has_requests(admin: Admin) -> bool:
     """Return whether an HTTP request is in progress. With lean statistics, only the clusters count those."""
     values = await admin.statistics(r"^cluster\..*\.upstream_(rq_active|cx_http[12]_total)$")
     http_clusters = {name.rpartition(".")[0] for name in values if name.endswith("_total")}
@@ -211,6 +196,7 @@ def open_connections(statistics: str) -> int:
     total = 0
     for line in statistics.splitlines():
         name, separator, value = line.rpartition(":")
-        if separator and not _OWN.match(name):
+        # Each connection also counts in a gauge of its worker thread.
+        if separator and not _OWN.match(name) and ".worker_" not in name:
             total += int(value)
     return total

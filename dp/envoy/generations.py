@@ -15,7 +15,7 @@ import contextlib
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from dp.envoy.admin import Admin
 from dp.envoy.adoption import started_at
@@ -35,7 +35,9 @@ class State(NamedTuple):
         serving_admin_path: The admin socket of whichever Envoy serves.
         has_served: False for the new Envoy of a handover.
         run_id: The name by which control planes know the process (dp/reports.py).
-        deadline: The end of its drain on the monotonic clock; None while it accepts connections.
+        deadline: The end of its drain on the monotonic clock; None while it accepts connections, and infinite if
+            it runs until its last connection has closed.
+        idle_listeners: The number of sockets that it still has at each port, if only steering keeps connections away.
     """
 
     pid: int
@@ -44,13 +46,19 @@ class State(NamedTuple):
     has_served: bool = False
     run_id: str = ""
     deadline: float | None = None
+    idle_listeners: int = 0
 
 
 class Generation:
-    """One Envoy of a handover, and its folder."""
+    """One Envoy of a handover, and its folder.
+
+    Attributes:
+        description: For an old Envoy, an `OldEnvoy` of mesh/kinds/observability/insights.py as JSON.
+    """
 
     def __init__(self, work_dir: Path, state: State) -> None:
         self.state = state
+        self.description: dict[str, Any] = {"runId": state.run_id}
         self.folder = work_dir / f"{_PREFIX}{state.pid}"
         self.admin_path = self.folder / _ADMIN
         self.admin = Admin(Address(path=str(self.admin_path)))

@@ -1,9 +1,9 @@
 """Replaces a serving Envoy with a new one on the same ports, without failing a request (ADR 150).
 
-1. The new Envoy starts beside the old one, which keeps getting all connections (steering.py).
+1. The new Envoy starts beside the old one, which keeps getting all connections (sockets.py).
 2. If the new one exits, rejects its configuration or is not live in time, it is stopped, and the old one serves on.
 3. Otherwise it is recorded as the serving Envoy (generations.py), and gets the new connections.
-4. The old Envoy closes its listeners. It is stopped when its connections have ended, or at a deadline.
+4. The old Envoy gets no further connection, but all further policies. It is stopped when its connections have ended.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ from typing import Any, Final
 
 from dp.control_plane import Bootstrap
 from dp.envoy import log_file
-from dp.envoy.admin import Admin, admin_address
+from dp.envoy.activity import XdsActivity
+from dp.envoy.admin import LISTENER_ADDITIONS, STREAM_ENDS, Admin, admin_address
 from dp.envoy.adoption import Adopted, Running, left_running, started_at
 from dp.envoy.crashes import CrashReporter
-from dp.envoy.draining import finish_connections
+from dp.envoy.draining import count_connections, has_requests
 from dp.envoy.generations import Generation, State, left_generations
 from dp.envoy.process import Envoy, forbid_core_dump
 from dp.errors import EnvoyFailed, RunnerError
@@ -32,6 +33,8 @@ from dp.http.client import Address, Failed
 from dp.options import Options
 from dp.reports import PREDECESSORS, current_run_id, with_metadata, with_new_run_id
 from dp.workdir import write_bootstrap
+from mesh.proxies import reauthorization
+from mesh.proxies.types import OLD_ENVOYS_MAX
 from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
@@ -44,6 +47,13 @@ HANDSHAKES_S: Final = 1.0
 CLOSING_S: Final = 5.0
 # With lean statistics, only Envoy's log shows a rejected route. It is written within this time.
 LOGGED_S: Final = log_file.FLUSH_MS / 1000 + 0.3
+DRAIN_POLL_S: Final = 1.0
+# Each new count of an old Envoy's connections is a write to the log.
+REPORT_S: Final = 10.0
+# An old Envoy is stopped if so many of these periods in a row have found only the serving one connected.
+DISCONNECTED_PERIODS_MAX: Final = 6
+# After its deadline, an old Envoy has this long to complete the HTTP requests in progress.
+LAST_REQUESTS_S: Final = 5.0
 _REJECTED: Final = " rejected: "
 
 
@@ -52,18 +62,52 @@ class Handovers:
 
     Attributes:
         successor: The admin interface of the new Envoy until it serves or is given up; otherwise None.
+        on_change: Called when the old Envoys, or their descriptions, have changed.
     """
 
-    def __init__(self, options: Options, directory: Path, crashes: CrashReporter) -> None:
+    def __init__(
+        self, options: Options, directory: Path, crashes: CrashReporter, activity: XdsActivity
+    ) -> None:
         self.successor: Admin | None = None
+        self.on_change: Callable[[], object] = bool
+        self._activity = activity
         self._crashes = crashes
         self._options = options
         self._directory = directory
         self._draining: dict[Generation, asyncio.Task[None]] = {}
 
+    def old_envoys(self) -> list[Generation]:
+        """Return the replaced Envoys that still run."""
+        return list(self._draining)
+
     def draining_run_ids(self) -> list[str]:
-        """Return the run IDs of the replaced Envoys that still run."""
-        return [old.state.run_id for old, task in self._draining.items() if not task.done()]
+        """Return their run IDs."""
+        return [old.state.run_id for old in self._draining]
+
+    def check_limit(self) -> None:
+        """Raise EnvoyFailed if there must not be another old Envoy. Stopping one would cut allowed connections."""
+        if len(self._draining) >= OLD_ENVOYS_MAX:
+            raise EnvoyFailed(
+                f"{OLD_ENVOYS_MAX} old Envoys still have connections, which is the limit; restart the application, "
+                "or close them with `raftmesh dp drain --old-envoys`"
+            )
+
+    async def stop_old_envoys(self) -> None:
+        """Stop the replaced Envoys once their HTTP requests have finished, or after LAST_REQUESTS_S."""
+        for old in self._draining:
+            old.state = old.state._replace(deadline=time.monotonic())
+        await self.wait(None)
+
+    async def claim_connections(self, pid: int, admin: Admin) -> None:
+        """Let the serving Envoy keep all new connections, even if another one begins to listen at its ports."""
+        with contextlib.suppress(Failed):
+            first = self._idle_listeners()
+            if error := await _steer(pid, range(first, first + await _workers(admin))):
+                log.debug("envoy: cannot steer connections to process %d: %s", pid, error)
+
+    def _idle_listeners(self) -> int:
+        """Return the number of sockets at each port that come before those of the serving Envoy."""
+        return sum(old.state.idle_listeners for old in self._draining)
 
     async def recover(self) -> None:
         """Finish or undo the handover during which an earlier runner was killed."""
@@ -80,7 +124,7 @@ class Handovers:
             if serving is not None and generation.state.pid == serving.pid:
                 generation.activate()
                 generations.remove(generation)
-        for generation in generations:
+        for generation in sorted(generations, key=lambda old: old.state.started):
             await self._retire(generation)
 
     async def replace(
@@ -132,14 +176,14 @@ class Handovers:
         log.info("envoy: process %d takes over", envoy.pid)
         await self._retire(old)
 
-    async def wait(self, timeout_s: float) -> None:
+    async def wait(self, timeout_s: float | None) -> None:
         """Wait until the replaced Envoys have ended."""
         if self._draining:
             await asyncio.wait(self._draining.values(), timeout=timeout_s)
 
     async def close(self) -> None:
         """Stop the replaced Envoys at once."""
-        for old, task in self._draining.items():
+        for old, task in list(self._draining.items()):
             task.cancel()
             await _stop(old)
 
@@ -151,7 +195,7 @@ class Handovers:
             path = Path(address.get("pipe", {}).get("path", ""))
             if path.parent == self._directory and path.is_socket():
                 (old.folder / path.name).hardlink_to(path)
-        await claim_connections(old.state.pid, old.admin)
+        await self.claim_connections(old.state.pid, old.admin)
 
     def _configure(
         self,
@@ -171,58 +215,150 @@ class Handovers:
 
     async def _retire(self, old: Generation) -> None:
         """Steer new connections away from a replaced Envoy, and begin its drain."""
-        deadline = old.state.deadline
-        if deadline is None:
-            deadline = time.monotonic()
+        is_accepting = old.state.deadline is None
+        if is_accepting:
             try:
-                await self._close_listeners(old)
-                deadline = time.monotonic() + self._options.drain_time_s
+                await self._stop_accepting(old)
             except Failed as error:
                 log.error("envoy: process %d cannot be drained: %s", old.state.pid, error)
-            old.state = old.state._replace(deadline=deadline)
-            with contextlib.suppress(
-                OSError, RunnerError
-            ):  # the next runner would only begin the drain again
-                old.save()
-        self._draining[old] = asyncio.create_task(_drain(old, deadline))
-        self._draining[old].add_done_callback(lambda _: self._crashes.report())
+                old.state = old.state._replace(deadline=time.monotonic())
+        self._draining[old] = asyncio.create_task(self._drain(old))
+        if not is_accepting:
+            return
+        if (serving := left_running(self._directory)) is not None:
+            await self.claim_connections(serving.pid, Admin(Address(path=old.state.serving_admin_path)))
+        with contextlib.suppress(Failed):
+            # Only now, so that the clients that reconnect are spread over all workers.
+            await old.admin.request("POST", "/drain_listeners?graceful&skip_exit")
+        with contextlib.suppress(OSError, RunnerError):  # the next runner would only begin the drain again
+            old.save()
 
-    async def _close_listeners(self, old: Generation) -> None:
+    async def _stop_accepting(self, old: Generation) -> None:
+        """Keep new connections from a replaced Envoy, and set its deadline. Raises Failed."""
+        workers = await _workers(old.admin)
         serving = left_running(self._directory)
+        error = "no other Envoy runs"
         if serving is not None:
-            # The new Envoy's first socket keeps its number while the old ones close; the later ones do not.
-            first = await _workers(old.admin)
-            if error := await _steer(serving.pid, range(first, first + 1)):
-                log.warning(
-                    "envoy: connections that arrive while the old listeners close may be reset (%s); allow that "
-                    "system call, or set net.ipv4.tcp_migrate_req=1",
-                    error,
-                )
+            # The new Envoy's first socket keeps its number while the old ones leave; the later ones do not.
+            first = self._idle_listeners() + workers
+            error = await _steer(serving.pid, range(first, first + 1))
             await asyncio.sleep(HANDSHAKES_S)
-        await old.admin.request("POST", "/drain_listeners")
-        await race(_listeners_have_closed(old.admin), timeout_s=CLOSING_S)
-        if serving is not None:
-            await claim_connections(serving.pid, Admin(Address(path=old.state.serving_admin_path)))
-        # Only now, so that the clients that reconnect are spread over all workers.
-        await old.admin.request("POST", "/drain_listeners?graceful&skip_exit")
+        if await _detach(old.state.pid):
+            old.state = old.state._replace(deadline=math.inf)
+        elif not error and not self._idle_listeners():
+            # With Yama, the sockets of an Envoy that release 0.5.0 started are out of reach.
+            old.state = old.state._replace(deadline=math.inf, idle_listeners=workers)
+        else:
+            log.warning(
+                "envoy: process %d must close its listeners (%s), and then gets no denial, so its connections are "
+                "closed after the drain time; to keep them, allow the system call pidfd_getfd",
+                old.state.pid,
+                error or "its sockets are out of reach",
+            )
+            await old.admin.request("POST", "/drain_listeners")
+            await race(_listeners_have_closed(old.admin), timeout_s=CLOSING_S)
+            old.state = old.state._replace(deadline=time.monotonic() + self._options.drain_time_s)
+
+    async def _drain(self, old: Generation) -> None:
+        pid = old.state.pid
+        log.info("envoy: draining process %d", pid)
+        remaining = await self._finish_connections(old)
+        await _stop(old)
+        del self._draining[old]
+        log.info("envoy: stopped process %d, which had %d open connections", pid, remaining)
+        self._crashes.report()
+        self.on_change()
+
+    async def _finish_connections(self, old: Generation) -> int:
+        """Wait until an old Envoy may be stopped. Returns the number of connections that are still open."""
+        following = asyncio.create_task(self._follow(old))
+        connections = 0
+        additions = None
+        try:
+            while old.is_running() and time.monotonic() < (old.state.deadline or 0) + LAST_REQUESTS_S:
+                with contextlib.suppress(Failed):  # a busy Envoy must not lose its connections
+                    connections = await count_connections(old.admin)
+                    is_due = time.monotonic() >= (old.state.deadline or 0)
+                    # Envoy does not close idle connections, so a request may begin just before the deadline.
+                    if not connections or (is_due and not await has_requests(old.admin)):
+                        break
+                    before, additions = additions, await old.admin.statistics(f"^{LISTENER_ADDITIONS}$")
+                    if additions != before:
+                        self._activity.listeners_added.set()
+                await asyncio.sleep(DRAIN_POLL_S)
+        finally:
+            following.cancel()
+        return connections
+
+    async def _follow(self, old: Generation) -> None:
+        """Keep the description of an old Envoy current, and end its drain if denials can no longer reach it."""
+        old_stream = _StreamCheck(old.admin)
+        serving_stream = _StreamCheck(Admin(Address(path=old.state.serving_admin_path)))
+        periods = 0
+        while periods < DISCONNECTED_PERIODS_MAX:
+            with contextlib.suppress(Failed):
+                old.description = await _describe(old)
+                self.on_change()
+            is_served, is_reachable = await old_stream.has_lasted(), await serving_stream.has_lasted()
+            periods = periods + 1 if is_reachable and not is_served else 0
+            await asyncio.sleep(REPORT_S)
+        log.error(
+            "envoy: stopping process %d, which the control plane no longer serves; %s has the reason",
+            old.state.pid,
+            log_file.NAME,
+        )
+        old.state = old.state._replace(deadline=time.monotonic())
 
 
-async def claim_connections(pid: int, admin: Admin) -> None:
-    """Let the only Envoy at its ports keep all new connections, even if another one begins to listen there."""
-    with contextlib.suppress(Failed):
-        if error := await _steer(pid, range(await _workers(admin))):
-            log.debug("envoy: cannot steer connections to process %d: %s", pid, error)
+class _StreamCheck:
+    """Tells a working xDS stream from a series of rejected ones, during which Envoy often counts as connected."""
+
+    def __init__(self, admin: Admin) -> None:
+        self._admin = admin
+        self._stream_ends: object = None
+
+    async def has_lasted(self) -> bool:
+        """Return whether Envoy has had one open stream since the last call."""
+        before, self._stream_ends = self._stream_ends, None
+        with contextlib.suppress(Failed):
+            self._stream_ends = await self._admin.statistics(f"^{STREAM_ENDS}$")
+            return self._stream_ends == before and await self._admin.is_connected()
+        return False
 
 
 async def _steer(pid: int, numbers: range) -> str:
     """Return why connections cannot be steered, or ""."""
-    from dp.envoy.steering import steer  # most runners never need it
+    from dp.envoy.sockets import steer  # most runners never need it
 
     try:
         await asyncio.to_thread(steer, pid, numbers)
     except OSError as error:
         return str(error)
     return ""
+
+
+async def _detach(pid: int) -> bool:
+    """Return whether the listening sockets of a process could be detached from their ports."""
+    from dp.envoy.sockets import detach_listeners
+
+    with contextlib.suppress(OSError):
+        await asyncio.to_thread(detach_listeners, pid)
+        return True
+    return False
+
+
+async def _describe(old: Generation) -> dict[str, Any]:
+    """Return an `OldEnvoy` as JSON. Raises Failed."""
+    _, text = await old.admin.request("GET", "/server_info")
+    metadata = json.loads(text).get("node", {}).get("metadata", {})
+    versions = metadata.get("version", {})
+    return {
+        "runId": old.state.run_id,
+        "connections": await count_connections(old.admin),
+        "runner": versions.get("kumaDp", {}).get("version", ""),
+        "envoy": versions.get("envoy", {}).get("version", ""),
+        "reauthorizes": reauthorization.FEATURE in metadata.get("features", ()),
+    }
 
 
 async def _verdict(envoy: Envoy, admin: Admin, complaints: _LoggedErrors, timeout_s: float) -> str:
@@ -260,14 +396,6 @@ class _LoggedErrors:
         """Return the end of a sentence about a failed start. It never quotes the bootstrap, which has the token."""
         line = self.last_with(_REJECTED) or self.last_with("config stream")
         return f": {line}" if line else f"; see the runner's log, and {log_file.NAME} in its work directory"
-
-
-async def _drain(old: Generation, deadline: float) -> None:
-    pid = old.state.pid
-    log.info("envoy: draining process %d for up to %.0f s", pid, max(0, deadline - time.monotonic()))
-    remaining = await finish_connections(old.admin, deadline, old.is_running)
-    await _stop(old)
-    log.info("envoy: stopped process %d, which had %d open connections", pid, remaining)
 
 
 async def _stop(generation: Generation) -> None:

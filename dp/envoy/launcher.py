@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
-from dp.envoy import log_file
+from dp.envoy import log_file, reauthorizer
 from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.admin_port import with_shared_admin_port
 from dp.envoy.adoption import Adopted, Running, left_running, record, request_id
 from dp.envoy.crashes import CrashReporter
 from dp.envoy.draining import drain
-from dp.envoy.handover import POLL_S, Handovers, claim_connections
+from dp.envoy.handover import POLL_S, Handovers
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy, forbid_core_dump
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.runtime_flags import flags_for, with_runtime_flags
@@ -30,7 +30,7 @@ from dp.errors import BootstrapRefused, RunnerError, Unwritable
 from dp.http.client import Failed
 from dp.opa.left_agents import stop_agents
 from dp.options import Options, check_resource
-from dp.reports import Reports, current_run_id, with_metadata, with_new_run_id
+from dp.reports import PREDECESSORS, Reports, current_run_id, with_metadata, with_new_run_id
 from dp.versions import release_of
 from dp.workdir import TOKEN_SECRET, write_bootstrap, write_private
 from raftmesh_api.version import installed_version
@@ -49,16 +49,6 @@ Declare = Callable[[Mapping[str, Any] | None], Options]
 def _overrides(options: Options) -> object:
     """Return the redirection settings with which a bootstrap request overrides the Dataplane's, or None."""
     return redirection_of(options) if options.redirection and options.overrides_dataplane else None
-
-
-async def _claim_when_live(envoy: Envoy, bootstrap: Bootstrap) -> None:
-    """Prepare an Envoy for its handover now: on hosts with Yama, only its parent can reach its sockets."""
-    admin = Admin(admin_address(bootstrap.config))
-    while not await admin.is_live():
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(envoy.wait(), POLL_S)
-            return
-    await claim_connections(envoy.pid, admin)
 
 
 class Process(Protocol):
@@ -89,7 +79,7 @@ class Launcher:
         self.activity = XdsActivity()
         self.node_metadata: Callable[[], Mapping[str, str]] = dict
         self._crashes = CrashReporter(directory / log_file.NAME)
-        self.handovers = Handovers(options, directory, self._crashes)
+        self.handovers = Handovers(options, directory, self._crashes, self.activity)
         self._options = options
         self._directory = directory
         self._output = output
@@ -97,6 +87,7 @@ class Launcher:
         self._version = ""
         self._request = ""
         self._serving: Process | None = None
+        self._serving_pid = 0
         self._to_replace: Running | None = None
         self._replaced_run_id = ""
         self._claiming: asyncio.Task[None] | None = None
@@ -215,6 +206,7 @@ class Launcher:
             return
         assert self._bootstrap is not None
         try:
+            self.handovers.check_limit()
             envoy = await self._load()
             commit = partial(record, self._directory, envoy.pid, self._request, self._bootstrap)
             await self.handovers.replace(
@@ -228,6 +220,17 @@ class Launcher:
                 self._serving = Adopted(running.pid)
         finally:
             self._to_replace = None
+
+    def envoys(self) -> list[reauthorizer.Envoy]:
+        """Return the Envoys that may have connections."""
+        envoys = [
+            reauthorizer.Envoy(old.state.pid, old.state.run_id, old.admin)
+            for old in self.handovers.old_envoys()
+        ]
+        if self._serving_pid and self._bootstrap is not None:
+            admin = Admin(admin_address(self._bootstrap.config))
+            envoys.append(reauthorizer.Envoy(self._serving_pid, current_run_id(self._directory), admin))
+        return envoys
 
     def is_outgoing(self, run_id: str) -> bool:
         """Return whether an Envoy has been replaced, or is about to be."""
@@ -278,14 +281,29 @@ class Launcher:
         self._crashes.report()
         if self._serving is not None:
             envoy, self._serving = self._serving, None
+            self._serving_pid = envoy.pid
             return envoy
         prepared, self._loaded = self._loaded or await self._load(), None
         if self._options.keep_envoy:  # before it serves: without a bootstrap, it ends with this runner
             write_bootstrap(self._directory, self._bootstrap.config)  # a failed handover has left the old one
             record(self._directory, prepared.pid, self._request, self._bootstrap)
-            self._claiming = asyncio.create_task(_claim_when_live(prepared, self._bootstrap))
-        prepared.configure(with_new_run_id(self._completed(config), self._directory))
+            self._claiming = asyncio.create_task(self._claim_when_live(prepared, self._bootstrap))
+        config = self._completed(config)
+        if predecessors := self.handovers.draining_run_ids():
+            # Otherwise an old Envoy that reconnects would count as the serving one.
+            config = with_metadata(config, {PREDECESSORS: predecessors})
+        prepared.configure(with_new_run_id(config, self._directory))
+        self._serving_pid = prepared.pid
         return prepared
+
+    async def _claim_when_live(self, envoy: Envoy, bootstrap: Bootstrap) -> None:
+        """Steer connections to an Envoy that has started, which may share its ports with an old one."""
+        admin = Admin(admin_address(bootstrap.config))
+        while not await admin.is_live():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(envoy.wait(), POLL_S)
+                return
+        await self.handovers.claim_connections(envoy.pid, admin)
 
     def _completed(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the bootstrap with the changes that depend on the versions of the runner and Envoy."""
@@ -322,4 +340,5 @@ class Launcher:
         # This also shows in `ps` which proxy it is.
         command += ["--admin-address-path", str(self._directory / "admin-address")]
         command += log_file.arguments(self._directory / log_file.NAME)
+        reauthorizer.prepare_log(self._directory)
         return await Envoy.start(command, output=self._output, outlives_runner=self._options.keep_envoy)

@@ -1,4 +1,4 @@
-"""Linux's system calls for process file descriptors. Each raises OSError.
+"""Linux's system calls for process file descriptors. Each wrapper raises OSError.
 
 Portable builds of Python, such as that of our packages, are compiled for old kernels, and so lack `os.pidfd_open`.
 """
@@ -6,6 +6,7 @@ Portable builds of Python, such as that of our packages, are compiled for old ke
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 # They are the same on x86-64 and arm64.
 _NUMBERS = {"pidfd_send_signal": 424, "pidfd_open": 434, "pidfd_getfd": 438}
@@ -24,6 +25,22 @@ def send_signal(process: int, number: int) -> None:
 def copy_descriptor(process: int, descriptor: int) -> int:
     """Return a copy of one of the process's own descriptors."""
     return _call("pidfd_getfd", process, descriptor, 0)
+
+
+def can_copy_descriptors() -> bool:
+    """Return whether this process may copy those of its Envoy. The default seccomp profile of containers forbids it."""
+    yama = Path("/proc/sys/kernel/yama/ptrace_scope")
+    try:
+        if yama.exists() and int(yama.read_text()) > 1:
+            return False
+        process = open_process(os.getpid())
+        try:
+            os.close(copy_descriptor(process, process))
+        finally:
+            os.close(process)
+    except OSError:
+        return False
+    return True
 
 
 def _call(name: str, *arguments: int) -> int:

@@ -118,6 +118,19 @@ def dying_with_parent() -> Callable[[], None]:
     return lambda: prctl(pr_set_pdeathsig, signal.SIGTERM)
 
 
+def _reachable_by_later_runners() -> Callable[[], None]:
+    """Return a `preexec_fn` that lets the user's other processes reach the child's sockets (dp/envoy/sockets.py).
+
+    With Yama, only its parent could. That user can already read the proxy's token.
+    """
+    import ctypes
+
+    pr_set_ptracer = 0x59616D61
+    any_process = ctypes.c_ulong(-1)
+    prctl = ctypes.CDLL(None).prctl
+    return lambda: prctl(pr_set_ptracer, any_process, 0, 0, 0)
+
+
 def forbid_core_dump(pid: int) -> None:
     """Disable core dumps before Envoy is stopped. If it crashed as it exits, a dump would hold its private keys."""
     with contextlib.suppress(OSError):
@@ -148,7 +161,7 @@ class Envoy:
                 env=_environment(),
                 stdout=stdout,
                 stderr=stderr,
-                preexec_fn=None if outlives_runner else dying_with_parent(),
+                preexec_fn=_reachable_by_later_runners() if outlives_runner else dying_with_parent(),
                 start_new_session=True,
             )
         except OSError as error:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 from typing import Final
 
@@ -18,6 +19,7 @@ PATIENCE_S: Final = 30.0
 # Data that a server sends this long after the last request belongs to a stream or a subscription.
 STREAM_MS: Final = 3000
 _POLL_S: Final = 0.004
+_PEERS_SHOWN: Final = 10
 
 
 def from_other_hosts(listed: Sequence[Socket], ports: Collection[int]) -> list[Socket]:
@@ -57,6 +59,17 @@ def from_envoy(listed: Sequence[Socket], ports: Collection[int], proxy_uid: int)
     for found in listed:
         if found.state == ESTABLISHED and found.local.port in ports and (found.peer, found.local) in own:
             yield found
+
+
+def describe_links(connections: Iterable[Socket], peers: Mapping[str, str]) -> str:
+    """Return a phrase such as "2 with db-2, 1 with db-3" for the connections with some instances; "" if there are none.
+
+    Args:
+        peers: The instances' names, by address.
+    """
+    addresses = (str(found.peer.address) for found in connections if found.state == ESTABLISHED)
+    counts = Counter(peers[address] for address in addresses if address in peers)
+    return ", ".join(f"{count} with {name}" for name, count in sorted(counts.items())[:_PEERS_SHOWN])
 
 
 def plaintext_clients(

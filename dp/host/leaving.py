@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from pathlib import Path
 
 from dp.errors import RunnerError
 from dp.host import deregistration, reconciler, sockets, status, units
-from dp.host.connections import close_when_idle
+from dp.host.connections import close_when_idle, describe_links
 from dp.host.service import WORK_DIR, systemctl_path
 from dp.instance import drain_socket
 from dp.transparent_proxy.programs import call
@@ -18,17 +19,26 @@ def leaving_obstacle(work_dir: Path = WORK_DIR) -> str:
     if not (work_dir / drain_socket.NAME).exists():
         return ""
     try:
-        services = drain_socket.plan_leaving(work_dir)
+        services, peers = drain_socket.plan_leaving(work_dir)
     except RunnerError as error:
         return (
             f"other proxies would not learn that this host has left, and would keep sending it mTLS: {error}"
         )
-    if not services:
-        return ""
-    return (
-        f"calls by address from or to this host would lose mTLS, and be rejected by {', '.join(services)}; "
-        f"have an operator run `raftmesh mesh tls permissive {' '.join(services)}` first"
-    )
+    if services:
+        return (
+            f"calls by address from or to this host would lose mTLS, and be rejected by {', '.join(services)}; "
+            f"have an operator run `raftmesh mesh tls permissive {' '.join(services)}` first"
+        )
+    proxy_uid = work_dir.stat().st_uid
+    with contextlib.suppress(OSError):  # `leave_mesh` reports it
+        if links := describe_links(
+            (found for found in sockets.list_sockets() if found.uid == proxy_uid), peers
+        ):
+            return (
+                f"the proxy has connections with other instances of its service ({links}), and closing them can split "
+                "a cluster; stop the application, remove the proxy, and start the application again, one host at a time"
+            )
+    return ""
 
 
 def leave_mesh(program: str) -> None:

@@ -89,11 +89,11 @@ def installed_ports() -> list[int]:
     return []
 
 
-def replaces_envoy(wanted: Installation) -> bool:
-    """Return whether an installed proxy has another Dataplane, which only a new Envoy can register."""
-    with contextlib.suppress(OSError, YamlError):
-        return bool(load((DIRECTORY / "dataplane.yaml").read_text()) != wanted.dataplane)
-    return False
+def installed_networking() -> Mapping[str, Any] | None:
+    """Return the `networking` of the installed Dataplane; None if there is none."""
+    with contextlib.suppress(OSError, YamlError, KeyError, TypeError):
+        return dict(load((DIRECTORY / "dataplane.yaml").read_text())["networking"])
+    return None
 
 
 def preserves_addresses_by_default() -> bool:

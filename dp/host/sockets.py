@@ -79,6 +79,15 @@ def list_sockets() -> list[Socket]:
     return sockets
 
 
+def sockets_of(pid: int) -> list[Socket]:
+    """Return the sockets of a process of this user, or of any user for root."""
+    files = set()
+    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # it has been closed meanwhile
+            files.add(str(descriptor.readlink()))
+    return [found for found in list_sockets() if f"socket:[{found.inode}]" in files]
+
+
 def list_listeners(family: socket.AddressFamily, port: int) -> list[Socket]:
     """Return the sockets that listen on a port. Unlike a read of /proc/net/tcp, this skips the table of connections."""
     socket_id = _ID.pack(port, 0, b"", b"", b"")

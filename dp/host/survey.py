@@ -9,8 +9,9 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from dp.envoy.pidfd import can_copy_descriptors
 from dp.errors import BadInput
 from dp.host import sockets
 from dp.host.connections import STREAM_MS, from_envoy, from_other_hosts
@@ -87,34 +88,66 @@ def find_callers(ignored_ports: Collection[int]) -> dict[int, set[str]]:
     return callers
 
 
-def find_proxied(protocols: Mapping[int, str], outbound_port: int, drain_time_s: float) -> Finding | None:
-    """Return a finding if a replacement of the running Envoy would cut lasting connections. Raises OSError.
+def find_interrupted(
+    before: Mapping[str, Any], after: Mapping[str, Any], outbound_port: int, drain_time_s: float
+) -> Finding | None:
+    """Return a finding if a repeated installation would cut lasting connections. Raises OSError.
+
+    The old Envoy keeps its connections, except at the listeners that the new Dataplane removes or changes.
 
     Args:
-        protocols: By the application's port.
+        before: The `networking` of the installed Dataplane.
+        after: That of the new one.
     """
+    # Otherwise the old Envoy is stopped after the drain time (dp/envoy/handover.py).
+    keeps_envoy = before == after or (can_copy_descriptors() and before["address"] == after["address"])
+    kept = _inbounds(after) if keeps_envoy else set()
+    protocols = {app_port: protocol for _, app_port, protocol in _inbounds(before) - kept}
+    keeps_calls = keeps_envoy and _direct_access(before) <= _direct_access(after)
+    if keeps_calls and not protocols:
+        return None
 
-    def cookies() -> set[str]:
+    def connections() -> dict[str, str]:
+        """Return the description of each affected connection, by cookie."""
         listed = sockets.list_sockets()
-        calls = [
-            found for found in listed if found.state == ESTABLISHED and found.local.port == outbound_port
-        ]
-        for found in from_envoy(listed, protocols, user_id(DEFAULT_USER)):
+        found = {
+            call.cookie: "from this host"
+            for call in listed
+            if not keeps_calls and call.state == ESTABLISHED and call.local.port == outbound_port
+        }
+        for call in from_envoy(listed, protocols, user_id(DEFAULT_USER)):
             # Envoy closes an HTTP connection between two requests, unless it has a stream.
-            if protocols[found.local.port] not in _HTTP_PROTOCOLS or found.unprompted_ms >= STREAM_MS:
-                calls.append(found)
-        return {found.cookie for found in calls}
+            if protocols[call.local.port] not in _HTTP_PROTOCOLS or call.unprompted_ms >= STREAM_MS:
+                found[call.cookie] = f"from {call.peer.address} to port {call.local.port}"
+        return found
 
-    if lasting := cookies():
+    if first := connections():
         time.sleep(WATCH_S)
-        lasting &= cookies()
+    lasting = [text for cookie, text in connections().items() if cookie in first]
     if not lasting:
         return None
     return Finding(
-        f"these options change the Dataplane, so Envoy is replaced; of its open connections ({len(lasting)}), those "
-        f"that have not ended after {drain_time_s:g} s are cut. Choose a quiet time",
+        f"these options remove or change listeners of the proxy; of their open connections ({len(lasting)}: "
+        f"{_format(set(lasting))}), those that have not ended after {drain_time_s:g} s are cut. If the application "
+        "is a member of a cluster, stop it first, and do so on one host at a time",
         True,
     )
+
+
+def _inbounds(networking: Mapping[str, Any]) -> set[tuple[int, int, str]]:
+    """Return the port, the application's port and the protocol of each inbound."""
+    return {
+        (
+            inbound["port"],
+            inbound.get("servicePort") or inbound["port"],
+            inbound["tags"].get("kuma.io/protocol", "tcp"),
+        )
+        for inbound in networking.get("inbound", ())
+    }
+
+
+def _direct_access(networking: Mapping[str, Any]) -> set[str]:
+    return set(networking.get("transparentProxying", {}).get("directAccessServices", ()))
 
 
 def probe_http(address: str, port: int) -> Finding | None:

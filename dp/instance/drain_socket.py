@@ -1,8 +1,12 @@
 """The socket through which `raftmesh dp drain` has the runner drain its instance, with the proxy's credentials.
 
-It is in the work directory, so only root and the runner's user reach it. The request is a DrainRequest on one line of
-JSON, and the response is `{"name": …, "error": …}`. `dp uninstall` sends `null`, and also gets `strictServices`; or,
-with an error, the `deregistration` that it can send later.
+It is in the work directory, so only root and the runner's user reach it. The request is one line of JSON, and the
+response is `{"name": …, "error": …}`:
+
+    a DrainRequest      begins or ends a drain
+    null                is sent before connections are cut. The response also has the fields of a `Leaving`; or, with
+                        an error, the `deregistration` that `dp uninstall` can send later
+    "stop-old-envoys"   is answered when they have exited
 """
 
 from __future__ import annotations
@@ -13,16 +17,32 @@ import json
 import socket
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from dp.errors import BadInput, NoControlPlane
 from dp.http.server import unix_socket
 from dp.options import Options
 from dp.reports import NotRecorded, Reports
 
+if TYPE_CHECKING:
+    from dp.envoy.handover import Handovers
+
 NAME: Final = "drain.sock"
 # Longer than an election.
 RECORD_S: Final = 10.0
+_STOP_OLD_ENVOYS: Final = "stop-old-envoys"
+
+
+class Leaving(NamedTuple):
+    """What depends on a proxy.
+
+    Attributes:
+        strict_services: The services that would reject calls if its host left the mesh.
+        peers: The names of the other instances of its workload, by address.
+    """
+
+    strict_services: list[str]
+    peers: dict[str, str]
 
 
 class NotReported(NoControlPlane):
@@ -38,13 +58,20 @@ class NotReported(NoControlPlane):
 
 
 @contextlib.asynccontextmanager
-async def serve_drains(options: Options, reports: Reports) -> AsyncIterator[None]:
+async def serve_drains(
+    options: Options, reports: Reports, handovers: Handovers | None = None
+) -> AsyncIterator[None]:
     """Accept drain requests inside the block."""
 
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
             request = json.loads(await asyncio.wait_for(reader.readline(), RECORD_S))
-            writer.write(json.dumps({"name": options.name, **await _forward(reports, request)}).encode())
+            response = {"name": options.name, "error": ""}
+            if request != _STOP_OLD_ENVOYS:
+                response |= await _forward(reports, request)
+            elif handovers is not None:
+                await handovers.stop_old_envoys()
+            writer.write(json.dumps(response).encode())
 
     server = await asyncio.start_unix_server(respond, sock=unix_socket(str(options.work_dir / NAME)))
     with contextlib.closing(server):
@@ -55,7 +82,8 @@ async def _forward(reports: Reports, request: Mapping[str, Any] | None) -> dict[
     if request is not None:
         return {"error": await reports.change_drain(request, RECORD_S)}
     try:
-        return {"error": "", "strictServices": await reports.plan_leaving(RECORD_S)}
+        recorded = await reports.plan_leaving(RECORD_S)
+        return {"strictServices": recorded.strict_services, "peers": recorded.peers}
     except NotRecorded as error:
         response: dict[str, Any] = {"error": str(error)}
     with contextlib.suppress(NotRecorded):
@@ -68,12 +96,18 @@ def request_drain(work_dir: Path, request: Mapping[str, Any]) -> str:
     return str(_ask(work_dir, request, "retry, or use the API with `raftmesh dp drain NAME`")["name"])
 
 
-def plan_leaving(work_dir: Path) -> list[str]:
-    """Have a runner report its status. Return the services that reject calls if it leaves. Raises RunnerError."""
-    return list(_ask(work_dir, None, "see its log").get("strictServices", ()))
+def plan_leaving(work_dir: Path) -> Leaving:
+    """Have a runner report its status, and return what depends on its proxy. Raises RunnerError."""
+    response = _ask(work_dir, None, "see its log")
+    return Leaving(response.get("strictServices", []), response.get("peers", {}))
 
 
-def _ask(work_dir: Path, request: Mapping[str, Any] | None, remedy: str) -> dict[str, Any]:
+def stop_old_envoys(work_dir: Path) -> None:
+    """Have a runner stop the Envoys that it has replaced. Raises RunnerError."""
+    _ask(work_dir, _STOP_OLD_ENVOYS, "see its log")
+
+
+def _ask(work_dir: Path, request: object, remedy: str) -> dict[str, Any]:
     try:
         with socket.socket(socket.AF_UNIX) as runner:
             runner.settimeout(2 * RECORD_S)

@@ -38,6 +38,7 @@ class InstanceMonitor:
     Attributes:
         must_report: Set whenever the control plane may lack the current status.
         connections: None unless the host has a reconciler.
+        old_envoys: Returns the descriptions of the replaced Envoys that still run.
     """
 
     def __init__(
@@ -45,6 +46,7 @@ class InstanceMonitor:
     ) -> None:
         self.status = Status(is_adopted=is_adopted)
         self.must_report = asyncio.Event()
+        self.old_envoys: Callable[[], Sequence[Mapping[str, Any]]] = tuple
         self._redirection = redirection
         self._has_lost_rules = has_lost_rules
         self._is_adopted = is_adopted
@@ -84,7 +86,7 @@ class InstanceMonitor:
             application: self._sockets.is_stopped(application) for application in self._applications
         }
         connections = self.connections
-        host_facts = {}
+        host_facts: dict[str, Any] = {}
         if connections is not None:
             host_facts = {
                 "transition": connections.transition(),
@@ -93,6 +95,8 @@ class InstanceMonitor:
                 "containerCalls": connections.container_calls,
                 "excludedOutboundPorts": connections.excluded_outbound_ports(),
             }
+        if old_envoys := self.old_envoys():
+            host_facts["oldEnvoys"] = old_envoys
         if self.status.observe(are_stopped, self._redirection_state(), time.monotonic(), **host_facts):
             self.must_report.set()
         self._is_steady = not (self._is_pending or self.status.stopped or any(are_stopped.values()))

@@ -68,7 +68,7 @@ class Status:
         """Take the result of a check at a monotonic time in seconds, and return whether the report has changed.
 
         Args:
-            host_facts: The fields that only an installed host reports.
+            host_facts: The fields that only some runners report, such as those of installed hosts.
         """
         self._histories = {key: self._histories.get(key) or _History() for key in are_stopped}
         for application, history in self._histories.items():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from mesh.kinds.observability.insights import ConnectionPeer, DiscoverySubscription
+from mesh.kinds.observability.insights import ConnectionPeer, DiscoverySubscription, OldEnvoy
 from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.insights import insight_key
 from mesh.proxies.serving import has_deregistered
@@ -13,7 +13,7 @@ from mesh.reader import Reader
 from mesh.records import DIRECT_ACCESS
 from mesh.records.loading import caller_of
 from mesh.records.values import DirectGrant
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 
 
 def stream_of(reader: Reader, dataplane: Resource) -> DiscoverySubscription:
@@ -21,6 +21,18 @@ def stream_of(reader: Reader, dataplane: Resource) -> DiscoverySubscription:
     insight = reader.get(*insight_key(dataplane.key))
     streams = insight.spec.subscriptions if insight is not None else ()
     return streams[-1] if streams else DiscoverySubscription()
+
+
+def old_envoys(reader: Reader, proxy: ResourceKey) -> tuple[OldEnvoy, ...]:
+    """Return the Envoys that a proxy has replaced, and that still have connections."""
+    insight = reader.get(*insight_key(proxy))
+    streams = insight.spec.subscriptions if insight is not None else ()
+    return streams[-1].instance.old_envoys if streams and streams[-1].instance else ()
+
+
+def is_old_envoy(reader: Reader, proxy: ResourceKey, run_id: str) -> bool:
+    """Return whether a proxy's runner has reported that it has replaced this Envoy."""
+    return any(old.run_id == run_id for old in old_envoys(reader, proxy))
 
 
 def is_installed(reader: Reader, dataplane: Resource) -> bool:
@@ -93,6 +105,18 @@ def has_busy_connection(reader: Reader, server: Resource, port: int, address: st
     return any(
         busy.port == port and busy.address in ("", address) for busy in (instance.busy if instance else ())
     )
+
+
+def peer_addresses(reader: Reader, host: Resource) -> dict[str, str]:
+    """Return, by address, the names of the Dataplanes on other hosts that share a service with this one."""
+    networking = host.spec.networking
+    peers = {}
+    for service in sorted({inbound.service for inbound in networking.inbound}):
+        for key in reader.lookup("dataplane_by_service", host.mesh, service):
+            peer = reader.get(*key)
+            if peer is not None and peer.spec.networking.address != networking.address:
+                peers[peer.spec.networking.address] = peer.name
+    return peers
 
 
 def strict_direct_services(reader: Reader, host: Resource) -> list[str]:

@@ -51,6 +51,9 @@ SERVER_LISTENER = "grpc/server?xds.resource.listening_address=%s"
 # The cluster whose version carries the restore epoch. A proxyless runner always subscribes to it, even if idle.
 EPOCH_CLUSTER = "raftmesh:epoch"
 
+# So many replaced Envoys of a proxy may still finish their connections. Each takes about 75 MB.
+OLD_ENVOYS_MAX = 3
+
 # The feature of a proxy that authorizes TCP connections at the end of the TLS handshake (ADR 237).
 EARLY_DENIAL_FEATURE = "feature-early-denial"
 

@@ -14,6 +14,8 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta
 
 from cp.write.impact import Resources, node_metadata
+from mesh.proxies import reauthorization
+from mesh.proxies.installed_hosts import old_envoys
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from observe.drains.proxies import is_online
@@ -32,6 +34,8 @@ _MESSAGE_CHARS_MAX = 6_000
 _BECAUSE = {
     DrainReason.REMOVED: "their listener or filter chain is removed",
     DrainReason.ACCESS: "access is restricted, and Envoy cannot close only the connections that are now denied",
+    DrainReason.DENIED_CALLER: "their proxy, as in a pod, cannot close single connections; this only happens at a port "
+    "to which a caller that loses access is connected",
     DrainReason.TRUST: "a CA is no longer trusted, and Envoy cannot close only the connections that use it",
     DrainReason.TRANSPORT: "TLS or the filter chain match changes",
     DrainReason.MODE: "the mTLS mode changes; those that have mTLS from another proxy stay open",
@@ -81,6 +85,9 @@ def predicted_drains(view: View, before: Resources, after: Resources) -> Iterato
         if not is_online(view, proxy):
             continue
         features = discovery_features(node_metadata(view, proxy))
+        # The Envoy of an earlier release has connections, too.
+        if not all(old.reauthorizes for old in old_envoys(view, proxy)):
+            features -= {reauthorization.FEATURE}
         for (type_url, name), old in before.get(proxy, {}).items():
             if type_url not in _PREDICTORS or old is None:
                 continue
@@ -141,7 +148,7 @@ class _Sentences:
         source = source_of(proxy) if proxy.kind == "Dataplane" else None
         if source is None:
             ends_of(_ZONE_PROXY)
-        elif drain.reason is DrainReason.TRUST:
+        elif not drain.port:
             ends_of(_MUTUAL_TLS).destinations.add(source.name)
         elif drain.is_passthrough and drain.is_inbound:
             ends_of(_OTHER_PORTS).destinations.add(source.name)
@@ -157,7 +164,8 @@ class _Sentences:
         else:
             ends = ends_of(_OUTBOUND)
             ends.callers.add(source.name)
-            ends.destinations.add(self._destination(proxy, drain))
+            service = destination_of(self._state, proxy, drain)
+            ends.destinations.add(str(service) if service else f"{drain.address}:{drain.port}")
 
     @cached_property
     def _callers(self) -> Mapping[Target, set[str]]:
@@ -166,9 +174,9 @@ class _Sentences:
             callers[target.addressed()].add(source.name)
         return callers
 
-    def _destination(self, proxy: Resource, drain: Drain) -> str:
-        """Return the service of an outbound listener, or its address if it has none, as with direct access."""
-        caller = self._state.paths.callers.get(proxy.key)
-        path = caller.paths.get((drain.address, drain.port)) if caller else None
-        target = self._state.target(proxy.mesh, path.addressed) if path else None
-        return str(target) if target else f"{drain.address}:{drain.port}"
+
+def destination_of(state: Reachability, proxy: Resource, drain: Drain) -> Target | None:
+    """Return the service of a drained outbound listener; None if it has none, as with direct access."""
+    caller = state.paths.callers.get(proxy.key)
+    path = caller.paths.get((drain.address, drain.port)) if caller else None
+    return state.target(proxy.mesh, path.addressed) if path else None

@@ -15,6 +15,7 @@ from chaos.harness.proxies import REDIRECTION, Proxy
 from chaos.waiting import eventually
 from kube.gateway_api.attachment import LISTENER_TAG
 from kube.gateway_api.deployments import GATEWAY_NAME
+from mesh.proxies import reauthorization
 from mesh.resource import ALLOW_UNENFORCED
 from tests.applications import gateway_api
 from tests.applications.model import GATEWAYS, ROUTED, TO_SIDECAR, Path
@@ -125,6 +126,8 @@ class Deployment:
 
         async def is_drained(proxy: Proxy) -> bool:
             if configured_with and configured_with not in await proxy.admin("/config_dump"):
+                return False
+            if reauthorization.LISTENER in await proxy.admin("/listeners"):
                 return False
             gauges = await proxy.admin("/stats?filter=_manager.*(draining|warming)")
             return re.search(": [1-9]", gauges) is None

@@ -315,13 +315,8 @@ async def test_an_application_joins_and_leaves_without_a_failed_request(
         await site.follow("5.")
         assert await site.readable_hosts() == set()
         await check_least_privilege(site)
-
-        async def has_drained() -> bool:
-            return await site.reconnections() >= 2
-
-        await eventually(
-            has_drained, "the narrower permission has replaced the pooled connection", 60, poll_s=1
-        )
+        # Strict mode has replaced the pooled connection, and the narrower permission has kept its successor.
+        assert await site.reconnections() == 1
         with pytest.raises(CommandFailed, match="mesh tls permissive db"):
             await site.hosts["jobs"].shell("raftmesh dp uninstall")
         await site.cluster.kill()
@@ -436,8 +431,11 @@ async def test_strict_mode_and_a_repeated_installation_keep_streams_and_blocking
     for host, command in zip(site.hosts.values(), installations, strict=True):
         log(await host.shell(command))
     await join(site, "worker")  # with a new token
-    with pytest.raises(CommandFailed, match=r"Envoy is replaced; of its open connections \(2\)"):
-        await join(site, "db", "--port 6379/tcp --port 25/tcp --port 26/tcp")
+    with pytest.raises(
+        CommandFailed, match=r"change listeners of the proxy; of their open connections \(2: "
+    ):
+        await join(site, "db", "--port 25/tcp")
+    await join(site, "db", "--port 6379/tcp --port 25/tcp --port 26/tcp")
     await asyncio.sleep(45)  # longer than a drain
     assert await redis_clients(site, "(?:blpop|subscribe)") == connections
 

@@ -38,6 +38,7 @@ DENY = 1
 # How xds/envoy/policies/permission.py matches one of a certificate's URIs, or the prefix of one.
 LIST_ELEMENT = re.compile(r"\(\.\*,\)\?((?:[\w:/]|\\\W)*+)(\.\*|\(,\.\*\)\?)")
 _DIGEST_MARK = "#"
+_MEANING = re.compile(rb',\["contains","[^"]*","[^"]*"\]')
 
 
 # --- comparing -----------------------------------------------------------------------------------
@@ -50,11 +51,13 @@ def access_of(condition: Condition) -> Access:
 
 @lru_cache(maxsize=256)
 def _encoded(text: bytes) -> Access:
-    if len(text) <= ACCESS_JSON_BYTES_MAX:
-        token = base64.urlsafe_b64encode(zlib.compress(text)).decode()
+    # Release 0.5.0 cannot read the meanings of opaque conditions, and would drain a proxy that presents one.
+    comparable = _MEANING.sub(b"", text)
+    if len(comparable) <= ACCESS_JSON_BYTES_MAX:
+        token = base64.urlsafe_b64encode(zlib.compress(comparable)).decode()
         if len(token) <= ACCESS_TOKEN_CHARS_MAX:
             return Access(token, text)
-    return Access(_DIGEST_MARK + version_of(text), text)
+    return Access(_DIGEST_MARK + version_of(comparable), text)
 
 
 def from_token(token: str) -> Access:
@@ -166,9 +169,9 @@ def _principal(principal: Any) -> Condition:
         case "not_id":
             return negation(_principal(principal.not_id))
         case "authenticated":
-            return _string("uri", principal.authenticated.principal_name) or _opaque(principal)
+            return _name("uri", principal.authenticated.principal_name, principal)
         case "custom" if (uri := uri_matcher(principal)) is not None:
-            return _string("uri", uri) or _opaque(principal)
+            return _name("uri", uri, principal)
         case "url_path":
             return _string("path", principal.url_path.path) or _opaque(principal)
         case "sourced_metadata":
@@ -243,7 +246,16 @@ def _predicate(predicate: Any) -> Condition:
     # An input with parameters, such as a header, may be compared with a secret.
     if source.value:
         return _opaque(predicate)
-    return _string(source.type_url.rpartition(".")[2], single.value_match) or _opaque(predicate)
+    return _name(source.type_url.rpartition(".")[2], single.value_match, predicate)
+
+
+def _name(source: str, matcher: Any, rule: Any) -> Condition:
+    """Return the condition of a principal or predicate that applies a StringMatcher to a name of the client."""
+    if condition := _string(source, matcher):
+        return condition
+    if not matcher.ignore_case and INSTANCE_ID.fullmatch(matcher.contains):
+        return [*_opaque(rule), ["contains", source, matcher.contains]]
+    return _opaque(rule)
 
 
 def _string(source: str, matcher: Any) -> Condition | None:

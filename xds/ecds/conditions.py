@@ -8,6 +8,7 @@ A condition is a JSON array:
     ["exact", INPUT, VALUE]     an input, such as the client's SPIFFE ID, has a value
     ["prefix", INPUT, VALUE]    or begins with it
     ["opaque", NAME]            any other property
+    ["opaque", NAME, MEANING]   the same, with a condition that only a runner evaluates (reauthorization.py)
 """
 
 from __future__ import annotations
@@ -74,6 +75,8 @@ def _claim(condition: Condition, truth: bool) -> _Claim:
     match condition:
         case ["exact" | "prefix", str(), str()] | ["opaque", str()]:
             return tuple(condition), truth
+        case ["opaque", str() as name, _]:
+            return ("opaque", name), truth
         case ["not", operand]:
             return _claim(operand, not truth)
         case ["all" | "any" as operator, *operands]:

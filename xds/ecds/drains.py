@@ -8,7 +8,9 @@ from enum import StrEnum
 from typing import Any, NamedTuple
 
 from mesh import naming
+from mesh.proxies import reauthorization
 from xds.ecds.access import is_revoked
+from xds.ecds.reauthorization import can_reauthorize, can_reauthorize_trust
 from xds.ecds.stream import split_for
 from xds.proto import msg_of_url, serialize
 from xds.types import LISTENER, Encoded
@@ -35,6 +37,8 @@ class DrainReason(StrEnum):
     """The listener is removed, or some of its filter chains."""
     ACCESS = "access"
     """Some client loses access. Envoy cannot single out its connections, so those of the other clients close, too."""
+    DENIED_CALLER = "denied-caller"
+    """The same, but only if the runner finds a denied client connected. It is not allowed to close single sockets."""
     TRUST = "trust"
     """A CA is no longer trusted. This drains all listeners that verify their clients by its secret."""
     TRANSPORT = "transport"
@@ -90,7 +94,14 @@ def predict_trust_drain(before: Encoded, after: Encoded | None, features: Collec
         return None
     if not is_revoked(before.trust.revocable, after.trust.admitted):
         return None
-    return Drain(DrainReason.TRUST, "", 0, is_inbound=True, is_passthrough=False)
+    reason: DrainReason | None = DrainReason.TRUST
+    if reauthorization.FEATURE in features and can_reauthorize_trust(before.trust.by_domain, after.trust):
+        reason = _after_reauthorization(features)
+    return None if reason is None else Drain(reason, "", 0, is_inbound=True, is_passthrough=False)
+
+
+def _after_reauthorization(features: Collection[str]) -> DrainReason | None:
+    return None if reauthorization.CLOSING_FEATURE in features else DrainReason.DENIED_CALLER
 
 
 def drain_reason(before: Encoded, after: Encoded | None, features: Collection[str]) -> DrainReason | None:
@@ -101,8 +112,16 @@ def drain_reason(before: Encoded, after: Encoded | None, features: Collection[st
     """
     if after is None:
         return DrainReason.REMOVED
-    if _takes_access_away(before, after) and split_for(before, features) is not None:
-        return DrainReason.ACCESS
+    revoked = _revoked_parts(before, after)
+    if revoked and split_for(before, features) is not None:
+        if reauthorization.FEATURE not in features or not all(revoked.values()):
+            return DrainReason.ACCESS
+        return _change_reason(before, after, features) or _after_reauthorization(features)
+    return _change_reason(before, after, features)
+
+
+def _change_reason(before: Encoded, after: Encoded, features: Collection[str]) -> DrainReason | None:
+    """Return why Envoy would drain filter chains of the listener that it is sent, even without a new generation."""
     served = _served(before, features), _served(after, features)
     if served[0].version == served[1].version:
         return None
@@ -116,7 +135,7 @@ def drain_reason(before: Encoded, after: Encoded | None, features: Collection[st
     keeps_chains = set(map(serialize, _chains(old))) <= set(map(serialize, _chains(new)))
     keeps_filters = _filters(old) <= _filters(new)
     if not keeps_filters:
-        return DrainReason.ACCESS if _takes_access_away(before, after) else DrainReason.FILTERS
+        return DrainReason.ACCESS if _revoked_parts(before, after) else DrainReason.FILTERS
     return None if keeps_chains and _without_chains(old) == _without_chains(new) else DrainReason.LISTENER
 
 
@@ -135,11 +154,16 @@ def _without_chains(listener: Any) -> Any:
     return rest
 
 
-def _takes_access_away(before: Encoded, after: Encoded) -> bool:
+def _revoked_parts(before: Encoded, after: Encoded) -> dict[str, bool]:
+    """Return the parts of a listener that take access away, each with whether a runner can tell from whom."""
     if before.split is None or after.split is None:
-        return False
+        return {}
     old = before.split.access
-    return any(is_revoked(old[name], access) for name, access in after.split.access.items() if name in old)
+    return {
+        name: name in after.split.logged_chains and can_reauthorize(old[name], access)
+        for name, access in after.split.access.items()
+        if name in old and is_revoked(old[name], access)
+    }
 
 
 def _served(listener: Encoded, features: Collection[str]) -> Encoded:

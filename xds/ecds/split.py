@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import cache
 from typing import Any
 
-from mesh.naming import TRUST_BUNDLE_SECRET
+from mesh.naming import ALPN_CHECK, TRUST_BUNDLE_SECRET
 from mesh.work import spend
 from xds.ecds.access import (
     HTTP_RBAC,
@@ -28,6 +28,7 @@ from xds.ecds.access import (
 )
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
 from xds.ecds.early_denial import connect_after_handshake, denial_filter
+from xds.ecds.reauthorization import log_open_connections
 from xds.encode import as_variant, encode, field, version_of, with_head
 from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
 from xds.types import (
@@ -144,6 +145,7 @@ class _Splitter:
         self._routes: dict[str, Encoded] = {}
         self._route_suffixes: dict[str, bytes] = {}
         self._access: dict[str, Access] = {}
+        self._logged_chains: dict[str, str] = {}
         self._has_http = False
         # For the chain being split: the name prefix of its parts, and the resources that authorize its clients.
         self._prefix = ""
@@ -170,6 +172,7 @@ class _Splitter:
             route_suffixes=self._route_suffixes,
             access=self._access,
             authorizers=tuple(authorizers),
+            logged_chains=self._logged_chains,
             has_http=self._has_http,
         )
 
@@ -194,18 +197,37 @@ class _Splitter:
         listener = self._options.prefix or self._name
         self._prefix = f"{listener}/{version_of(clients)}." if clients else f"{listener}/"
         self._authorizers = []
+        is_logged = self._log_connections(chain)
         if self._is_inbound:
             self._move_connection_limit(chain)
         for network_filter in chain.filters:
             if network_filter.name == SERVER_IDS_FILTER:
                 self._move(network_filter, "server-ids")
+        if is_logged:
+            _reserve_second_rbac(chain)
         self._move_rbac(chain)
         terminal = chain.filters[-1]
         if terminal.typed_config.type_url == TCP_PROXY:
             self._move_tcp_proxy(terminal)
         elif terminal.typed_config.type_url == MANAGER and self._options.http is not HttpDiscovery.NONE:
             self._split_manager(terminal)
+        # A liveness check ends with its handshake, so that chain has no connection to close.
+        if is_logged or (self._options.connection_log and _answers_checks(chain)):
+            self._logged_chains |= dict.fromkeys(self._authorizers, self._prefix)
         return tuple(self._authorizers)
+
+    def _log_connections(self, chain: Any) -> bool:
+        """Add the connection log to a chain that terminates mTLS. Returns whether it has one."""
+        if not self._options.connection_log or _answers_checks(chain):
+            return False
+        config = chain.filters[-1].typed_config
+        has_mtls = chain.transport_socket.typed_config.type_url == SERVER_TLS
+        if not has_mtls or config.type_url not in (TCP_PROXY, MANAGER):
+            return False
+        proxy = unpack_any(config)
+        log_open_connections(proxy, self._prefix, self._options.connection_log)
+        config.value = serialize(proxy)
+        return True
 
     def _move(self, inline: Any, part: str, admitted: Condition | None = None) -> None:
         """Replace the configuration of a filter by a reference to a new resource."""
@@ -364,6 +386,19 @@ class _Splitter:
         # An outbound authorizes nobody, and a proxy may have thousands of them.
         self._move(terminal, "http", admitted_by_http_filters(inline) if self._is_inbound else None)
         terminal.config_discovery.default_config.CopyFrom(pack_any(placeholder))
+
+
+def _answers_checks(chain: Any) -> bool:
+    return ALPN_CHECK in chain.filter_chain_match.application_protocols
+
+
+def _reserve_second_rbac(chain: Any) -> None:
+    """Add an RBAC filter without rules. Some permissions need two, and adding one later would drain the chain."""
+    positions = [at for at, found in enumerate(chain.filters) if found.typed_config.type_url == NETWORK_RBAC]
+    if len(positions) == 1:
+        first = chain.filters[positions[0]]
+        empty = msg_of_url(NETWORK_RBAC)(stat_prefix=unpack_any(first.typed_config).stat_prefix)
+        chain.filters.insert(positions[0] + 1, type(first)(typed_config=pack_any(empty)))
 
 
 def _is_discoverable(manager: Any) -> bool:

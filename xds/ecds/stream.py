@@ -9,16 +9,30 @@ decides on access is
 and Envoy presents it to whichever replica it connects to. The generation changes when access is taken away. Once the
 proxy has accepted that resource, the generation goes into its chain's metadata, and Envoy drains the former chain.
 A secret with CAs is such a resource for the chains that verify their clients by it.
+
+If the proxy's runner can single out the denied clients (mesh/proxies/reauthorization.py), the generation stays, and
+the version is HASH~GENERATION~DENIAL~ACCESS until the runner has closed their connections. If it reports that it
+cannot, or reports nothing in time, the generation changes after all.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from mesh.naming import CA_SECRETS
+from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import prefix_of
 from xds.ecds.access import from_token, is_revoked
+from xds.ecds.conditions import ALWAYS, Condition, all_of
+from xds.ecds.reauthorization import (
+    can_reauthorize,
+    can_reauthorize_trust,
+    request_listener,
+    rule_of,
+    trust_rule,
+)
 from xds.ecds.split import METADATA
 from xds.ecds.trust import ca_secrets_of, with_trust_generations
 from xds.encode import as_variant, encode, version_of, with_version
@@ -43,7 +57,9 @@ def discovery_features(metadata: Mapping[str, Any]) -> frozenset[str]:
     features = metadata.get("features")
     if not isinstance(features, list | tuple):
         return frozenset()
-    return frozenset(feature for feature in (TCP_FEATURE, HTTP_FEATURE) if feature in features)
+    found = frozenset(feature for feature in (TCP_FEATURE, HTTP_FEATURE) if feature in features)
+    of_runner = (reauthorization.FEATURE, reauthorization.CLOSING_FEATURE)
+    return found and found.union(feature for feature in of_runner if feature in features)
 
 
 def split_for(listener: Encoded | None, features: Collection[str]) -> SplitListener | None:
@@ -55,15 +71,31 @@ def split_for(listener: Encoded | None, features: Collection[str]) -> SplitListe
 
 
 class _Grant(NamedTuple):
-    """An upper bound on the clients that may have opened connections during one generation of a resource."""
+    """An upper bound on the clients that may have opened connections during one generation of a resource.
+
+    Attributes:
+        denial: Set while clients outside of `access` may still be connected. It changes with each further denial.
+        domains: The `Trust.by_domain` of a secret, if that is known.
+    """
 
     generation: str
     access: Access
+    denial: str = ""
+    domains: tuple[tuple[str, Access], ...] = ()
 
-    def followed_by(self, access: Access) -> _Grant:
-        if not is_revoked(self.access, access):
-            return _Grant(self.generation, access)
-        return _Grant(version_of((self.generation + access.token).encode()), access)
+    def drained(self, access: Access) -> _Grant:
+        return self._replace(generation=version_of((self.generation + access.token).encode()), denial="")
+
+    def denying(self, access: Access) -> _Grant:
+        return self._replace(denial=version_of((self.denial + self.access.token + access.token).encode()))
+
+
+class _Denial(NamedTuple):
+    """A denial that Envoy applies to new connections, and that its runner has yet to apply to open ones."""
+
+    id: str
+    chain: str
+    rule: Condition
 
 
 def has_generation(resource: Encoded) -> bool:
@@ -78,6 +110,11 @@ def has_trust_generations(listeners: Iterable[str]) -> bool:
 
 def _generation_in(version: str) -> str:
     return version.partition(_MARK)[2].partition(_MARK)[0][:_GENERATION_CHARS]
+
+
+def _denial_in(version: str) -> str:
+    parts = version.split(_MARK, 3)
+    return parts[2][:_GENERATION_CHARS] if len(parts) == 4 else ""
 
 
 class FilterDiscovery:
@@ -106,6 +143,12 @@ class FilterDiscovery:
         self._trust_generations: dict[str, str] = {}
         # The versions of the CA secrets that an earlier release has sent, which have no generation.
         self._plain_versions: dict[str, str] = {}
+        # By the name of the resource: the denials in the versions that were sent last, and in the accepted ones.
+        self._sent_denials: dict[str, _Denial] = {}
+        self._denials: dict[str, _Denial] = {}
+        self._request_id = ""
+        # None: the wait for the current request begins with the next event.
+        self._result_due_at: float | None = math.inf
 
     # --- events ----------------------------------------------------------------------------------
 
@@ -131,19 +174,18 @@ class FilterDiscovery:
 
     def sent(self, resources: Iterable[Encoded]) -> None:
         """Record that the current versions of these resources were sent, so connections may begin under them."""
-        for resource in resources:
-            if has_generation(resource):
-                if resource.trust is not None:
-                    access = resource.trust.revocable
-                else:
-                    access = self._splits[self._listener_of(resource.name)].access[resource.name]
-                self._sent[resource.name] = _Grant(_generation_in(resource.version), access)
+        for resource in filter(has_generation, resources):
+            name, trust = resource.name, resource.trust
+            access = self._splits[self._listener_of(name)].access[name] if trust is None else trust.revocable
+            self._record_sent(resource, resource.version, access)
 
     def accepted(self, type_url: str, versions: Mapping[str, str]) -> None:
         """Record that the proxy has applied these filters, routes or secrets.
 
         Only now may a chain be replaced: earlier, a denied client could get into the new one under the former rules.
         """
+        if self._sent_denials or self._denials:
+            self._accept_denials(versions)
         if type_url == SECRET:
             self._accept_secrets(versions)
             return
@@ -164,6 +206,42 @@ class FilterDiscovery:
                 self._sent.pop(name, None)
                 self._accepted_generations.pop(name, None)
                 self._trust_generations.pop(name, None)
+                self._sent_denials.pop(name, None)
+                if self._denials.pop(name, None):
+                    self._update_request()
+
+    def reauthorized(self, request_id: str, unenforced: Collection[str]) -> None:
+        """Record a runner's result, and drain the chains that still have denied connections.
+
+        The result of an earlier request is ignored, because more clients have been denied since.
+        """
+        if request_id != self._request_id:
+            return
+        denials, self._denials = self._denials, {}
+        for name, denial in denials.items():
+            grant = self._sent[name]
+            if denial.chain in unenforced:
+                self._sent[name] = grant.drained(grant.access)
+            elif grant.denial == denial.id:
+                self._sent[name] = grant._replace(denial="")
+            if not self._sent[name].denial:
+                self._sent_denials.pop(name, None)
+            if name in self._served[SECRET]:
+                self._update_secret(name)
+            else:
+                self._update_listener(self._listener_of(name))
+        self._update_request()
+
+    def tick(self, now: float) -> None:
+        """Drain the chains with denials if the runner's result is overdue."""
+        if self._result_due_at is None:
+            self._result_due_at = now + reauthorization.RESULT_TIMEOUT_S
+        elif now >= self._result_due_at:
+            self.reauthorized(self._request_id, {denial.chain for denial in self._denials.values()})
+
+    def deadline(self) -> float:
+        """Return the time at which to call `tick`; infinity if no result is awaited."""
+        return 0.0 if self._result_due_at is None else self._result_due_at
 
     def take_changes(self) -> list[tuple[str, str]]:
         """Return the type URL and name of each resource that has changed since the last call."""
@@ -235,15 +313,34 @@ class FilterDiscovery:
     def _with_grant(self, type_url: str, resource: Encoded, access: Access) -> Encoded:
         name = resource.name
         if (version := self._presented.pop(name, None)) is not None:
-            token = version.rpartition(_MARK)[2]
-            # The token of a large condition is only a digest, which we can resolve while it is the current one.
-            self._sent[name] = _Grant(
-                _generation_in(version), access if token == access.token else from_token(token)
-            )
-            self._accepted_generations[name] = _generation_in(version)
+            self._record_presented(resource, version, access)
+        grant = self._sent.get(name, _Grant("", access))
         admitted = access if resource.trust is None else resource.trust.admitted
-        generation = self._sent[name].followed_by(admitted).generation if name in self._sent else ""
-        return with_version(type_url, resource, _MARK.join((resource.version, generation, access.token)))
+        if name in self._sent and is_revoked(grant.access, admitted):
+            is_selective = self._can_reauthorize(resource, grant, access)
+            grant = grant.denying(admitted) if is_selective else grant.drained(admitted)
+        state = (grant.generation, grant.denial) if grant.denial else (grant.generation,)
+        return with_version(type_url, resource, _MARK.join((resource.version, *state, access.token)))
+
+    def _record_presented(self, resource: Encoded, version: str, access: Access) -> None:
+        name, token = resource.name, version.rpartition(_MARK)[2]
+        self._accepted_generations[name] = _generation_in(version)
+        # The token of a large condition is only a digest, which we can resolve while it is the current one.
+        if token == access.token:
+            self._record_sent(resource, version, access)
+            self._accept_denials({name: version})
+        else:
+            self._sent[name] = _Grant(_generation_in(version), from_token(token), _denial_in(version))
+
+    def _record_sent(self, resource: Encoded, version: str, access: Access) -> None:
+        name, trust, denial = resource.name, resource.trust, _denial_in(version)
+        self._sent[name] = _Grant(_generation_in(version), access, denial, trust.by_domain if trust else ())
+        if not denial:
+            self._sent_denials.pop(name, None)
+        elif trust is not None:
+            self._sent_denials[name] = _Denial(denial, reauthorization.ALL_CHAINS, trust_rule(trust))
+        else:
+            self._sent_denials[name] = _Denial(denial, self._logged_chain(name) or name, rule_of(access))
 
     def _with_generations(self, split: SplitListener) -> Encoded:
         accepted = self._accepted_generations
@@ -262,6 +359,49 @@ class FilterDiscovery:
         if split is None:
             return []
         return [*((FILTER, name) for name in split.filters), *((ROUTE, name) for name in split.routes)]
+
+    # --- denials that the runner enforces --------------------------------------------------------
+
+    def _logged_chain(self, part: str) -> str:
+        """Return the name of a part's filter chain in the connection log; "" if the chain has no such log."""
+        split = self._splits.get(self._listener_of(part))
+        return split.logged_chains.get(part, "") if split else ""
+
+    def _can_reauthorize(self, resource: Encoded, before: _Grant, access: Access) -> bool:
+        if resource.trust is None:
+            return bool(self._logged_chain(resource.name)) and can_reauthorize(before.access, access)
+        if reauthorization.FEATURE not in self._features:
+            return False
+        # The runner does not see the connections of other listeners, such as that for metrics.
+        return can_reauthorize_trust(before.domains, resource.trust) and all(
+            name in self._splits and self._splits[name].logged_chains
+            for name, listener in self._served[LISTENER].items()
+            if resource.name in ca_secrets_of(listener)
+        )
+
+    def _accept_denials(self, versions: Mapping[str, str]) -> None:
+        """Ask the runner to enforce these denials. Earlier, it would miss the clients that Envoy still admits."""
+        before = dict(self._denials)
+        for name in versions:
+            self._denials.pop(name, None)
+            if name in self._sent_denials:
+                self._denials[name] = self._sent_denials[name]
+        if self._denials != before:
+            self._update_request()
+
+    def _update_request(self) -> None:
+        if not self._denials:
+            self._request_id, self._result_due_at = "", math.inf
+            self._serve(LISTENER, reauthorization.LISTENER, None)
+            return
+        denials = sorted(self._denials.items())
+        request_id = version_of("".join(name + denial.id for name, denial in denials).encode())
+        if request_id != self._request_id:
+            self._request_id, self._result_due_at = request_id, None
+        rules: dict[str, Condition] = {}
+        for _, denial in denials:
+            rules[denial.chain] = all_of([rules.get(denial.chain, ALWAYS), denial.rule])
+        self._serve(LISTENER, reauthorization.LISTENER, request_listener({"id": request_id, "rules": rules}))
 
     # --- trusted CAs -----------------------------------------------------------------------------
 
@@ -290,7 +430,7 @@ class FilterDiscovery:
         if secret is not None and secret.trust is not None:
             if self._plain_versions.get(name) == secret.version:
                 # It is not sent again, because a restored control plane would take that for a change of the CAs.
-                self._sent[name] = _Grant("", secret.trust.revocable)
+                self._sent[name] = _Grant("", secret.trust.revocable, domains=secret.trust.by_domain)
             else:
                 self._plain_versions.pop(name, None)
                 secret = self._with_grant(SECRET, secret, secret.trust.revocable)._replace(trust=secret.trust)

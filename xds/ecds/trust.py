@@ -14,22 +14,26 @@ from xds.proto import msg_of_url, unpack_any
 from xds.types import LISTENER, Encoded, Trust
 
 
-def trust_of(bundles: Mapping[str, bytes], spared: Collection[str]) -> Trust:
+def trust_of(bundles: Mapping[str, bytes], spared: Collection[str], *, binds_domains: bool = False) -> Trust:
     """Return the clients that some CAs admit.
 
     Args:
         bundles: The certificates (PEM) of each trust domain.
         spared: The domains whose CAs can be removed without a drain, as long as one of them stays.
+        binds_domains: Whether Envoy accepts a CA only for the identities of its own domain.
     """
     by_domain = {domain: _signed_by_each(domain, bundle) for domain, bundle in sorted(bundles.items())}
     admitted = any_of(map(any_of, by_domain.values()))
     # "Signed by all of them" loses access only when none is left. The proxy has then missed a later rotation, which
     # may have been one with a drain.
-    revocable = any_of(
-        all_of(signed) if signed and domain in spared else any_of(signed)
+    revocable = {
+        domain: all_of(signed) if signed and domain in spared else any_of(signed)
         for domain, signed in by_domain.items()
-    )
-    return Trust(access_of(admitted), access_of(revocable))
+    }
+    trust = Trust(access_of(admitted), access_of(any_of(revocable.values())))
+    if not binds_domains:
+        return trust
+    return trust._replace(by_domain=tuple((domain, access_of(own)) for domain, own in revocable.items()))
 
 
 def _signed_by_each(domain: str, bundle: bytes) -> list[Condition]:

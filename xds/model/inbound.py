@@ -50,6 +50,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     caps_rto: bool = False  # see Client
     listener_keepalive: bool = False  # see Client
     denies_early: bool = False  # see Client
+    connection_log: str = ""  # see Client
     is_stable: bool = False  # see Client.has_stable_inbounds
     shares_parts: bool = False  # see Client
     original_source: bool = False

@@ -53,3 +53,4 @@ class ZoneListener:
     caps_rto: bool = False  # see Client
     listener_keepalive: bool = False  # see Client
     denies_early: bool = False  # see Client
+    connection_log: str = ""  # see Client

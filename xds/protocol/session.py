@@ -34,6 +34,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
+from mesh.proxies import reauthorization
 from mesh.redaction import without_keys
 from xds.demand_requests import OnDemandRequest
 from xds.ecds.retries import as_new_attempt
@@ -84,11 +85,13 @@ class Session(ABC):
     Attributes:
         only_certificates: Set while the client's configuration may be newer than the snapshot. The client is then only
             sent its own certificates, and only if it trusts the same CAs as the snapshot.
+        is_replaced: Returns whether the client is an old Envoy that only finishes its connections (ADR 150).
     """
 
     def __init__(self, control_plane: str = "") -> None:
         self.status = StreamStatus()
         self.only_certificates = False
+        self.is_replaced: Callable[[], bool] = bool
         self._control_plane = control_plane
         self._subscriptions: dict[str, Subscription] = {}
         self._ordered: list[Subscription] = []
@@ -182,6 +185,12 @@ class Session(ABC):
             if type_url in self._subscriptions:
                 self._subscriptions[type_url].dirty.add(name)
 
+    def reauthorized(self, request_id: str, unenforced: Collection[str]) -> None:
+        """Record the result of the client's runner (xds/ecds/stream.py). Its effects are sent with the next event."""
+        if self._discovery is not None:
+            self._discovery.reauthorized(request_id, unenforced)
+            self._note_split_changes()
+
     def as_served(self, snapshot: Snapshot) -> Snapshot | None:
         """Return the proxy's current snapshot in the form in which it is sent; None until that is known."""
         return snapshot if self._discovery is None else self._snapshot
@@ -229,6 +238,8 @@ class Session(ABC):
         at = math.inf if is_idle else self._waits.deadline()
         if self._lingering is not None and not is_idle:
             at = min(at, self._lingering.deadline())
+        if self._discovery is not None and not is_idle:
+            at = min(at, self._discovery.deadline())
         return None if math.isinf(at) else at
 
     def tick(self, now: float) -> list[Effect]:
@@ -407,6 +418,10 @@ class Session(ABC):
             return self._send_certificates(now)
         self.watermarks.report()
         self._keep_marked()
+        if self._discovery is not None:
+            self._discovery.tick(now)
+            self._note_split_changes()
+        self._drop_new_listeners()
         if secrets := self._subscriptions.get(SECRET):
             is_needed = self._is_withheld is None and self.has_rejections()
             secrets.set_aliases(under_former_names(secrets, self._resources(SECRET)) if is_needed else None)
@@ -458,6 +473,15 @@ class Session(ABC):
             return
         self._marked = min(filter(clusters.wants, resources), default="")
         clusters.follow([self._marked] if self._marked else ())
+
+    def _drop_new_listeners(self) -> None:
+        """Give a replaced Envoy no further socket, with which it would take connections from its successor."""
+        listeners = self._subscriptions.get(LISTENER)
+        if listeners is None or not listeners.dirty:
+            return
+        added = listeners.dirty - listeners.has.keys() - {reauthorization.LISTENER}
+        if added and self.is_replaced():
+            listeners.dirty -= added
 
     def _drop_withheld(self) -> None:
         """Treat the withheld resources as unchanged, so that nothing else waits for them."""

@@ -22,6 +22,8 @@ from xds.types import STAT_SCOPE
 
 METHOD = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export"
 NODE_HEADER, TYPE_HEADER, INTERVAL_HEADER = "x-raftmesh-node", "x-raftmesh-proxy-type", "x-raftmesh-interval"
+UPTIME = "server.uptime"
+"""The gauge with Envoy's age in seconds, by which the reports of a replaced Envoy are recognized."""
 _OWN = f"{STAT_SCOPE}.".encode()
 _HISTOGRAM = _OWN + b"time"
 # The proxies of a large zone have an interval of _SELDOM_S or more. Their reports are batched at multiples of _STEP_S,

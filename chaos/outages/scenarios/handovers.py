@@ -25,7 +25,6 @@ from chaos.outages.trial import scenario
 from chaos.trials import Patches
 from chaos.waiting import eventually
 from dp.envoy.admin import Admin
-from dp.envoy.draining import LAST_REQUESTS_S
 from dp.envoy.process import bundled_envoy
 from dp.http.client import Address
 from mesh.resource import ALLOW_UNENFORCED
@@ -34,8 +33,6 @@ from raftmesh.demo.launcher import THIS_BUILD
 NEW_ENVOY = f"--binary-path={bundled_envoy()}"
 REUSE_PORT = "KUMA_DATAPLANE_RUNTIME_REUSE_PORT_ENABLED"
 ADMIN_PORT = 9901
-DRAIN_S = 20
-STOP_S = 5  # for Envoy to exit on a busy machine
 NEVER_BESIDE: Patches = {"dp.envoy.launcher:Launcher._can_run_beside": lambda original: lambda *_: False}
 # Each request resolves a name and opens a connection. A lost DNS query is not repeated.
 LOAD = """
@@ -244,7 +241,8 @@ async def interrupted_upgrades(rig: Rig) -> None:
             await eventually(is_reached, f"the runner logs {step!r}", START_S, poll_s=0.02)
             await asyncio.sleep(delay_s)
             await backend.restart()
-            rig.check(await _only_envoy(backend) != before, f"the old Envoy stayed after {step!r}")
+            rig.check(await _exchange(connection), f"the open connection was closed after {step!r}")
+        rig.check(await _only_envoy(backend) != before, f"the old Envoy stayed after {step!r}")
     await traffic.stop()
     with await web.proxy.connect("127.0.0.1", FIRST_OUTBOUND_PORT + 1) as connection:
         await _exchange(connection)
@@ -255,7 +253,7 @@ async def interrupted_upgrades(rig: Rig) -> None:
 
 @scenario(UpgradesFailNoRequest, broken={"stops-the-old-envoy-first": NEVER_BESIDE})
 async def denial_during_upgrade(rig: Rig) -> str:
-    """A TCP connection stays in the old Envoy. A denial stops new ones at once, and that one by the deadline."""
+    """A TCP connection stays in an older version of Envoy. A denial stops new ones at once, and closes that one."""
     cluster, web, backend = await _caller_and_server(rig)
     traffic = await rig.traffic(web.proxy, "backend", backend.proxy)
     ports = web.proxy.ports_of("backend")
@@ -263,9 +261,8 @@ async def denial_during_upgrade(rig: Rig) -> str:
         await _exchange(connection)
         backend.proxy.document["labels"] = {"release": "second"}
         backend.proxy.token = await rig.token_for(cluster, backend.proxy.document)
-        await backend.restart(NEW_ENVOY, f"--drain-time={DRAIN_S}s")
-        replaced_at = time.monotonic()
-        await backend.restart()  # both Envoys reconnect
+        await backend.restart(NEW_ENVOY)
+        await backend.restart()  # both Envoys reconnect, the old one with a token for other labels
         await rig.watch(4)
         stored = await cluster.call("GET", f"/meshes/{MESH}/dataplanes/backend-1")
         rig.check("release" in stored["labels"], "the old Envoy has registered its Dataplane again")
@@ -274,6 +271,7 @@ async def denial_during_upgrade(rig: Rig) -> str:
         await eventually(old.is_connected, "the old Envoy has an xDS stream")
         await traffic.stop()
         await cluster.put(rig.permission("allow-all", {"*": "Deny"}))
+        denied_at = time.monotonic()
 
         async def is_denied() -> bool:
             return not any([(await request(web.proxy, port)).served_by for port in ports])
@@ -283,9 +281,8 @@ async def denial_during_upgrade(rig: Rig) -> str:
 
         await eventually(is_denied, "new requests are denied")
         await eventually(is_closed, "the open connection is closed", START_S, poll_s=0.25)
-    took_s = time.monotonic() - replaced_at
-    rig.check(took_s < DRAIN_S + LAST_REQUESTS_S + STOP_S, f"a denied connection lasted {took_s:.0f} s")
-    return f"the denied connection ended {took_s:.0f} s after the handover"
+    await _only_envoy(backend)
+    return f"the denied connection ended {time.monotonic() - denied_at:.0f} s after the denial"
 
 
 @scenario(UpgradesFailNoRequest, styles=list(Style))
@@ -315,7 +312,9 @@ async def gateway_and_zone_proxy_upgrades(rig: Rig) -> None:
         await _outdated(east) == [unit.proxy.name for unit in in_east], "the old proxies are not listed"
     )
     for unit in units:
-        await _upgrade(rig, unit, NEW_ENVOY)
+        # An old zone proxy keeps running, because it only sees the TCP connections that other proxies pool.
+        await unit.restart(NEW_ENVOY)
         status, _ = await get(unit.proxy, ADMIN_PORT, "/server_info")
         rig.check(status == 200, f"the admin port of {unit.proxy.name} responds with {status}")
+    await _only_envoy(edge)
     await rig.watch(2)

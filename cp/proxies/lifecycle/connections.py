@@ -120,6 +120,10 @@ class Connections:
         """Return the connection of a peer; None unless its stream is admitted and open."""
         return self._open.get(peer.id)
 
+    def streams_of(self, node_id: str) -> list[Stream]:
+        """Return the open streams of a proxy. It has several while it replaces its Envoy."""
+        return [connection.stream for connection in self._by_node.get(node_id, ())]
+
     def take_changed(self, limit: int, *, only_urgent: bool = False) -> list[Connection]:
         """Return the newest stream of up to `limit` proxies whose status has changed, and clear their change marks.
 
@@ -132,7 +136,16 @@ class Connections:
             self._changed.pop(node_id, None)
         if not self._urgent:
             self.urgent.clear()
-        return [self._by_node[node_id][-1] for node_id in taken]
+        return [self._newest(node_id) for node_id in taken]
+
+    def _newest(self, node_id: str) -> Connection:
+        """Return a proxy's newest stream. A replaced Envoy may have reconnected after the serving one."""
+        connections = self._by_node[node_id]
+        if len(connections) > 1:
+            connections = [
+                found for found in connections if not found.stream.session.is_replaced()
+            ] or connections
+        return connections[-1]
 
     def stream_opened(self, stream: Stream) -> None:
         connection = self._open[stream.id] = Connection(stream, int(time.time() * 1000))

@@ -19,6 +19,8 @@ from xds.model.inputs.facts import is_http
 
 _Address = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Fa-f.:]{2,45}\Z")]
 _Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
+_Word = Annotated[str, msgspec.Meta(pattern=r"\A[!-~]{0,64}\Z")]
+_OLD_ENVOYS_MAX = 16
 
 
 class _Socket(msgspec.Struct, frozen=True, rename="camel"):
@@ -39,6 +41,14 @@ class _Stopped(_Socket, frozen=True):
     has_listened: bool = False
 
 
+class _OldEnvoy(msgspec.Struct, frozen=True, rename="camel"):
+    run_id: _Word
+    runner: _Word = ""
+    envoy: _Word = ""
+    connections: Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)] = 0
+    reauthorizes: bool = False
+
+
 class InstanceReport(msgspec.Struct, frozen=True, rename="camel"):
     """An InstanceStatus as a runner may send it."""
 
@@ -50,6 +60,7 @@ class InstanceReport(msgspec.Struct, frozen=True, rename="camel"):
     busy: Annotated[tuple[_Busy, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
     container_calls: Annotated[tuple[_Socket, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
     excluded_outbound_ports: Annotated[tuple[_Port, ...], msgspec.Meta(max_length=EXCLUDED_PORTS_MAX)] = ()
+    old_envoys: Annotated[tuple[_OldEnvoy, ...], msgspec.Meta(max_length=_OLD_ENVOYS_MAX)] = ()
 
 
 def newer_status(recorded: InstanceStatus | None, report: InstanceReport | None) -> InstanceStatus | None:

@@ -9,18 +9,21 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cp.proxies.lifecycle.node_identity import key_of
+from cp.proxies.lifecycle.node_identity import key_of, run_id_in
 from mesh import naming
 from mesh.kinds.observability.insights import DiscoverySubscription, host_conditions
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.proxies.installed_hosts import is_old_envoy
 from mesh.proxies.listener_parts import prefix_of
 from mesh.proxies.types import SERVER_LISTENER
 from mesh.resource import Resource, is_proxyless
 from mesh.view import View
+from xds.config_source import NodeInfo
 from xds.protocol.effects import Acked, Effect, Nacked
 from xds.protocol.session import Session
 from xds.server.stream import Stream
@@ -162,6 +165,7 @@ class ListeningObserver:
 
     def stream_opened(self, stream: Stream) -> None:
         self._shown[stream.id] = Listening()
+        stream.session.is_replaced = partial(self._is_replaced, stream.node)
         self._loop.call_later(LOOK_S, self._poll_until_response, stream)
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
@@ -173,6 +177,10 @@ class ListeningObserver:
 
     def stream_closed(self, stream: Stream) -> None:
         self._shown.pop(stream.id, None)
+
+    def _is_replaced(self, node: NodeInfo | None) -> bool:
+        assert node is not None
+        return is_old_envoy(self._view(), key_of(node), run_id_in(node))
 
     def _poll_until_response(self, stream: Stream) -> None:
         if stream.id in self._shown and not self._look(stream).has_responded:

@@ -485,12 +485,17 @@ class ServedProxies:
         recorded_metadata = None
         if insight is not None and self._is_served(last, streams):
             recorded_metadata = insight.spec.metadata
+        # These also count while the serving Envoy has no stream, as after a restart of the control plane.
+        replaced = {old.run_id for old in last.instance.old_envoys} if last and last.instance else set()
         chosen = None
         for stream in streams.open.values():
             if not stream.is_eligible(now):
                 continue
             is_other_run = last is not None and last.run_id != stream.proxy.run_id
-            if is_other_run and stream.proxy.is_predecessor_of(recorded_metadata):
+            is_predecessor = stream.proxy.run_id in replaced or stream.proxy.is_predecessor_of(
+                recorded_metadata
+            )
+            if is_other_run and is_predecessor:
                 # It reconnects while it drains, and must not bring back its former Dataplane and version.
                 stream.current = True
             else:

@@ -48,6 +48,7 @@ from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.policy.proxyless import mesh_refusal
+from mesh.proxies import reauthorization
 from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import EARLY_DENIAL_FEATURE, KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR
 from mesh.reader import NoResources, Reader
@@ -215,6 +216,9 @@ class Bootstrap:
         is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats
         discovery = self._discovery_features(request, resource)
         announced = [name for name in request.features or () if name not in DECIDED_FEATURES]
+        if HTTP_FEATURE not in discovery:
+            # Reauthorization builds on filter discovery, and on the log fields of the same Envoy.
+            announced = [name for name in announced if name != reauthorization.FEATURE]
         needs_delta = bool(discovery) or (proxy_type == SIDECAR and self._is_on_demand(resource))
         if needs_delta and DELTA_FEATURE not in announced:
             announced.append(DELTA_FEATURE)  # which only Envoy has to speak, not its runner

@@ -29,7 +29,7 @@ from mesh.records.loading import DELTA_FEATURE
 from xds.ecds.early_denial import DELAYED_ROUTE_SELECTION
 from xds.envoy.messages.lean_stats import EXCLUDED
 from xds.model.inputs.client import LEAN_FEATURE
-from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
+from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER, UPTIME
 from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 
 TYPE = "type.googleapis.com/envoy."
@@ -231,7 +231,7 @@ def _calls_service(p: Parameters) -> dict[str, Any]:
 
 
 def _stats_sink(p: Parameters) -> dict[str, Any]:
-    """Return the OpenTelemetry stats sink for traffic counts, each cluster's active requests, and `server.live`."""
+    """Return the OpenTelemetry stats sink for traffic counts, each cluster's active requests, and Envoy's age."""
     sink = TYPE + "extensions.stat_sinks.open_telemetry.v3.SinkConfig"
     name = {"@type": TYPE + "extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
     wanted = [
@@ -240,6 +240,7 @@ def _stats_sink(p: Parameters) -> dict[str, Any]:
             {"prefix": f"{STAT_SCOPE}."},
             {"suffix": ".upstream_rq_active"},
             {"exact": "server.live"},
+            {"exact": UPTIME},
         )
     ]
     drop = {

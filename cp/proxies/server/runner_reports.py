@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import time
 from functools import lru_cache
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from aiohttp import web
@@ -22,13 +22,16 @@ from msgspec.structs import replace
 
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
+from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.drains import change_drain
 from cp.proxies.lifecycle.instance_reports import InstanceReport, newer_status, watched_applications
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.proxies.lifecycle.presence import newest, newest_replaced
+from cp.proxies.lifecycle.reauthorization import REAUTHORIZED, Delivery, Result, deliver
 from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
+from cp.runtime.queries import ask_all
 from cp.runtime.view.live import LiveView
 from dp.reports import MESSAGE_CHARS_MAX, NAME_IN_USE, OMITTED_SNI_MAX, PATH, run_id_of
 from mesh.kinds.observability.insights import (
@@ -38,12 +41,12 @@ from mesh.kinds.observability.insights import (
     HostCondition,
 )
 from mesh.proxies.insights import insight_key
-from mesh.proxies.installed_hosts import strict_direct_services
+from mesh.proxies.installed_hosts import peer_addresses, strict_direct_services
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
 from raftmesh_api.drains import DrainRequest
 from raftstore.errors import StoreError
-from raftstore.port import Store
+from raftstore.port import Store, Workers
 from raftstore.types import Txn
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.server.addresses import plain_address
@@ -78,7 +81,8 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
         omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
         instance: The state of its redirection and its applications.
         drain: Set if `raftmesh dp drain` was run on its host.
-        plans_to_leave: Whether `raftmesh dp uninstall` asks which strict services would reject calls.
+        plans_to_leave: Whether a command on its host asks for the strict services and the peers that depend on it.
+        reauthorized: Set if the runner has checked an Envoy's open connections for denied clients.
     """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
@@ -91,6 +95,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     instance: InstanceReport | None = None
     drain: DrainRequest | None = None
     plans_to_leave: bool = False
+    reauthorized: Result | None = None
 
     def host_conditions(self) -> tuple[HostCondition, ...]:
         """Return the conditions to store: the last one of each type, unless its message is empty."""
@@ -119,9 +124,21 @@ class RunnerReports:
 
     Args:
         authentication: Checks the token, without side effects.
+        connections: The streams of this worker.
+        workers: None if there is no other worker.
     """
 
-    def __init__(self, store: Store, live: LiveView, authentication: Authenticator) -> None:
+    def __init__(
+        self,
+        store: Store,
+        live: LiveView,
+        authentication: Authenticator,
+        connections: Connections,
+        workers: Workers | None,
+    ) -> None:
+        self._connections = connections
+        self._workers = workers
+        self._result_queries = WriteBudget(READINESS_WRITES_PER_S, PROXY_READINESS_WRITES_AT_ONCE)
         self._store = store
         self._live = live
         self._authentication = authentication
@@ -145,10 +162,12 @@ class RunnerReports:
             )
             key = key_of(node)
             async with asyncio.timeout(TIMEOUT_S):
+                if report.reauthorized is not None:
+                    await self._deliver(node.id, insight_key(key), report.secret, report.reauthorized)
                 stream = await self._record(insight_key(key), report)
                 if report.drain is not None:
                     await self._drain(key, report.drain)
-                strict = await self._strict_services(key) if report.plans_to_leave else []
+                dependents = await self._dependents(key) if report.plans_to_leave else {}
         except (msgspec.DecodeError, RecursionError) as error:
             return web.Response(status=422, text=f"request: {error}")
         except BootstrapError as error:
@@ -163,18 +182,32 @@ class RunnerReports:
             "refusedPorts": stream.refused_ports,
             "applications": applications,
         }
-        return web.json_response({**response, "strictServices": strict} if strict else response)
+        return web.json_response(response | dependents)
 
-    async def _strict_services(self, key: ResourceKey) -> list[str]:
-        """Return the services that would reject calls if a host left. Raises BootstrapError."""
+    async def _dependents(self, key: ResourceKey) -> dict[str, Any]:
+        """Return the fields of a response that tell what depends on a host's proxy. Raises BootstrapError."""
         view = self._live.view
         host = view.get(*key)
         if host is None or host.kind != "Dataplane" or host.spec.networking is None:
-            return []
+            return {}
         # This reads all Dataplanes of the mesh, so it is limited like a write.
         if not self._condition_writes.take(insight_key(key), time.monotonic()):
             raise BootstrapError(503, _TOO_MANY)
-        return await asyncio.to_thread(strict_direct_services, view, host)
+        strict = await asyncio.to_thread(strict_direct_services, view, host)
+        return {"strictServices": strict, "peers": peer_addresses(view, host)}
+
+    async def _deliver(self, node_id: str, key: ResourceKey, secret: str, result: Result) -> None:
+        """Pass a runner's result to the worker that has the Envoy's stream. Raises BootstrapError and StoreError."""
+        # This needs no quorum: without the result, the allowed connections would be closed, too.
+        last = newest(self._live.view.get(*key))
+        if last is None or last.run_id != run_id_of(secret):
+            raise BootstrapError(409, _conflict(last))
+        delivery = Delivery(node_id, result)
+        if deliver(self._connections, delivery) or self._workers is None:
+            return
+        if not self._result_queries.take(key, time.monotonic()):
+            raise BootstrapError(503, _TOO_MANY)
+        await ask_all(self._workers, REAUTHORIZED, delivery)
 
     async def _drain(self, key: ResourceKey, request: DrainRequest) -> None:
         """Begin or end the drain of the runner's own instance. Raises BootstrapError and StoreError."""

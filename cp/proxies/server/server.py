@@ -39,7 +39,7 @@ from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
 from mesh.records.loading import Caller, Place
 from mesh.resource import Resource
-from raftstore.port import Store
+from raftstore.port import Store, Workers
 from xds.config_source import WatchToken
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.limits import FIRST_REQUEST_TIMEOUT_S
@@ -104,7 +104,9 @@ class Proxies:
         holds: HeldStreams,
         sinks: ReportSinks = ReportSinks(),
         pods: PodTokens | None = None,
+        workers: Workers | None = None,
     ) -> None:
+        self._workers = workers
         self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config, live.clock.now)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews, pods=pods)
@@ -225,7 +227,9 @@ class Proxies:
         app.add_routes(self._renewal.routes())
         app.middlewares.append(_audit_refusals(RefusalLog()))
         app.add_routes(Enroller(self._config, self._store, self._live, self.refusals).routes())
-        app.add_routes(RunnerReports(self._store, self._live, self._admission).routes())
+        app.add_routes(
+            RunnerReports(self._store, self._live, self._admission, self._connections, self._workers).routes()
+        )
         replicas = ReplicaList(
             self._config, self._store, self._live, self._admission.token_id, self._connections
         )

@@ -10,6 +10,7 @@ On Kubernetes, a pod's token admits the proxy of that pod, and no other token do
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
@@ -48,6 +49,7 @@ from mesh.kinds.proxies.pods import claims_of_pods, is_pod
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.insights import insight_key
+from mesh.proxies.installed_hosts import is_old_envoy
 from mesh.proxies.local_addresses import local_addresses
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
 from mesh.resource import CREDENTIAL, Resource
@@ -213,6 +215,9 @@ class TokenAdmission:
         """
         proxy, view = proxy_of(node), self._live.view
         stored = view.get(*proxy.key)
+        if stored is not None and is_old_envoy(view, proxy.key, proxy.run_id):
+            # It has the token of its successor, which need not fit the Dataplane that it was started with.
+            proxy = dataclasses.replace(proxy, document=None)
         is_own = (
             stored is not None and version_kept(view.get(*insight_key(proxy.key)), stored) == stored.version
         )

@@ -223,6 +223,24 @@ class ConnectionPeer(Model):
     port: UInt32 = 0
 
 
+class OldEnvoy(Model):
+    """An Envoy that an upgrade has replaced, and that runs until its last connection closes.
+
+    Attributes:
+        run_id: The ID of the process.
+        runner: The version of the runner that started it.
+        envoy: Its own version.
+        connections: The number of its open connections.
+        reauthorizes: Whether a denial closes only the denied connections. Otherwise it drains their whole port.
+    """
+
+    run_id: str = ""
+    runner: str = ""
+    envoy: str = ""
+    connections: UInt32 = 0
+    reauthorizes: bool = False
+
+
 class InstanceStatus(Model):
     """The state of a proxy's host and application, as its runner reported it.
 
@@ -237,6 +255,7 @@ class InstanceStatus(Model):
         busy: The plaintext clients whose connection has a stream or a blocking request, and so no pause.
         container_calls: The servers that the host's containers call without its proxy, although it has direct access.
         excluded_outbound_ports: The ports that the host calls without its proxy.
+        old_envoys: The replaced Envoys that still have connections.
     """
 
     sequence: int = 0
@@ -247,6 +266,7 @@ class InstanceStatus(Model):
     busy: tuple[ConnectionPeer, ...] = ()
     container_calls: tuple[ConnectionPeer, ...] = ()
     excluded_outbound_ports: tuple[UInt32, ...] = ()
+    old_envoys: tuple[OldEnvoy, ...] = ()
 
 
 class Drain(Model):

@@ -14,10 +14,10 @@ from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from mesh.admission.zone_naming import alias_of_default
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.proxies.installed_hosts import is_installed
+from mesh.proxies.installed_hosts import is_installed, old_envoys
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.records.loading import Caller, Place, caller_of, is_on_demand
-from mesh.resource import SERVICE_TAG, UNNAMED_ZONE, Resource
+from mesh.resource import SERVICE_TAG, UNNAMED_ZONE, Resource, ResourceKey
 from mesh.view import View
 from observe.traffic import limits
 from observe.traffic.counting.backlogs import follow_backlogs
@@ -152,9 +152,17 @@ class Collector:
     def receive(self, node: NodeInfo, interval_s: float, report: Report) -> None:
         """Count a report for the service that the proxy's stored resource names; without one it is dropped."""
         seconds = min(interval_s, limits.INTERVAL_S_MAX) if interval_s >= 1 else 1.0
-        if (begun := self._begin(_key_of(node), seconds)) is None:
+        key = _key_of(node)
+        old = old_envoys(self._view(), ResourceKey(*key)) if key in self.reporters else ()
+        if old and self.reporters[key].defers(report, seconds, self.clock(), len(old)):
+            return
+        if (begun := self._begin(key, seconds)) is None:
             return
         reporter, reader, start = begun
+        if reporter.of_old_envoys:
+            parts = zip(report, *reporter.of_old_envoys, strict=True)
+            report = Report(*(list(chain(*statistics)) for statistics in parts))
+            reporter.of_old_envoys = []
         reporter.detailed, reporter.active = True, []
         wanted = len(report.histograms) + len(report.counters)
         room = max(int(min(STAT_SERIES_MAX, reporter.allowance)), 0)

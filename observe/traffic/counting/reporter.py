@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesh.proxies.types import OLD_ENVOYS_MAX
 from mesh.tasks.token_bucket import TokenBucket
 from observe.traffic import limits
 from observe.traffic.counting.backlogs import Backlog
@@ -12,6 +13,10 @@ from observe.traffic.edges import (
     Source,
     Span,
 )
+from xds.server.stat_reports import UPTIME, Report
+
+# An age is rounded to seconds, and its report takes time.
+_START_JITTER_S = 2.0
 
 
 class Reporter:
@@ -24,6 +29,7 @@ class Reporter:
         levels: The counts with which `find_shifts` compares its next report.
         spans: The times that its reports cover.
         series: By the name of a statistic; valid for one `version` of its resource, until `forget_at`.
+        of_old_envoys: The reports of its replaced Envoys, which are counted with the next one of the serving Envoy.
     """
 
     def __init__(self, key: ProxyKey) -> None:
@@ -35,12 +41,28 @@ class Reporter:
         self.spans: list[Span] = []
         self.series: dict[bytes, tuple[Series, ...]] = {}
         self.levels: Sums = {}
+        self._newest_started_at = self._newest_heard_at = 0.0
+        self.of_old_envoys: list[Report] = []
         self.detailed = True
         self.interval_s = 0.0
         self.version = 0
         self.due = self.capped_at = self.forget_at = 0.0
         self.reports = TokenBucket(limits.REPORTS_PER_S_MAX, limits.REPORTS_AT_ONCE)
         self.allowance = float(limits.WORK_AT_ONCE)
+
+    def defers(self, report: Report, seconds: float, now: float, old_envoys: int) -> bool:
+        """Keep a report for later if a newer Envoy of this proxy also reports here, and return whether it is kept.
+
+        By itself, it would count as the proxy's newest report, although it has nearly no traffic.
+        """
+        # The Envoys of release 0.5.0 report no age.
+        started_at = now - dict(report.gauges).get(UPTIME.encode(), now)
+        is_newest = started_at >= self._newest_started_at - _START_JITTER_S
+        if is_newest or now > self._newest_heard_at + 2 * seconds:
+            self._newest_started_at, self._newest_heard_at = started_at, now
+            return False
+        self.of_old_envoys = [*self.of_old_envoys, report][-min(old_envoys, OLD_ENVOYS_MAX) :]
+        return True
 
     def cover(self, seconds: float, now: float) -> tuple[float, int]:
         """Note a report. Returns the time at which it begins, and the number of reports before it that are missing."""

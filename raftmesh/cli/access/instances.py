@@ -35,7 +35,7 @@ class RevocationFlags:
     keep_connections: bool = flag(
         "--keep-connections",
         is_flag=True,
-        help="do not drain connections; the instance's open TCP connections and streams stay open",
+        help="close no connection; the instance's open TCP connections and streams stay open",
     )
 
 
@@ -50,11 +50,11 @@ def revoke_dataplane(
 ) -> None:
     """Revoke one instance, with all its certificates.
 
-    Envoy cannot close single connections, so all mTLS connections of the mesh are drained once.
+    Its open connections are closed. A server in a pod, or under kuma-dp, also drains those of other callers.
     """
     body = InstanceRevocation(name, flags.zone, flags.pod_uid, flags.keep_connections)
     result = connection.client().request(REVOKE_INSTANCE, body, mesh=mesh)
-    effect = "its open connections stay open" if flags.keep_connections else "servers drain all connections"
+    effect = "its open connections stay open" if flags.keep_connections else "servers close its connections"
     show(output, result, f'revoked "{name}" of zone {result.instance.zone}; {effect}')
     for warning in result.warnings:
         print(f"Warning: {warning}", file=sys.stderr)

@@ -1,9 +1,13 @@
-"""`raftmesh inspect outdated-proxies`: the proxies whose runner or Envoy is older than that of this command."""
+"""`raftmesh inspect outdated-proxies`: the proxies whose runner or Envoy is older than that of this command.
+
+An Envoy that an upgrade has replaced is listed, too, for as long as it has connections.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from typing import Any
 
 from raftmesh.cli.output import render
 from raftmesh.cli.tables import table
@@ -18,6 +22,11 @@ _OVERVIEWS = (
     ("ZoneEgress", "/zoneegresses/_overview", "zoneEgressInsight"),
 )
 _COLUMNS = ("type", "mesh", "name", "status", "runner", "envoy")
+_REPLACED = "Replaced"
+_OLD_ENVOYS = (
+    "\nA replaced Envoy exits when its last connection has closed. To close them now, run "
+    "`raftmesh dp drain --old-envoys` on its host.\n"
+)
 
 
 def outdated_text(client: Client, output: str) -> str:
@@ -27,16 +36,20 @@ def outdated_text(client: Client, output: str) -> str:
     proxies = [
         proxy
         for proxy in _proxies(client)
-        if is_older(proxy["runner"], runner) or is_older(proxy["envoy"], envoy)
+        if proxy["status"] == _REPLACED
+        or is_older(proxy["runner"], runner)
+        or is_older(proxy["envoy"], envoy)
     ]
     if output == "name":
-        return "".join(f"{proxy['name']}\n" for proxy in proxies)
+        return "".join(dict.fromkeys(f"{proxy['name']}\n" for proxy in proxies))
     if output not in ("table", "wide"):
         return render({"total": len(proxies), "items": proxies, "next": None}, output)
     if not proxies:
         return f"no proxy is older than raftmesh {runner} with Envoy {envoy}\n"
-    rows = [[proxy[column] or "-" for column in _COLUMNS] for proxy in proxies]
-    return table([column.upper() for column in _COLUMNS], rows)
+    has_old_envoys = any(proxy["status"] == _REPLACED for proxy in proxies)
+    columns = (*_COLUMNS, "connections") if has_old_envoys else _COLUMNS
+    rows = [[str(proxy.get(column) or "-") for column in columns] for proxy in proxies]
+    return table([column.upper() for column in columns], rows) + (_OLD_ENVOYS if has_old_envoys else "")
 
 
 def is_older(version: str, wanted: str) -> bool:
@@ -52,19 +65,26 @@ def _sort_key(version: str) -> tuple[int, ...]:
     return int(match[1]), int(match[2]), int(match[3]), is_final
 
 
-def _proxies(client: Client) -> Iterator[dict[str, str]]:
-    """Yield the proxies that have ever connected, with the versions of their newest stream."""
+def _proxies(client: Client) -> Iterator[dict[str, Any]]:
+    """Yield the proxies that have ever connected, with the versions of their newest stream, and their old Envoys."""
     for kind, path, member in _OVERVIEWS:
         for overview in client.items(path, {}):
             subscriptions = (overview.get(member) or {}).get("subscriptions")
             if not subscriptions:
                 continue
             versions = subscriptions[-1].get("version") or {}
-            yield {
-                "type": kind,
-                "mesh": overview.get("mesh", ""),
-                "name": overview["name"],
-                "status": "Offline" if subscriptions[-1].get("disconnectTime") else "Online",
+            is_offline = subscriptions[-1].get("disconnectTime")
+            proxy = {"type": kind, "mesh": overview.get("mesh", ""), "name": overview["name"]}
+            yield proxy | {
+                "status": "Offline" if is_offline else "Online",
                 "runner": versions.get("kumaDp", {}).get("version", ""),
                 "envoy": versions.get("envoy", {}).get("version", ""),
             }
+            instance = None if is_offline else subscriptions[-1].get("instance")
+            for old in (instance or {}).get("oldEnvoys", ()):
+                yield proxy | {
+                    "status": _REPLACED,
+                    "runner": old.get("runner", ""),
+                    "envoy": old.get("envoy", ""),
+                    "connections": old.get("connections", 0),
+                }

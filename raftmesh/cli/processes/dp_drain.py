@@ -15,14 +15,18 @@ import click
 import msgspec
 
 from dp.envoy.admin import admin_address
+from dp.envoy.generations import left_generations
 from dp.errors import BadInput, RunnerError
+from dp.host.connections import describe_links
+from dp.host.sockets import sockets_of
 from dp.host.units import PROXY
 from dp.http.client import Failed, request
-from dp.instance.drain_socket import request_drain
+from dp.instance.drain_socket import plan_leaving, request_drain, stop_old_envoys
 from dp.options import POD_WORK_DIR, default_work_dir
 from dp.workdir import BOOTSTRAP, runner_process
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import HarmfulWrite
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import Progress, show, warn
 from raftmesh.cli.parameters import DURATION, FILE, exclusive, output_option
@@ -49,6 +53,17 @@ _CALLS = re.compile(
 @click.option("--end", is_flag=True, help="end the drain, so that the instance gets calls again")
 @click.option("--force", is_flag=True, help="also drain the last ready instance of a service")
 @click.option(
+    "--old-envoys",
+    is_flag=True,
+    help="instead, stop the Envoys that upgrades have replaced on this host, which closes their connections",
+)
+@click.option(
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="with --old-envoys: also close connections with instances of the same service",
+)
+@click.option(
     "--wait", "wait_s", type=DURATION, default="30s", help="how long to wait for open calls (default: 30s)"
 )
 @click.option(
@@ -66,6 +81,8 @@ def drain(
     reason: str,
     end: bool,
     force: bool,
+    old_envoys: bool,
+    yes: bool,
     wait_s: float,
     work_dir: str,
     mesh: str,
@@ -77,6 +94,15 @@ def drain(
     The drain outlasts restarts, until `--end`. The application can still call others, and be called by its address.
     """
     exclusive({"--end": end, "--reason or --force": reason or force})
+    exclusive(
+        {"--old-envoys": old_envoys, "NAME, --end, --reason or --force": name or end or reason or force}
+    )
+    if old_envoys:
+        count = _stop_old_envoys(Path(work_dir) if work_dir else _own_work_dir(), yes=yes)
+        show(output, {"stopped": count}, f"stopped {count} old Envoy{'' if count == 1 else 's'}")
+        return
+    if yes:
+        raise BadInput("--yes: only applies to --old-envoys; to drain the last ready instance, use --force")
     if not name and not work_dir and _has_runner(Path(POD_WORK_DIR)):
         work_dir = POD_WORK_DIR
     if work_dir:
@@ -111,6 +137,29 @@ def drain(
         {"name": name, "drained": True, "idle": is_idle},
         f"{name} is drained; to end that, run `{ending}`",
     )
+
+
+def _stop_old_envoys(directory: Path, *, yes: bool) -> int:
+    """Stop the old Envoys of a runner, and return their number. Raises RunnerError and HarmfulWrite."""
+    runner_process(directory)
+    pids = [old.state.pid for old in left_generations(directory) if old.state.deadline is not None]
+    if pids and not yes:
+        try:
+            connections = [connection for pid in pids for connection in sockets_of(pid)]
+            links = describe_links(connections, plan_leaving(directory).peers)
+        except (RunnerError, OSError) as error:
+            raise HarmfulWrite(
+                f"it is unknown whose connections the old Envoys have: {error}\n"
+                "Nothing was stopped. If they may be closed, add --yes"
+            ) from None
+        if links:
+            raise HarmfulWrite(
+                f"the old Envoys have connections with other instances of this service ({links}), and closing them "
+                "can split a cluster; restart the application instead, one host at a time, after which they exit\n"
+                "Nothing was stopped. If these connections may be closed, add --yes"
+            )
+    stop_old_envoys(directory)
+    return len(pids)
 
 
 def _has_runner(directory: Path) -> bool:

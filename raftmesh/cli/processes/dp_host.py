@@ -226,13 +226,12 @@ def _check_callers(
     service: str, flags: InstallFlags, installation: Installation, bootstrap: Bootstrap
 ) -> None:
     """Print the effect on each listening port. Raises HarmfulWrite if current callers would fail, unless --yes."""
-    from dp.host.service import installed_ports, replaces_envoy
-    from dp.host.survey import DeclaredPort, Finding, find_callers, find_proxied, findings, probe_http
+    from dp.host.service import installed_networking, installed_ports
+    from dp.host.survey import DeclaredPort, Finding, find_callers, find_interrupted, findings, probe_http
 
     applications = (bootstrap.networking or {}).get("applications", ())
     modes = {entry["inboundPort"]: entry.get("permissive") for entry in applications}
     ports = parse_ports(service, flags.ports, flags.protocol)
-    protocols = {port.app_port: port.protocol for port in ports}
     # Repeating an installation changes nothing for the callers of the ports that stay declared.
     unaffected = set(installed_ports()) & {port.app_port for port in ports}
     unaffected.update(installation.redirection.redirect.inbound.exclude_ports)
@@ -241,9 +240,11 @@ def _check_callers(
     try:
         callers = find_callers(unaffected)
         proxied = None
-        if replaces_envoy(installation):
+        if (installed := installed_networking()) is not None:
             outbound_port = installation.redirection.redirect.outbound.port
-            proxied = find_proxied(protocols, outbound_port, installation.drain_time_s)
+            proxied = find_interrupted(
+                installed, installation.dataplane["networking"], outbound_port, installation.drain_time_s
+            )
     except OSError as error:
         found = [
             Finding(f"this host's callers are unknown, because its sockets cannot be listed: {error}", True)

@@ -149,9 +149,11 @@ async def denial(call: Call) -> str:
     async with _changes(_deployment(call, "denial")) as changes:
         policy = _denial(call.deployment.path)
         for is_first in (True, False):
-            assert await changes.write("PUT", policy), "the denial did not announce its drain"
+            # A server's runner closes the denied connections itself, so only a MeshPassthrough drains.
+            drains = call.deployment.path not in TO_SIDECAR
+            assert bool(await changes.write("PUT", policy)) == drains
             await changes.expect("a denial", ALL)
-            if is_first:
+            if is_first and drains:
                 await changes.until_diagnosed(policy, len(ALL))
             await changes.deployment.cluster.issuer.call("DELETE", path_of(policy))
             await changes.expect("its deletion", ALL)
@@ -216,7 +218,7 @@ async def control_plane_changes(call: Call) -> str:
                 await cluster.start()
                 await deployment.write(document)
 
-        await changes.step("only some callers", _allowing(), closes=ALL)
+        await changes.step("only some callers", _allowing())
         backup = await cluster.backup()
         await changes.step("one more caller", _allowing("a"))
         await write_while_disconnected(_allowing("a", "b"))
@@ -229,7 +231,7 @@ async def control_plane_changes(call: Call) -> str:
         await changes.step("a restore")
 
         await write_while_disconnected(_allowing("a"))
-        await changes.step("one caller less, unseen", closes=ALL)
+        await changes.step("one caller less, unseen")
 
         await host.stop()
         await cluster.kill()
@@ -238,7 +240,9 @@ async def control_plane_changes(call: Call) -> str:
         await changes.connections.closed()
         await changes.connections.open()
         await changes.step("one more caller after a start from the cache", _allowing("a", "c"))
-        await changes.step("one caller less", _allowing("c"), closes=ALL)
+        await changes.step("one caller less", _allowing("c"))
+        await write_while_disconnected(permission("allow-all", {"c": "Allow"}))
+        await changes.expect("the client is denied, unseen", ALL)
         return str(changes)
 
 

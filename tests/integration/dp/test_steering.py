@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from dp.envoy.steering import steer
+from dp.envoy.sockets import steer
 
 HOST = "127.0.0.1"
 

@@ -67,4 +67,4 @@ def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
     validator = named_extension("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
     secret = _secret(name, {"name": name, "validation_context": {"custom_validator_config": validator}})
     spared = [mesh] if keeps_connections(ctx, mesh) else []
-    return secret._replace(trust=trust_of(dict(trusts(ctx, mesh)), spared))
+    return secret._replace(trust=trust_of(dict(trusts(ctx, mesh)), spared, binds_domains=True))

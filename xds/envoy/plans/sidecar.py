@@ -215,6 +215,7 @@ def _inbounds(
             caps_rto=client.caps_rto,
             listener_keepalive=client.listener_keepalive,
             denies_early=client.denies_early,
+            connection_log=client.connection_log,
             is_stable=client.has_stable_inbounds,
             shares_parts=shares_parts and inbound.address == facts.address,
             security=security,

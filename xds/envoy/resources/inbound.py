@@ -154,6 +154,7 @@ def _split_options(inbound: Inbound) -> SplitOptions:
         bundle_prefixes=prefixes,
         denies_early=inbound.denies_early,
         omits_tags=inbound.is_stable,
+        connection_log=inbound.connection_log,
     )
 
 
@@ -246,9 +247,11 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
         protocols.append(ALPN_H2)  # safe for non-mesh TLS, which the HTTP filter could not read anyway
     is_permissive = meshtls.permissive(inbound)
     is_tcp = inbound.facts.protocol == "tcp"
-    # On an installed host, both modes have the same listener filters and the same chain for proxies, so a change of the
+    # With our runner, both modes have the same listener filters and the same chain for proxies, so a change of the
     # mode keeps the mTLS connections (ADR 277). HTTP chains can only be replaced all together (ADR 147).
-    if not is_permissive and not (is_tcp and Counting.ADDRESSES in inbound.counting):
+    keeps_mtls = is_tcp and Counting.ADDRESSES in inbound.counting
+    keeps_mtls |= bool(inbound.connection_log) and not is_http(inbound.facts.protocol)
+    if not is_permissive and not keeps_mtls:
         return [secured]
     hcm.add_tls_inspector(draft)
     if is_tcp:

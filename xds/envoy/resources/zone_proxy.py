@@ -74,7 +74,10 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     body = serialized(hcm.LISTENER, draft)
     # A ZoneIngress or ZoneEgress applies no policy to the connections that it only forwards.
     options = SplitOptions(
-        HttpDiscovery.FILTERS, only_tls_chains=not value.mesh, denies_early=value.denies_early
+        HttpDiscovery.FILTERS,
+        only_tls_chains=not value.mesh,
+        denies_early=value.denies_early,
+        connection_log=value.connection_log,
     )
     return encode_listener(value.name, body, options)
 
@@ -194,6 +197,7 @@ def zone_proxy_items(
             caps_rto=client.caps_rto,
             listener_keepalive=client.listener_keepalive,
             denies_early=client.denies_early,
+            connection_log=client.connection_log,
             chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
             proxy=proxy,
             source=source,

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
+from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.proxies.types import EARLY_DENIAL_FEATURE, PORT_PROBES_FEATURE, PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
@@ -245,6 +246,13 @@ class Client:
     def denies_early(self) -> bool:
         """Whether its bootstrap lets it authorize TCP connections at the end of the TLS handshake (ADR 237)."""
         return EARLY_DENIAL_FEATURE in self.features
+
+    @property
+    def connection_log(self) -> str:
+        """The file from which its runner learns the open connections; "" if it does not reauthorize them (ADR 281)."""
+        if reauthorization.FEATURE not in self.features:
+            return ""
+        return posixpath.join(self.work_dir, reauthorization.LOG_NAME)
 
     @property
     def verifies_instances(self) -> bool:
