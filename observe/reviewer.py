@@ -42,6 +42,9 @@ class TrafficReviewer(Reviewer):
             sees, self._context, plan, results, check_s, is_single=is_single
         )
 
+    async def describe_links(self, view: View, mesh: str) -> list[str]:
+        return await consequences.describe_links(self._context, view, mesh)
+
     async def prepare_guard(self, write: WriteRequest, guard: GuardRequest) -> PreparedGuard:
         return await guard_write(self._context, write, guard)
 

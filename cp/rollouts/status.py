@@ -86,7 +86,7 @@ def describe_plan(
 def _warnings(rollout: Rollout) -> Iterator[str]:
     if rollout.new.backend and not rollout.old.backend:
         yield "The backend gets the mode STRICT, whatever it had before: only a MeshTLS allows plaintext."
-    if not rollout.roots or rollout.drains is True:
+    if rollout.closes_connections:
         yield "Inbound listeners are replaced: TCP connections that last longer than the drain time are closed."
 
 

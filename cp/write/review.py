@@ -171,6 +171,10 @@ class Reviewer:
         """Return the warnings of a write that was accepted. WriteRequest describes `check_s` and `is_single`."""
         return Review(with_warnings(results, context_of_plan(plan, is_single=is_single), Needs.VIEW))
 
+    async def describe_links(self, view: View, mesh: str) -> list[str]:
+        """Return a warning for each workload whose instances would lose their connections if all inbounds drained."""
+        return []
+
     async def prepare_guard(self, write: WriteRequest, guard: GuardRequest) -> PreparedGuard:
         """Return the guard of a write that is not committed yet. Raises Problem if the write cannot be guarded."""
         remedy = "nothing was written; install it, or write without a guard"

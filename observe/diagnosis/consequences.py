@@ -37,11 +37,12 @@ from mesh.analysis.runner import Budget, resource_warnings
 from mesh.resource import ResourceKey
 from mesh.view import Change, View
 from observe.diagnosis.worker import Worker
-from observe.drains.announcements import Announcement, announce_drains
+from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement, announce_drains
+from observe.drains.links import all_links, closed_links
 from observe.drains.proxies import is_likely_to_drain, online_dataplanes, online_zone_proxies
 from observe.traffic.coverage import gaps
 from observe.traffic.edges import Query
-from observe.traffic.ended_calls import ended_calls, proxies_to_examine
+from observe.traffic.ended_calls import LINK, call_document, ended_calls, proxies_to_examine
 from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.plaintext.needs import rejected_callers, rejection_document
 from observe.traffic.reachability import Reachability
@@ -321,6 +322,18 @@ async def _seen(
     return seen, meshes
 
 
+async def describe_links(worker: Worker, view: View, mesh: str) -> list[str]:
+    """Return the warnings about the open connections between instances of one workload, for a drain of a mesh."""
+    traffic = worker.services.get(Traffic)
+    seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0))
+    zone = zone_name(worker.config, view)
+    edges = await asyncio.to_thread(all_links, view, mesh, seen, zone)
+    return [
+        call_document(edge, seen.edges[edge], LINK, seen.now, zone)["message"]
+        for edge in edges[:ANNOUNCEMENTS_MAX]
+    ]
+
+
 def _effects(
     worker: Worker, seen: Summary, impact: Impact, view: View, changes: Sequence[Change], meshes: set[str]
 ) -> tuple[list[Json], list[Announcement]]:
@@ -334,4 +347,6 @@ def _effects(
     before = Reachability(view, impact.paths[0], zone)
     after = Reachability(changed, impact.paths[1], zone)
     ended += ended_calls(seen, before, after, zone)
+    links = closed_links(before, *impact.resources, seen, zone)
+    ended += [call_document(edge, seen.edges[edge], LINK, seen.now, zone) for edge in links]
     return ended, announce_drains(before, *impact.resources, seen, meshes, zone)

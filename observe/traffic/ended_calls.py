@@ -28,6 +28,9 @@ from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Upstr
 from xds.envoy.resources.redirection.direct_access import address_in
 
 UNREACHABLE = "unreachable"
+LINK = "link"
+"""The reason of a call between instances of one workload whose open connections would be closed."""
+LINK_REMEDY = "to avoid that, stop all instances but one first, and start them again one at a time"
 _WORDS_MAX = 1_000
 # So many proxies are examined for drains if neither the change nor a call names one.
 _SAMPLE_MAX = 10
@@ -174,6 +177,11 @@ def _reasons(
 
 def _message(edge: Edge, values: Values, reason: str, now: float, where: str) -> str:
     source, target = edge
+    if reason == LINK:
+        return (
+            f"open connections between the instances of {source.name}{where} would be closed ({values.active:.0f} to "
+            f"{target}), which can split a cluster; {LINK_REMEDY}"
+        )
     unit = "connections" if target.protocol == "tcp" else "requests"
     seen = (
         f"{values.rate:.1f} {unit}/s"

@@ -39,9 +39,10 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, Changes, View
 from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement, announce_drains
+from observe.drains.links import closed_links
 from observe.drains.proxies import online_dataplanes, online_zone_proxies
 from observe.traffic.edges import Edge, Query, Source, Target
-from observe.traffic.ended_calls import call_document, ending_calls, proxies_to_examine
+from observe.traffic.ended_calls import LINK, call_document, ending_calls, proxies_to_examine
 from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.names import Names, source_of
 from observe.traffic.plaintext.needs import rejected_callers, rejection_document
@@ -83,6 +84,7 @@ class _Result(Struct):
     Attributes:
         denied: The positions in `_Check.received` of the calls that would be denied.
         left_out: The number of proxies that were not examined.
+        links: The calls between instances of one workload whose open connections would be closed.
     """
 
     ended: Annotated[list[_Call], Meta(max_length=ROWS_MAX)] = []
@@ -90,6 +92,7 @@ class _Result(Struct):
     left_out: int = 0
     drains: Annotated[list[Announcement], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
     rejected: Annotated[list[PlaintextCaller], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
+    links: Annotated[list[Edge], Meta(max_length=ROWS_MAX)] = []
 
 
 ENDED_CALLS = queries.Query("ended-calls", _Check, _Result)
@@ -145,6 +148,7 @@ async def ended_in_zones(
         for source, target, why in response.ended
     }
     for zone, result in known.items():
+        reasons = {(zone, edge): LINK for edge in result.links} | reasons
         reasons |= {
             call[:2]: DENIED for position, call in enumerate(received[zone]) if position in result.denied
         }
@@ -264,6 +268,8 @@ class ZoneChecks:
             result.drains = await asyncio.to_thread(
                 announce_drains, before, old, new, seen, check.meshes, self._zone
             )
+            links = await asyncio.to_thread(closed_links, before, old, new, seen, self._zone)
+            result.links = links[:ROWS_MAX]
         return result
 
     async def _impact(

@@ -33,6 +33,7 @@ from cp.write.delegation import new_id
 from cp.write.operations import PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan
+from cp.write.review import Reviewer
 from cp.write.writer import Origin, run_check
 from mesh.kinds.security.rollout import Rollout, rollout_of
 from mesh.records.rollouts import RolloutRun
@@ -73,6 +74,9 @@ async def plan_rollout(request: web.Request, context: Context, mesh: str) -> api
         await run_check(
             lambda view: plan(view, writes, context.config, allowed=requester.allowed), state.view
         )
+    if rollout is not None and rollout.closes_connections:
+        links = await context.services.get(Reviewer).describe_links(state.view, mesh)
+        effects = msgspec.structs.replace(effects, warnings=(*effects.warnings, *links))
     return effects
 
 

@@ -72,6 +72,11 @@ class Rollout(msgspec.Struct, frozen=True, rename="camel"):
         return STEPS[1:-1] if self.roots else STEPS
 
     @property
+    def closes_connections(self) -> bool:
+        """Whether servers drain their inbounds. A routine rotation of `Mesh.mtls` only changes secrets."""
+        return not self.roots or self.drains is True
+
+    @property
     def has_dropped(self) -> bool:
         """Whether the rollout has reached the step that removes the old issuer."""
         return self.step in ("drop", "verify")

@@ -7,13 +7,15 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from chaos.builders import dataplane, policy
+from chaos.builders import TRANSPARENT, dataplane, policy
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation, Impact
 from mesh.resource import ResourceKey
 from observe.drains.announcements import Announcement, announce_drains
+from observe.drains.links import all_links, closed_links
 from observe.drains.proxies import is_likely_to_drain, online_zone_proxies
 from observe.guards.scope import longest_drain_s
+from observe.traffic.ended_calls import LINK, call_document
 from tests.support.observe.traffic.zone import DB, HTTP, Zone, allowing, load, routed
 from tests.support.xds.envoy.worlds import Json, view_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
@@ -129,3 +131,36 @@ def test_the_drain_wait_uses_the_proxys_reported_drain_time_with_a_default_and_a
 def test_a_drain_warning_from_a_zone_is_rejected_unless_it_is_one_printable_line() -> None:
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert({"mesh": "", "reason": "access", "message": "one\n"}, Announcement)
+
+
+def _linked_db() -> Zone:
+    """Return a zone in which `db` has two connections with itself, and `web` has one with it."""
+    zone = Zone(
+        allowing("web", "db"),
+        dataplane("db", address="10.0.0.5", networking=TRANSPARENT),
+        connected("db"),
+        connected("web"),
+    )
+    zone.report(db=[(DB, "", 0, 0, 0, 2)], web=[(DB, "", 0, 0, 0, 1)])
+    return zone
+
+
+@pytest.mark.parametrize(
+    ("change", "closes"),
+    [
+        (policy("MeshTLS", "tls", rules=[{"default": {"tlsVersion": {"min": "TLS13"}}}]), True),
+        (allowing("db"), True),
+        (allowing("web", "db", "job"), False),
+    ],
+)
+def test_a_drain_names_the_links_between_instances_of_a_service(change: Json, closes: bool) -> None:
+    zone = _linked_db()
+    links = closed_links(zone.reachability(), *impact_of(zone, change).resources, zone.summary(), "default")
+    assert [(source.name, str(target)) for source, target in links] == [("db", "db:80")] * closes
+
+
+def test_a_rollout_names_all_links_of_its_mesh() -> None:
+    zone = _linked_db()
+    (link,) = all_links(zone.view, "default", zone.summary(), "default")
+    message = call_document(link, zone.summary().edges[link], LINK, zone.now, "default")["message"]
+    assert message.startswith("open connections between the instances of db would be closed (2 to db:80)")
