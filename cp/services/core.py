@@ -33,11 +33,12 @@ from kds.epochs import current_epoch, first_index
 from mesh.admission.admit import complete
 from mesh.documents.codec import encode_value
 from mesh.hostnames import SELECTORS
+from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies import pods
 from mesh.kinds.proxies.zoneproxy import ZoneServices
-from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.services.meshservice import GENERATOR, MESH_SERVICE
 from mesh.kinds.services.others import Workload
 from mesh.kinds.services.slots import assign_slots, slot_table_in, split_slots, with_slots
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
@@ -60,7 +61,7 @@ from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.turns import Breakers, Turns
 from xds.model.inputs.facts import vips_of
 
-MANAGERS = {"MeshService": services.MANAGER, "Workload": WORKLOAD_MANAGER}
+MANAGERS = {"MeshService": GENERATOR, "Workload": WORKLOAD_MANAGER}
 KINDS = (*SELECTORS, "Workload", "ZoneServices", *LABELLED_KINDS)
 
 
@@ -97,12 +98,14 @@ class Generators:
         self._has_address: dict[ResourceKey, str] = {}
         self._watched: dict[ResourceKey, tuple[Query, ...]] = {}
         self._leaving: dict[ResourceKey, float] = {}  # when to delete it, by the clock of `take`
+        self._abandoned: dict[ResourceKey, float] = {}  # when to forget its established instances
         # The deadlines of debounced writes (`_pause_s`), by the same clock.
         self._paused_s: dict[ResourceKey, float] = {}
         self._planned: dict[ResourceKey, tuple[Write, Precondition]] = {}
         for kind in KINDS:
             for resource in view.list(kind):
                 self._enqueue(resource.key)
+                self._reserve_address(resource)
         for mesh, service in view.listed("dataplane_by_service"):
             self._enqueue(ResourceKey("MeshService", mesh, service))
         for mesh, workload in view.listed("dataplane_by_workload"):
@@ -111,6 +114,12 @@ class Generators:
     def __len__(self) -> int:
         """Number of generated resources."""
         return len(self._watched)
+
+    def _reserve_address(self, stored: Resource) -> None:
+        """Keep a destination's virtual IP from a new one whose turn comes first."""
+        if stored.kind in SELECTORS and not pods.is_of_service(stored.labels):
+            for address in vips_of(stored)[:1]:
+                self._has_address[stored.key] = self._addresses.claim(stored.key, address)
 
     def _of(self, mesh: str) -> _OfMesh:
         if mesh not in self._meshes:
@@ -188,6 +197,7 @@ class Generators:
         self._turns.add(key.mesh)  # its next step drops the results
         self._addresses.release(key, self._has_address.pop(key, None))
         self._leaving.pop(key, None)
+        self._abandoned.pop(key, None)
         self._paused_s.pop(key, None)
 
     # --- writing ----------------------------------------------------------------------------------
@@ -233,7 +243,7 @@ class Generators:
     def _write(self, key: ResourceKey, now_s: int, clock_s: float) -> Write | None:
         stored = self._view.get(*key)
         try:
-            wanted = self._wanted(key, stored)
+            wanted = self._wanted(key, stored, clock_s)
         except DerivationFailed as failed:
             self.failures[key] = failed.summary
             return None  # keep the stored resource; it is queued again when an input changes
@@ -285,7 +295,7 @@ class Generators:
 
     # --- what is wanted ---------------------------------------------------------------------------
 
-    def _wanted(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
+    def _wanted(self, key: ResourceKey, stored: Resource | None, clock_s: float) -> Resource | None:
         """The desired resource; None if it should not exist."""
         resource = stored
         if key.kind == "ZoneServices":
@@ -316,7 +326,21 @@ class Generators:
                 table = assign_slots(slot_table_in(stored.labels), slotted.dataplanes, size_min)
                 labels = with_slots(labels, table, split_slots(table, slotted.share, slotted.new))
             resource = replace(resource, labels=labels)
+        if key.kind == "MeshService" and self._is_ours(stored):
+            status = msgspec.structs.replace(status, established=self._established(key, clock_s))
         return replace(resource, status=status_of(stored, status, address, local=is_local))
+
+    def _established(self, key: ResourceKey, clock_s: float) -> tuple[str, ...]:
+        """Return a service's established instances. If all are gone, they may return within the grace period."""
+        generated = required(self._of(key.mesh).engine.get(services.wanted_service, key.mesh, key.name))
+        if not generated.is_abandoned:
+            self._abandoned.pop(key, None)
+            return generated.established
+        ends_s = self._abandoned.setdefault(key, clock_s + self._config.mesh_service.deletion_grace_period)
+        if ends_s <= clock_s:
+            return ()
+        self._of(key.mesh).due.add(key, ends_s)
+        return generated.established
 
     def _ingress(self, stored: Resource) -> Resource:
         if self._predates_restore(stored.name):
@@ -365,9 +389,10 @@ class Generators:
         if key.kind == "MeshService":  # policies and clients select it by this label
             resource = replace(resource, labels={**resource.labels, DISPLAY_NAME: key.name})
         if key.kind == "MeshService":
-            spec = self._of(key.mesh).engine.get(services.wanted_service, key.mesh, key.name)
-            if spec is None:
+            generated = self._of(key.mesh).engine.get(services.wanted_service, key.mesh, key.name)
+            if generated is None:
                 return None
+            spec = generated.spec
             resource = replace(
                 resource, spec=services.without_pods(spec) if self._config.on_kubernetes else spec
             )

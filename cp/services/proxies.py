@@ -21,8 +21,8 @@ from xds.model.identity.spiffe import spiffe_ids_of
 from xds.model.inputs.dataplanes import closed_ports
 from xds.model.inputs.endpoints import Selector, candidates
 
-Ports = tuple[int | str, ...]
-"""Target ports of a service: numbers, or names of inbounds."""
+Ports = tuple[int | str, ...] | None
+"""Target ports of a service: numbers, or names of inbounds. None stands for those that each proxy declares."""
 WORKLOAD_MANAGER = "workload-generator"
 
 
@@ -86,6 +86,9 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     gateway = networking.gateway
     closed = closed_ports(ctx, *dataplane.key)
     selected = [inbound for inbound in inbounds if selector.is_for(inbound.tags or {})]
+    if ports is None:
+        of_service = (inbound for inbound in selected if set(selector.tags) <= (inbound.tags or {}).items())
+        ports = tuple(inbound.target_port for inbound in of_service)
     serving = [inbound for inbound in selected if takes_traffic(inbound, closed)]
     ready = not closed.all if gateway is not None else _serves(serving, ports)
     # An application that has closed one port must not keep other zones from the instance's other ports.
@@ -122,7 +125,7 @@ def _is_stopped(inbound: Inbound, closed: ClosedPorts) -> bool:
     return unready is not None and unready.reason in NOT_LISTENING
 
 
-def _serves(ready: list[Inbound], ports: Ports) -> bool:
+def _serves(ready: list[Inbound], ports: tuple[int | str, ...]) -> bool:
     """Whether there is a ready inbound for each port, at least one if no ports are given."""
     served = {key for inbound in ready for key in (inbound.target_port, inbound.name)}
     return bool(ready) and all(port in served for port in ports)

@@ -1,7 +1,8 @@
 """Derives MeshServices from the inbound tags of Dataplanes or, without such tags, from the label `kuma.io/workload`.
 
-All Dataplanes of a service should agree on its ports. If they differ, the first reachable one by name decides, and an
-unreachable one before it keeps its other ports. A MeshService that a user created is not changed.
+A service has the ports of all its instances. Where these differ in a port's name or protocol, the established
+instances decide: those that agreed with the service when the first other one joined (ADR 295). The service's status
+lists them meanwhile, so that they still decide after a restart. A MeshService that a user created is not changed.
 
 A MeshService that selects by workload keeps that selector until it is deleted, or all Dataplanes of the workload carry
 its service tag. Other proxies therefore cannot take it over with their tags.
@@ -9,26 +10,30 @@ its service tag. Other proxies therefore cannot take it over with their tags.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from mesh.formats.dns_names import is_1035_label
 from mesh.kinds.common import LabelSelector
 from mesh.kinds.mesh import MESH
-from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
-from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.services.meshservice import MESH_SERVICE, Identity, MeshService, Port, Selector
 from mesh.proxies.coverage import has_mesh_ca
+from mesh.proxies.selection import inbounds_of_service, offered_ports
 from mesh.proxies.serving import takes_traffic
 from mesh.proxies.unreachable import is_unreachable
-from mesh.resource import ENV, SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import ENV, SERVICE_TAG, WORKLOAD
 from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.model.identity.spiffe import spiffe_ids_of
 from xds.model.inputs.dataplanes import closed_ports
 
-MANAGER = "meshservice-generator"
+# The status lists no more established instances. One of them is enough to keep the service's ports as they are.
+ESTABLISHED_MAX = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,37 +42,73 @@ class Offer:
 
     Attributes:
         ready: Whether at least one of its inbounds is ready.
+        unreachable_since_ms: When the control plane lost its proxy, in Unix milliseconds; None if it is reachable.
     """
 
+    dataplane: str
+    created_ms: int
     ports: tuple[Port, ...]
     ready: bool
-    spiffe_ids: tuple[str, ...] = ()
-    unreachable: bool = False
+    spiffe_ids: tuple[str, ...]
+    unreachable_since_ms: int | None
+
+
+class Generated(NamedTuple):
+    """The desired state of a generated MeshService.
+
+    Attributes:
+        established: The names of the established Dataplanes; empty while all instances agree.
+        is_abandoned: Whether all of those are gone, and others serve in their place.
+    """
+
+    spec: MeshService
+    established: tuple[str, ...]
+    is_abandoned: bool
+
+
+class _Stored(NamedTuple):
+    """The parts of a stored MeshService on which its next state depends."""
+
+    ports: tuple[Port, ...] = ()
+    selects_workload: bool = False
+    established: tuple[str, ...] = ()
 
 
 @derivation
-def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
+def wanted_service(ctx: Context, mesh: str, service: str) -> Generated | None:
     """Return the desired MeshService of a service; None if there should be none."""
     if not generates(ctx, mesh) or not is_1035_label(service):
         return None
-    selector = Selector(dataplane_tags={SERVICE_TAG: service})
+    stored = _stored(ctx, mesh, service)
+    tagged = _offers(ctx, "dataplane_by_service", mesh, service, tag=service)
+    untagged = _offers(ctx, "dataplane_by_workload", mesh, service, tag="")
+    labelled = untagged + _offers(ctx, "dataplane_by_workload", mesh, service, tag=service)
     identities = [Identity(type="ServiceTag", value=service)]
-    found = [offer(ctx, key.name, mesh, service) for key in ctx.lookup("dataplane_by_service", mesh, service)]
-    if not any(found) or _belongs_to_workload(ctx, mesh, service):
+    if _selects_workload(stored, tagged, untagged, labelled):
+        offers = labelled
         selector = Selector(dataplane_labels=LabelSelector(match_labels={WORKLOAD: service}))
         identities = identities if has_mesh_ca(ctx, mesh) else []
-        labelled = ctx.lookup("dataplane_by_workload", mesh, service)
-        found = [offer(ctx, key.name, mesh, "") or offer(ctx, key.name, mesh, service) for key in labelled]
-    offers = [offered for offered in found if offered is not None]
+    else:
+        offers = tagged
+        selector = Selector(dataplane_tags={SERVICE_TAG: service})
     if not offers:
         return None
+
+    offers = sorted(offers, key=lambda offered: _seniority(offered, stored))
+    ports = _ports_of(offers, stored)
+    # An instance that has only other ports must not attract the calls of other zones.
+    is_available = any(offered.ready and _has_port(offered, ports[0].port) for offered in offers)
     spiffe_ids = sorted({value for offered in offers for value in offered.spiffe_ids})
-    return MeshService(
-        state="Available" if any(offered.ready for offered in offers) else "Unavailable",
+    spec = MeshService(
+        state="Available" if is_available else "Unavailable",
         selector=selector,
-        ports=_ports_of(offers),
+        ports=ports,
         identities=(*(Identity(type="SpiffeID", value=value) for value in spiffe_ids), *identities) or None,
     )
+    if stored.established and offers[0].dataplane not in stored.established:
+        return Generated(spec, stored.established, is_abandoned=True)
+    instances = {offered.dataplane for offered in (*tagged, *untagged)}
+    return Generated(spec, _established(offers, instances, stored), is_abandoned=False)
 
 
 def without_pods(service: MeshService) -> MeshService:
@@ -78,30 +119,89 @@ def without_pods(service: MeshService) -> MeshService:
     return replace(service, selector=Selector(dataplane_labels=LabelSelector(match_labels=labels)))
 
 
-def _ports_of(offers: list[Offer]) -> tuple[Port, ...]:
-    """Merge the ports of a service's first proxy and its first reachable proxy, whose protocols and names win."""
-    heard = next((offered.ports for offered in offers if not offered.unreachable), offers[0].ports)
-    if heard is offers[0].ports:
-        return heard
-    names = {port.name for port in heard}
-    kept = (replace(port, name=str(port.port)) if port.name in names else port for port in offers[0].ports)
-    ports = {port.port: port for port in (*kept, *heard)}
-    return tuple({port.name: port for port in ports.values()}.values())
+def _selects_workload(
+    stored: _Stored, tagged: Sequence[Offer], untagged: Sequence[Offer], labelled: Sequence[Offer]
+) -> bool:
+    """Return whether a service selects its instances by the workload label, and not by the service tag.
+
+    Args:
+        tagged: The instances that have the service tag.
+        untagged: The instances that have the workload label, and no service tags.
+        labelled: The instances that have the workload label, with or without the service tag.
+    """
+    is_tagged = any(offered.dataplane in stored.established for offered in tagged)
+    is_labelled = any(offered.dataplane in stored.established for offered in labelled)
+    if is_tagged != is_labelled:
+        return is_labelled  # only one of the selectors finds an established instance
+    if not tagged:
+        return True
+    return stored.selects_workload and (bool(untagged) or not labelled)
 
 
-def _belongs_to_workload(ctx: Context, mesh: str, service: str) -> bool:
-    if not selects_workload(ctx, mesh, service):
-        return False
-    labelled = [key.name for key in ctx.lookup("dataplane_by_workload", mesh, service)]
-    has_tagged = any(offer(ctx, name, mesh, service) for name in labelled)
-    return not has_tagged or any(offer(ctx, name, mesh, "") for name in labelled)
+def _seniority(offered: Offer, stored: _Stored) -> tuple[bool, int, int, str]:
+    """Return a sort key that puts the established instances first."""
+    # The ports of established instances come first in a service.
+    has_first_ports = set(offered.ports) == set(stored.ports[: len(offered.ports)])
+    agreement = len(offered.ports) if has_first_ports else 0
+    return offered.dataplane not in stored.established, -agreement, offered.created_ms, offered.dataplane
+
+
+def _established(offers: Sequence[Offer], instances: set[str], stored: _Stored) -> tuple[str, ...]:
+    """Return the names of the established instances; none if all instances agree.
+
+    Args:
+        offers: Those of the selected instances, by seniority.
+        instances: The names of all Dataplanes that claim to belong to the service.
+    """
+    ports = set(offers[0].ports)
+    agreeing = [offered.dataplane for offered in offers if set(offered.ports) == ports]
+    if len(agreeing) == len(instances):
+        return ()
+    restarting = [name for name in stored.established if name not in instances]
+    return tuple(sorted([*agreeing, *restarting][:ESTABLISHED_MAX]))
+
+
+def _ports_of(offers: Sequence[Offer], stored: _Stored) -> tuple[Port, ...]:
+    """Merge the ports of a service's instances, which are sorted by seniority."""
+    known = {port.port: port for port in stored.ports}
+    reachable = (offered for offered in offers if offered.unreachable_since_ms is None)
+    last_joined_ms = max((offered.created_ms for offered in reachable), default=-1)
+
+    def precedence(claim: tuple[Offer, Port]) -> tuple[bool, ...]:
+        offered, port = claim
+        # An unreachable instance may still run. It only gives way if one has joined since, which may replace it.
+        since_ms = offered.unreachable_since_ms
+        is_replaced = since_ms is not None and since_ms <= last_joined_ms
+        before = known.get(port.port)
+        has_other_protocol = before is None or before.app_protocol != port.app_protocol
+        return is_replaced, offered.dataplane not in stored.established, has_other_protocol, port != before
+
+    claims = [(offered, port) for offered in offers for port in offered.ports]
+    spend(len(claims))
+    chosen: dict[int, Port] = {}
+    names: set[str | None] = set()
+    for _, port in sorted(claims, key=precedence):
+        name = str(port.port) if port.name in names else port.name
+        if port.port not in chosen and name not in names:
+            chosen[port.port] = replace(port, name=name)
+            names.add(name)
+    # A reference without a port means the first one, so the established ports stay in front, and in their order.
+    numbers = dict.fromkeys([*known, *(port.port for _, port in claims)])
+    ordered = sorted(numbers, key=lambda number: not _has_port(offers[0], number))
+    return tuple(chosen[number] for number in ordered if number in chosen)
+
+
+def _has_port(offered: Offer, number: int) -> bool:
+    return any(port.port == number for port in offered.ports)
 
 
 @derivation
-def selects_workload(ctx: Context, mesh: str, service: str) -> bool:
-    """Return whether the stored MeshService selects by labels."""
+def _stored(ctx: Context, mesh: str, service: str) -> _Stored:
     stored = MESH_SERVICE.get(ctx, mesh, service)
-    return stored is not None and stored.spec.selector.dataplane_labels is not None
+    if stored is None:
+        return _Stored()
+    established = stored.status.established_dataplanes if stored.status is not None else ()
+    return _Stored(stored.spec.ports, stored.spec.selector.dataplane_labels is not None, established)
 
 
 @derivation
@@ -109,6 +209,11 @@ def generates(ctx: Context, mesh: str) -> bool:
     """Return whether MeshServices are generated in a mesh."""
     resource = MESH.get(ctx, "", mesh)
     return resource is not None and resource.spec.mesh_services_mode != "Disabled"
+
+
+def _offers(ctx: Context, index: str, mesh: str, service: str, *, tag: str) -> list[Offer]:
+    found = (offer(ctx, key.name, mesh, tag) for key in ctx.lookup(index, mesh, service))
+    return [offered for offered in found if offered is not None]
 
 
 @derivation
@@ -119,31 +224,16 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
         service: The service tag; "" for the inbounds of a Dataplane without service tags.
     """
     dataplane = DATAPLANE.get(ctx, mesh, name)
-    if dataplane is None:
+    inbounds = inbounds_of_service(dataplane, service) if dataplane is not None else []
+    if dataplane is None or not inbounds:
         return None
-    if not service and dataplane.spec.services:
-        return None
-    inbounds = _inbounds(dataplane, service)
-    ports = {inbound.target_port: _port(inbound) for inbound in inbounds}
-    if not ports:
-        return None
-    spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
     closed = closed_ports(ctx, *dataplane.key)
-    ready = any(takes_traffic(candidate, closed) for candidate in inbounds)
-    return Offer(tuple(ports.values()), ready, spiffe_ids, is_unreachable(ctx, *dataplane.key))
-
-
-def _inbounds(dataplane: Resource[Dataplane], service: str) -> list[Inbound]:
-    networking = dataplane.spec.networking
-    inbounds = networking.inbound if networking is not None else ()
-    spend(len(inbounds))
-    return [inbound for inbound in inbounds if inbound.state != "Ignored" and inbound.service == service]
-
-
-def _port(inbound: Inbound) -> Port:
-    return Port(
-        port=inbound.target_port,
-        name=inbound.section,
-        target_port=inbound.target_port,
-        app_protocol=inbound.app_protocol,
+    lost = DATAPLANE_INSIGHT.get(ctx, mesh, name) if is_unreachable(ctx, *dataplane.key) else None
+    return Offer(
+        dataplane=name,
+        created_ms=dataplane.created_ms,
+        ports=offered_ports(inbounds),
+        ready=any(takes_traffic(inbound, closed) for inbound in inbounds),
+        spiffe_ids=spiffe_ids_of(ctx, mesh, name, dataplane.zone),
+        unreachable_since_ms=None if lost is None else lost.modified_ms,
     )

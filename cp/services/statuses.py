@@ -8,7 +8,7 @@ import msgspec
 
 from cp.services.hostnames import names_of
 from cp.services.limits import LISTED_MEMBERS_MAX
-from cp.services.proxies import Behind, proxies_behind
+from cp.services.proxies import Behind, Ports, proxies_behind
 from mesh.admission.labels import ZONE_INGRESS_LISTENER
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, Vip
 from mesh.kinds.proxies.pods import is_of_service
@@ -23,6 +23,7 @@ from mesh.kinds.services.meshservice import (
     MeshService,
     MeshServiceStatus,
     Tls,
+    is_generated,
 )
 from mesh.kinds.services.slots import SLOTS_MAX, instance_hash
 from mesh.records import SERVICE_DETAILS
@@ -55,6 +56,7 @@ class Found(msgspec.Struct, frozen=True):
         has_mtls: Whether the mesh issues certificates to its proxies.
         certified: Whether the service's proxies have their certificates.
         slotted: The Dataplanes that get instance slots; None if the service needs no slot table.
+        established: The established instances of a generated service, while others differ from them.
     """
 
     addresses: tuple[Address, ...]
@@ -64,6 +66,7 @@ class Found(msgspec.Struct, frozen=True):
     has_mtls: bool = False
     certified: bool = False
     slotted: Slotted | None = None
+    established: tuple[str, ...] = ()
 
 
 @derivation
@@ -137,9 +140,11 @@ def _with_switching_identities(ctx: Context, mesh: str, name: str, proxies: Behi
 
 
 @derivation
-def target_ports(ctx: Context, mesh: str, name: str) -> tuple[int | str, ...]:
-    """Return the target ports of a MeshService, as numbers or inbound names."""
+def target_ports(ctx: Context, mesh: str, name: str) -> Ports:
+    """Return the target ports that each instance of a MeshService must serve."""
     service = MESH_SERVICE.get(ctx, mesh, name)
+    if service is not None and is_generated(service.labels):
+        return None  # otherwise a port that only one instance has would make all others unhealthy
     ports = service.spec.ports if service is not None else ()
     return tuple(port.target_port or port.port for port in ports)
 
@@ -205,6 +210,7 @@ def status_of(resource: Resource, derived: Found, address: str, *, local: bool) 
         vips=status.vips if status.vips and is_of_service(resource.labels) else (Vip(ip=address),),
         hostname_generators=derived.generators,
         dataplane_proxies=proxies,
+        established_dataplanes=derived.established if local else status.established_dataplanes,
     )
 
 

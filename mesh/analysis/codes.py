@@ -395,7 +395,7 @@ CODES: dict[str, Code] = {
     ),
     "port-conflict": Code(
         "warning",
-        "use the same inbound port at all instances, or write a MeshService whose targetPort is the inbounds' name",
+        "give this instance the ports and protocols of the others, unless it begins a rolling update that changes them",
     ),
     "invalid-service-name": Code(
         "warning",

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
+from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.services.meshservice import Port
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
+from mesh.work import spend
 
 
 def dataplanes_of(reader: Reader, service: Resource) -> list[Resource]:
@@ -40,6 +45,32 @@ def is_selected(service: Resource, dataplane: Resource[Dataplane]) -> bool:
     return bool(tags) and any(
         all(found.get(key) == value for key, value in tags.items()) for found in dataplane.spec.tag_sets
     )
+
+
+def inbounds_of_service(dataplane: Resource[Dataplane], service: str) -> list[Inbound]:
+    """Return the inbounds that a Dataplane contributes to a generated MeshService.
+
+    Args:
+        service: The service tag; "" for the inbounds of a Dataplane without service tags.
+    """
+    networking = dataplane.spec.networking
+    if networking is None or (not service and dataplane.spec.services):
+        return []
+    spend(len(networking.inbound))
+    return [
+        inbound for inbound in networking.inbound if inbound.state != "Ignored" and inbound.service == service
+    ]
+
+
+def offered_ports(inbounds: Iterable[Inbound]) -> tuple[Port, ...]:
+    """Return the service ports that these inbounds offer, each number once."""
+    ports = {}
+    for inbound in inbounds:
+        number = inbound.target_port
+        ports[number] = Port(
+            port=number, name=inbound.section, target_port=number, app_protocol=inbound.app_protocol
+        )
+    return tuple(ports.values())
 
 
 def dataplanes_of_gateway(reader: Reader, gateway: Resource) -> list[Resource]:

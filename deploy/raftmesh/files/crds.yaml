@@ -8250,6 +8250,12 @@ spec:
                   total:
                     description: The number of selected proxies.
                     x-kubernetes-preserve-unknown-fields: true
+              establishedDataplanes:
+                description: While the instances of a generated service differ, up to 16 of those that were there first. They
+                  decide the names and protocols of its ports.
+                type: array
+                items:
+                  x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
 ---

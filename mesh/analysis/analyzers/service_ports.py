@@ -1,12 +1,8 @@
-"""Find the inbounds that cannot be reached through a generated MeshService (cp/services/services.py).
-
-Either the service's name is not a DNS label, or the inbound's port differs from those of the service's first instance.
-"""
+"""Find the instances that get no generated MeshService, or differ from its others (cp/services/services.py)."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from itertools import islice
+from collections.abc import Iterator, Sequence
 
 from mesh.analysis.analyzers.service_modes import mesh_services_mode
 from mesh.analysis.context import AnalysisContext
@@ -14,11 +10,11 @@ from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.registry import Needs, analyzer
 from mesh.formats.dns_names import is_1035_label
 from mesh.kinds.base import required
-from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
+from mesh.kinds.services.meshservice import MESH_SERVICE, Port, is_generated
 from mesh.kinds.services.service_key import ServiceKey
-from mesh.proxies.selection import is_selected
-from mesh.resource import ENV, MANAGED_BY, Resource
+from mesh.proxies.selection import inbounds_of_service, is_selected, offered_ports
+from mesh.resource import ENV, WORKLOAD, Resource
 
 _PREFIX = "service "
 
@@ -36,7 +32,7 @@ def _service_warning(dataplane: Resource, problem: Diagnostic) -> str:
     "invalid-service-name", "port-conflict", inputs=["Dataplane"], needs=Needs.VIEW, wording=_service_warning
 )
 def check_service_ports(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report the inbounds that no generated MeshService covers, because of an invalid name or a conflicting port."""
+    """Report an instance whose service has an invalid name, or whose ports differ from the established ones."""
     mesh = dataplane.mesh
     # The MeshServices of pods are generated from Kubernetes Services.
     if dataplane.labels.get(ENV) == "kubernetes" or context.shared(mesh_services_mode, mesh) in (
@@ -44,45 +40,62 @@ def check_service_ports(dataplane: Resource, context: AnalysisContext) -> Iterat
         "Disabled",
     ):
         return
-    for service, ports in _ports(dataplane).items():
+    for service in dataplane.spec.services or filter(None, [dataplane.labels.get(WORKLOAD)]):
+        ports = _ports(dataplane, service)
+        if not ports:
+            continue
         subject = ("Service", mesh, service, dataplane.zone)
         if not is_1035_label(service):
             if not any(is_selected(stored, dataplane) for stored in MESH_SERVICE.list(context.view, mesh)):
                 message = "gets no MeshService, as its name is not a DNS label"
                 yield diagnostic("invalid-service-name", subject, message)
             continue
-        served = context.shared(_served_ports, mesh, dataplane.zone, service)
-        if served and not ports <= served:
+        established = context.shared(_established_ports, mesh, dataplane.zone, service)
+        if established and _described(ports) != _described(established):
+            name = dataplane.display_name
             message = (
-                f"has port {_listed(ports - served)} at Dataplane {dataplane.display_name}, but {_listed(served)} "
-                "elsewhere; its MeshService uses only the ports of the first Dataplane by name"
+                f"has {_described(ports)} at Dataplane {name}, "
+                f"but {_described(established)} at the instances that were there first"
             )
-            yield diagnostic("port-conflict", subject, message)
+            yield diagnostic("port-conflict", subject, message, "", service, (name,))
 
 
-def _listed(ports: set[int]) -> str:
-    return ", ".join(map(str, sorted(ports)))
+def _described(ports: Sequence[Port]) -> str:
+    """Return a text such as "port 80/http" or "ports 80/http, 81/tcp (admin)"."""
+    texts = []
+    for port in sorted(ports, key=lambda port: port.port):
+        name = "" if port.section == str(port.port) else f" ({port.name})"
+        texts.append(f"{port.port}/{port.app_protocol}{name}")
+    return f"{'port' if len(ports) == 1 else 'ports'} {', '.join(texts)}"
 
 
-def _ports(dataplane: Resource[Dataplane]) -> dict[str, set[int]]:
-    ports: dict[str, set[int]] = {}
-    for inbound in dataplane.spec.networking.inbound if dataplane.spec.networking is not None else ():
-        if inbound.service and inbound.state != "Ignored":
-            ports.setdefault(inbound.service, set()).add(inbound.target_port)
-    return ports
+def _ports(dataplane: Resource[Dataplane], service: str) -> tuple[Port, ...]:
+    return offered_ports(inbounds_of_service(dataplane, service if dataplane.spec.services else ""))
 
 
-def _served_ports(context: AnalysisContext, mesh: str, zone: str, service: str) -> set[int]:
-    """Return the ports that the generated MeshService of a service has, or will have.
+def _established_ports(context: AnalysisContext, mesh: str, zone: str, service: str) -> tuple[Port, ...]:
+    """Return the ports of a service's established instances.
 
-    The set is empty if no conflict is possible: there is only one instance, or an operator wrote the MeshService.
+    The result is empty if no conflict is possible: there is only one instance, or an operator wrote the MeshService.
     """
     view = context.view
-    instances = (required(view.get(*key)) for key in view.lookup("dataplane_by_service", mesh, service))
-    first_two = list(islice((instance for instance in instances if instance.zone == zone), 2))
-    if len(first_two) < 2:
-        return set()
-    for stored in ServiceKey(mesh, "", "", service).mesh_services(view):
-        if stored.zone in ("", zone):
-            return {port.port for port in stored.spec.ports or ()} if MANAGED_BY in stored.labels else set()
-    return _ports(first_two[0]).get(service, set())
+    keys = view.lookup("dataplane_by_service", mesh, service)
+    keys = keys or view.lookup("dataplane_by_workload", mesh, service)
+    instances = (required(view.get(*key)) for key in keys)
+    instances = (instance for instance in instances if instance.zone == zone and _ports(instance, service))
+    first, second = next(instances, None), next(instances, None)
+    if first is None or second is None:
+        return ()
+    services = ServiceKey(mesh, "", "", service).mesh_services(view)
+    stored = next((stored for stored in services if stored.zone in ("", zone)), None)
+    if stored is not None:
+        if not is_generated(stored.labels):
+            return ()
+        names = stored.status.established_dataplanes if stored.status is not None else ()
+        if not names:
+            return tuple(stored.spec.ports)
+        for name in names:
+            instance = DATAPLANE.get(view, mesh, name)
+            if instance is not None and (ports := _ports(instance, service)):
+                return ports
+    return _ports(min(first, second, *instances, key=lambda instance: instance.created_ms), service)

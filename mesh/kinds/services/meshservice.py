@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Literal
 
 import msgspec
@@ -13,7 +14,9 @@ from mesh.kinds.checks import Errors
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, LabelSelector, Vip
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.reader import Reader
-from mesh.resource import Resource, section_of
+from mesh.resource import MANAGED_BY, Resource, section_of
+
+GENERATOR = "meshservice-generator"  # the value of the label MANAGED_BY
 
 
 class DataplaneRef(Model):
@@ -118,13 +121,19 @@ class DataplaneProxies(Model):
 
 
 class MeshServiceStatus(Model):
-    """The service's hostnames and virtual IP addresses, and the state of its proxies."""
+    """The service's hostnames and virtual IP addresses, and the state of its proxies.
+
+    Attributes:
+        established_dataplanes: While the instances of a generated service differ, up to 16 of those that were there
+            first. They decide the names and protocols of its ports.
+    """
 
     addresses: tuple[Address, ...] = ()
     vips: tuple[Vip, ...] = ()
     tls: Tls = msgspec.field(default_factory=Tls)
     hostname_generators: tuple[HostnameGeneratorStatus, ...] = ()
     dataplane_proxies: DataplaneProxies = msgspec.field(default_factory=DataplaneProxies)
+    established_dataplanes: tuple[str, ...] = ()
 
 
 class MultiZonePort(Model, kw_only=True):
@@ -187,6 +196,11 @@ class MeshMultiZoneServiceStatus(Model):
     mesh_services: tuple[MatchedMeshService, ...] = ()
     hostname_generators: tuple[HostnameGeneratorStatus, ...] = ()
     conditions: tuple[Condition, ...] = ()
+
+
+def is_generated(labels: Mapping[str, str]) -> bool:
+    """Return whether the MeshService with these labels is generated from the inbounds of Dataplanes."""
+    return labels.get(MANAGED_BY) == GENERATOR
 
 
 _PROTOCOL = f"appProtocol must be one of: {', '.join(checks.PROTOCOLS)}"

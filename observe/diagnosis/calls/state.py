@@ -10,13 +10,13 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from cp.services.services import MANAGER as SERVICE_GENERATOR
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.kinds.proxies.pods import name_in_zone
+from mesh.kinds.services.meshservice import is_generated
 from mesh.proxies.serving import Reason, has_deregistered
 from mesh.registry import POLICY_KINDS
-from mesh.resource import CANARY, MANAGED_BY, Resource, ResourceKey, is_proxyless
+from mesh.resource import CANARY, Resource, ResourceKey, is_proxyless
 from observe.diagnosis.calls.comparisons.siblings import with_detail
 from observe.diagnosis.calls.effects import DOWN
 from observe.diagnosis.calls.evidence import (
@@ -129,7 +129,7 @@ def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
 def _is_leftover(service: Resource) -> bool:
     """Return whether a MeshService was created automatically, by the service generator or for a canary."""
     # The label of its grace period comes a moment later, and does not reach Global.
-    return service.labels.get(MANAGED_BY) == SERVICE_GENERATOR or CANARY in service.labels
+    return is_generated(service.labels) or CANARY in service.labels
 
 
 def _not_starting(evidence: Evidence) -> Iterator[ProbableCause]:

@@ -14,7 +14,7 @@ from mesh.indexes import inbound_addresses
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import POD_UID, SERVICE_NAME, is_of_service
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
-from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
+from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE, is_generated
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
 from mesh.proxies.unreachable import is_unreachable
@@ -25,7 +25,7 @@ from mesh.work import spend
 from xds.encode import endpoint_rest, merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.model.inputs.dataplanes import InboundFacts, closed_ports, dataplane_facts
-from xds.model.inputs.facts import DestinationPort, Pairs, destination, pairs
+from xds.model.inputs.facts import Pairs, destination, pairs
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +39,7 @@ class Selector:
         target: The inbound's port or name; None for all.
         weight: The load-balancing weight of each endpoint.
         service: The name of the Kubernetes Service that the selector represents.
+        protocol: The protocol that the inbound must speak; "" for any.
     """
 
     tags: Pairs = ()
@@ -47,6 +48,7 @@ class Selector:
     target: int | str | None = None
     weight: int = 1
     service: str = ""
+    protocol: str = ""
 
     def is_for(self, tags: Mapping[str, str]) -> bool:
         """Return False for the inbound of another Kubernetes Service, in which a pod can have another readiness."""
@@ -58,11 +60,18 @@ class Selector:
             return False
         if self.service and not self.is_for(dict(inbound.tags)):
             return False
+        if self.protocol and _on_wire(inbound.protocol) != _on_wire(self.protocol):
+            return False
         if self.target is None:
             return True
         if isinstance(self.target, str):
             return inbound.named and inbound.section == self.target
         return inbound.target_port == self.target
+
+
+def _on_wire(protocol: str) -> str:
+    """Return the protocol in which a proxy forwards calls. Those for gRPC and Kafka only add statistics."""
+    return {"grpc": "http2", "kafka": "tcp"}.get(protocol, protocol)
 
 
 class Endpoint(NamedTuple):
@@ -240,13 +249,16 @@ def service_endpoints(ctx: Context, mesh: str, name: str, port: int) -> tuple[En
     facts = destination(ctx, "MeshService", mesh, name)
     service_port = facts.port(port) if facts is not None else None
     selector = service_selector(ctx, mesh, name)
-    if service_port is None or selector is None:
+    if facts is None or service_port is None or selector is None:
         return ()
-    return selected_endpoints(ctx, mesh, _targeting(selector, service_port))
-
-
-def _targeting(selector: Selector, port: DestinationPort) -> Selector:
-    return replace(selector, target=port.target)
+    selector = replace(selector, target=service_port.target)
+    if is_generated(dict(facts.labels)):
+        # An instance that declares another protocol would fail its share of the calls. It only serves if no other
+        # can, as at the end of a rolling update that changes the protocol.
+        agreeing = selected_endpoints(ctx, mesh, replace(selector, protocol=service_port.protocol))
+        if agreeing:
+            return agreeing
+    return selected_endpoints(ctx, mesh, selector)
 
 
 @derivation

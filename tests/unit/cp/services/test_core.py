@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -20,6 +20,7 @@ from kds.rules.outgoing import ToGlobal
 from kds.rules.receiver import Receiver
 from kds.rules.sent import all_copies
 from mesh.admission.validation import validate
+from mesh.analysis.analyzers.service_ports import check_service_ports
 from mesh.documents.codec import decode_value, to_document
 from mesh.kinds.services.slots import (
     SLOTS_MAX,
@@ -37,8 +38,10 @@ from mesh.resource import UNREACHABLE_LABEL, Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
 from tests.support.cp.services.core import MESH, dataplane
+from tests.support.mesh.analysis.running import diagnostics_of
 from tests.support.xds.envoy.worlds import resource
 from xds.engine import Engine
+from xds.model.inputs.endpoints import service_endpoints
 from xds.model.inputs.other_zones import remote_services
 
 CONFIG = load(None, {}).config
@@ -82,7 +85,10 @@ class World:
 
     def _move(self, changes: list[tuple[ResourceKey, Resource | None]]) -> None:
         index = self.view.index + 1
-        stamped = [(key, each and replace(each, version=index, created_ms=index)) for key, each in changes]
+        stamped = [
+            (key, each and replace(each, version=index, created_ms=index, modified_ms=index))
+            for key, each in changes
+        ]
         self.view, changed = self.view.with_changes(index, stamped)
         if hasattr(self, "generators"):
             self.generators.follow(self.view, changed)
@@ -234,13 +240,135 @@ def test_a_workload_based_mesh_service_keeps_its_selector_when_a_service_tag_has
     assert "dataplaneTags" in world.document("MeshService", "api")["spec"]["selector"]
 
 
-def test_the_first_dataplane_by_name_decides_the_service_ports() -> None:
-    world = World(MESH, dataplane("web-2", 9090), dataplane("web-1", 8080))
+def declaring(name: str, *ports: str) -> Any:
+    """Return an instance of `web` with ports such as "80/http" or "80/http/NAME"."""
+    document = dataplane(name, labels={"kuma.io/zone": CONFIG.multizone.zone.name})
+    for port in ports:
+        number, protocol, port_name = (*port.split("/"), "")[:3]
+        inbound = {"port": int(number), "protocol": protocol, "name": port_name}
+        document["networking"]["inbound"].append(inbound | {"tags": {"kuma.io/service": "web"}})
+    return document
+
+
+def ports_after(world: World, *documents: Any, without: Sequence[str] = ()) -> list[str]:
+    """Delete some Dataplanes and write others. Return the ports of `web` in the notation of `declaring`."""
+    world.delete(*(("Dataplane", "default", name) for name in without))
+    world.put(*documents)
     world.settle()
-    assert [port["port"] for port in world.document("MeshService", "web")["spec"]["ports"]] == [8080]
-    world.delete(("Dataplane", "default", "web-1"))
+    ports = world.document("MeshService", "web")["spec"]["ports"]
+    texts = ((f"{port['port']}/{port['appProtocol']}", port["name"]) for port in ports)
+    return [text if name.isdecimal() else f"{text}/{name}" for text, name in texts]
+
+
+def differing(world: World) -> set[str]:
+    """Return the Dataplanes that `doctor` names."""
+    return {name for found in diagnostics_of(world.view, check_service_ports) for name in found.instances}
+
+
+RUNNING = ["80/http/main", "81/tcp"]
+
+
+@pytest.mark.parametrize("name", ["a-new", "z-new"])
+@pytest.mark.parametrize(
+    ("declared", "added"),
+    [
+        (["90/http"], ["90/http"]),
+        (["80/http/main"], []),
+        (["79/http", *RUNNING], ["79/http"]),
+        (["80/tcp/main", "81/http"], []),
+        (["80/http/other", "81/tcp/main"], []),
+        (["90/http/main"], ["90/http"]),
+    ],
+)
+def test_a_new_instance_takes_nothing_from_running_ones_even_if_they_or_the_leader_restart(
+    name: str, declared: list[str], added: list[str]
+) -> None:
+    first, second = declaring("m1", *RUNNING), declaring("m2", *RUNNING)
+    world = World(MESH, first, second)
     world.settle()
-    assert [port["port"] for port in world.document("MeshService", "web")["spec"]["ports"]] == [9090]
+    assert ports_after(world, declaring(name, *declared)) == RUNNING + added
+    assert world.document("MeshService", "web")["status"]["dataplaneProxies"]["healthy"] == 3
+    assert differing(world) == {name}
+
+    assert ports_after(world, unreachable("m1"), unreachable("m2")) == RUNNING + added
+    assert ports_after(world, without=["m1"]) == RUNNING + added
+    assert sorted(ports_after(world, without=["m2"])) == sorted(declared)
+    world.generators = Generators(CONFIG, world.view)
+    assert ports_after(world, first, insight("m1", True)) == RUNNING + added
+    assert differing(world) == {name}
+
+    assert ports_after(world, without=[name]) == RUNNING
+    assert "establishedDataplanes" not in world.document("MeshService", "web")["status"]
+
+
+def test_a_rolling_update_changes_a_protocol_with_its_last_instance() -> None:
+    world = World(MESH, declaring("m1", "80/tcp"), declaring("m2", "80/tcp"))
+    world.settle()
+    assert ports_after(world, declaring("m1", "80/http")) == ["80/tcp"]
+    assert differing(world) == {"m1"}
+    assert ports_after(world, declaring("m2", "80/http")) == ["80/http"]
+    assert differing(world) == set()
+
+
+def test_an_instance_with_another_protocol_gets_calls_only_if_no_other_can() -> None:
+    def called() -> list[str]:
+        return [
+            endpoint.dataplane for endpoint in Engine(world.view).get(service_endpoints, "default", "web", 80)
+        ]
+
+    world = World(MESH, declaring("m1", "80/grpc"))
+    world.settle()
+    ports_after(
+        world, declaring("a-tcp", "80/tcp"), declaring("a-h2", "80/http2"), declaring("a-90", "90/grpc")
+    )
+    assert called() == ["a-h2", "m1"]
+    world.delete(("Dataplane", "default", "m1"), ("Dataplane", "default", "a-h2"))
+    assert called() == ["a-tcp"]
+
+
+def test_an_instance_that_returns_after_the_grace_period_is_a_new_one() -> None:
+    world = World(MESH, declaring("old", "80/tcp"))
+    world.settle()
+    assert ports_after(world, declaring("new", "80/http")) == ["80/tcp"]
+    assert ports_after(world, without=["old"]) == ["80/http"]
+    assert world.generators.next_s() == world.now + GRACE_S
+    world.now += GRACE_S
+    world.settle()
+    assert ports_after(world, declaring("old", "80/tcp")) == ["80/http"]
+    assert differing(world) == {"old"}
+
+
+def test_an_instance_without_tags_does_not_keep_the_service_of_a_restarting_one() -> None:
+    untagged = dataplane("a-new", labels={"kuma.io/workload": "web"})
+    untagged["networking"]["inbound"] = [{"port": 90}]
+    world = World(MESH, declaring("m1", "80/http"))
+    world.settle()
+    assert ports_after(world, untagged) == ["80/http"]
+    assert ports_after(world, without=["m1"]) == ["90/tcp"]
+    assert ports_after(world, declaring("m1", "80/http")) == ["80/http"]
+
+
+def test_an_instance_with_other_ports_does_not_make_a_failed_service_available() -> None:
+    world = World(MESH, declaring("m1", "80/http"))
+    world.settle()
+    ports_after(world, declaring("a-new", "90/http"), in_state("DataplaneInsight", "m1", refusedPorts=[80]))
+    assert world.document("MeshService", "web")["spec"]["state"] == "Unavailable"
+
+
+def test_a_new_service_does_not_take_a_virtual_ip_during_a_change_of_leader() -> None:
+    alone = World(MESH, dataplane("a-1", 80, service="a"))
+    alone.settle()
+    wanted = alone.view.get("MeshService", "default", "a")
+    assert wanted is not None
+    world = World(MESH, dataplane("web-1", 80))
+    world.settle()
+    running = world.view.get("MeshService", "default", "web")
+    assert running is not None
+    world.move(replace(running, status=wanted.status), replace(wanted, status=None))
+    world.put(dataplane("a-1", 80, service="a"))
+    world.generators = Generators(CONFIG, world.view)
+    world.settle()
+    assert world.document("MeshService", "web")["status"]["vips"] == to_document(wanted)["status"]["vips"]
 
 
 def test_a_user_written_mesh_service_is_neither_overwritten_nor_deleted() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from cp.write.analysis import context_of_plan, with_warnings
 from cp.write.operations import PutOp
-from mesh.analysis.analyzers.service_ports import check_service_ports
+from mesh.analysis.analyzers.service_ports import check_service_ports, is_about_service
 from mesh.analysis.registry import Needs
 from tests.support.cp.write.lost_identities import planned
 from tests.support.mesh.analysis.running import (
@@ -32,12 +32,17 @@ def service(tag: str, labels: Json) -> Json:
 @pytest.mark.parametrize(
     ("mode", "stored", "written", "text"),
     [
-        ("Exclusive", [instance("a", "web", 80)], instance("b", "web", 81), "port 81 at Dataplane b, but 80"),
+        (
+            "Exclusive",
+            [instance("a", "web", 80)],
+            instance("b", "web", 81),
+            "81/tcp at Dataplane b, but port 80/tcp",
+        ),
         (
             "Exclusive",
             [instance("b", "web", 80), service("web", GENERATED)],
             instance("a", "web", 81),
-            "but 80",
+            "but port 80",
         ),
         ("Exclusive", [instance("a", "web", 80)], instance("b", "web", 80), ""),
         ("Exclusive", [instance("a", "web", 80), service("web", GENERATED)], instance("a", "web", 81), ""),
@@ -58,7 +63,7 @@ def test_an_inbound_that_no_generated_mesh_service_port_covers_is_reported(
         for each in result.warnings
     ]
     for found in (
-        [each for each in warnings if "MeshService" in each],
+        [each for each in warnings if is_about_service(each)],
         list(diagnostics_of(made.view, check_service_ports)),
     ):
         assert [text in str(each) for each in found] == ([True] if text else [])

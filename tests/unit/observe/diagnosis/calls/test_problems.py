@@ -11,7 +11,6 @@ import pytest
 from chaos import builders
 from chaos.stored_resources import view_of
 from cp.runtime.view.history import Entry
-from cp.services.services import MANAGER
 from mesh.admission.defaults import default_documents
 from mesh.analysis.analyzers.outbounds import check_egress
 from mesh.analysis.codes import CODES
@@ -19,6 +18,7 @@ from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxy_state import diagnose_topology
 from mesh.analysis.topology import topology_of
 from mesh.documents.codec import rfc3339
+from mesh.kinds.services.meshservice import GENERATOR
 from mesh.resource import CANARY, DISPLAY_NAME, MANAGED_BY, PROXYLESS, ZONE
 from observe.diagnosis.calls.changes import Noted, causes_among, changes_in
 from observe.diagnosis.calls.evidence import Evidence
@@ -352,7 +352,7 @@ def test_missing_traffic_reports_of_a_restarted_proxy_are_reported_only_after_a_
 
 
 def test_a_generated_service_without_proxies_is_reported_only_if_an_outbound_references_it() -> None:
-    retired, caller = mesh_service("x") | {"labels": {MANAGED_BY: MANAGER}}, proxy("a-1", a="Ready")
+    retired, caller = mesh_service("x") | {"labels": {MANAGED_BY: GENERATOR}}, proxy("a-1", a="Ready")
     assert problems({}, retired) == problems({}, retired | {"labels": {CANARY: "x"}}) == []
     assert brief(problems({}, mesh_service("x"))) == ["warning no-proxies x"]
     caller["networking"]["outbound"] = [
