@@ -230,6 +230,11 @@ def _service_by_port_count(service: Resource) -> Iterable[Parts]:
         yield service.mesh, service.zone, service.namespace, str(min(len(service.spec.ports), FREE_PORTS))
 
 
+def _with_floating_address(service: Resource) -> Iterable[Parts]:
+    if service.spec.floating_addresses:
+        yield (service.mesh,)
+
+
 def _by_token(insight: Resource) -> Iterable[Parts]:
     credential = (getattr(insight.spec, "metadata", None) or {}).get(CREDENTIAL)
     if isinstance(credential, dict) and "registeredBytes" in credential:
@@ -287,6 +292,9 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
                 ("mesh", "zone", "namespace", "ports"),
                 frozenset({"MeshService"}),
                 _service_by_port_count,
+            ),
+            Index(
+                "service_with_floating_address", ("mesh",), frozenset({"MeshService"}), _with_floating_address
             ),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )

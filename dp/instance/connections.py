@@ -26,6 +26,7 @@ from dp.instance.status import BYPASSING_MAX, EXCLUDED_PORTS_MAX
 from dp.transparent_proxy import record
 from dp.transparent_proxy.rules import declared_ports
 from dp.transparent_proxy.settings import Settings
+from mesh.proxies.types import OWN_CALLS_CHAIN
 
 LIST_S: Final = 2.0
 # A connection is busy if so many samples in a row have not found it between two requests.
@@ -263,6 +264,9 @@ def _chains_by_port(dump: Mapping[str, Any], app_ports: Mapping[int, int]) -> It
             continue
         # A change of any other field drains all chains.
         chains = listener.pop("filter_chains")
+        # The listener at a floating address is a copy. It must not be taken for a new version of the port's listener.
+        if any(chain.get("name") == OWN_CALLS_CHAIN for chain in chains):
+            continue
         # Other chains with TLS serve the clients that are not proxies, and only exist in strict mode.
         mtls = [
             chain

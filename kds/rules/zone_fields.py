@@ -38,7 +38,7 @@ _LABEL_VALUE = re.compile(rf"[A-Za-z0-9._-]{{0,{NAME_CHARS_MAX}}}")
 # A tag-based service's name becomes an Envoy cluster name in its callers, so it must not match these reserved ones.
 _CLUSTER_NAME = re.compile(
     r"^(kri|self|system|_kuma)[_:]|^(kuma|inbound|outbound|localhost|tracing):|^localhost_[0-9]+$"
-    r"|^(ads_cluster|access_log_sink|direct_access)$|_(msvc|extsvc|mzsvc)_[0-9]+$|-[0-9a-f]{16}$"
+    r"|^(ads_cluster|access_log_sink|direct_access(_floating)?)$|_(msvc|extsvc|mzsvc)_[0-9]+$|-[0-9a-f]{16}$"
 )
 
 
@@ -79,7 +79,7 @@ _OF_PRODUCERS = {**_rows(Rule.PRODUCER, "targetRef to"), **_SHOWN}
 
 FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
     {
-        "MeshService": _rows(Rule.SHARED, "state selector ports identities"),
+        "MeshService": _rows(Rule.SHARED, "state selector ports identities floatingAddresses"),
         "MeshZoneAddress": {"address": Rule.ADDRESS, "port": Rule.SHARED},
         "ZoneIngress": {
             "zone": Rule.GLOBAL,

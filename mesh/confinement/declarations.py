@@ -15,7 +15,7 @@ from mesh.kinds import mesh, mesh_backends, policy_structs
 from mesh.kinds.observability import meshaccesslog
 from mesh.kinds.proxies import meshgateway
 from mesh.kinds.security import meshidentity, meshopa
-from mesh.kinds.services import meshexternalservice
+from mesh.kinds.services import meshexternalservice, meshservice
 from mesh.kinds.traffic import (
     meshcircuitbreaker,
     meshhealthcheck,
@@ -84,6 +84,8 @@ FIELD_EFFECTS: Mapping[type, Mapping[str, Declaration]] = {
     meshretry.Grpc: {"numRetries": _COUNT},
     meshretry.Http: {"numRetries": _COUNT, "hostSelectionMaxAttempts": _COUNT},
     meshretry.Tcp: {"maxConnectAttempt": _COUNT},
+    # It captures the calls to any address, whoever has that.
+    meshservice.MeshService: {"floatingAddresses": (effects.MESH,)},
     meshtcproute.RouteConfig: {"backendRefs": (effects.BACKEND,)},
     meshtimeout.MeshTimeout: _INBOUND,
     policy_structs.HeaderKeyValue: {"value": (conditions.ANY_OPERATOR, conditions.FORMAT)},

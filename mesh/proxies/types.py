@@ -66,6 +66,8 @@ PROBE_TTL = 77
 PROBE_FEATURE = "feature-separate-probes"
 # The firewall mark of connections from the client's address. It has none of the bits that kube-proxy uses.
 ORIGINAL_SOURCE_MARK = 0x56
+# The name of a filter chain that only the inbound listeners at floating addresses have (ADR 296).
+OWN_CALLS_CHAIN = "own_calls"
 
 PORT_PROBES_FEATURE = "feature-port-probes"
 """A reconciler on the proxy's host refuses the application's calls to closed ports (ADR 263)."""

@@ -32,6 +32,7 @@ from xds.envoy.resources.backends import shared_cluster_name
 from xds.envoy.resources.cross_mesh import cross_mesh_cluster_name
 from xds.envoy.resources.external_service import egresses
 from xds.envoy.resources.redirection.direct_access import address_in
+from xds.model.inputs.addresses.floating import floating_servers
 from xds.model.inputs.cross_mesh_listeners import cross_mesh_listeners
 from xds.model.inputs.endpoints import multi_zone_members, service_selector
 from xds.model.inputs.facts import DESTINATION_KINDS, destination, is_http
@@ -147,6 +148,8 @@ class Names:
             is_unproven = proven_address(self, server) != address
             return is_unproven, stream_of(self, server).disconnect_time is not None, server.name
 
+        if names := floating_servers(self, mesh).get((address, port)):
+            return self.get("Dataplane", mesh, names[0])  # all of them belong to the service
         keys = self.lookup("dataplane_by_address", mesh, address, str(port))
         servers = (required(self.get(*key)) for key in keys)
         return min((server for server in servers if not is_pod(server)), key=rank, default=None)

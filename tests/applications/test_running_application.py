@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
 import json
 import os
 import re
@@ -13,6 +14,7 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -524,3 +526,191 @@ async def test_containers_ipv6_clients_and_a_hostile_host_cannot_hide_plaintext_
     await await_state(
         site, rf"{worker.address_v6} calls db:6379 in plaintext, and is rejected.*\n.*over IPv4"
     )
+
+
+# --- a floating address (ADR 296) -----------------------------------------------------------------
+
+FLOATING_PAGE = ROOT / "docs/howto/floating-address.md"
+FLOATING_CALLS = 10
+
+
+class FloatingAddress:
+    """A further address in the network of a site's hosts."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self.ip = str(ipaddress.ip_interface(f"{site.hosts['db1'].address}/24").network[250])
+
+    async def move_to(self, name: str) -> None:
+        """Give the address to one host. The others forget the former one, as after keepalived's gratuitous ARP."""
+        for host in self._site.hosts.values():
+            await host.run("ip", "address", "delete", f"{self.ip}/32", "dev", DEVICE, check=False)
+            await host.run("ip", "neighbour", "flush", "to", self.ip)
+        await self._site.hosts[name].run("ip", "address", "add", f"{self.ip}/32", "dev", DEVICE)
+
+    async def query(self, client: str) -> str:
+        """Return the name of the host that responds, and the address as which it sees the client; or psql's error."""
+        sql = f"select trim(pg_read_file('/opt/name')), host(inet_client_addr()) where '{DATA}' <> ''"
+        database = f"host={self.ip} user=postgres sslmode=disable connect_timeout=10"
+        return await self._site.hosts[client].shell(f"""psql '{database}' -Atc "{sql}" 2>&1""", check=False)
+
+    async def assert_protected(self, client: str, server: str) -> None:
+        """Assert that a client's queries reach a server, and cannot be read on the network."""
+        with capture_packets(self._site.hosts[client]) as wire:
+            for _ in range(FLOATING_CALLS):
+                assert await self.query(client) == f"{server}|{self._site.hosts[client].address}"
+            assert not has_plaintext(wire)
+
+
+def capture_packets(host: SystemdMachine) -> socket.socket:
+    wire = host.new_socket(socket.SOCK_RAW, socket.AF_PACKET)
+    wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 22)
+    wire.bind((DEVICE, ETH_P_ALL))
+    return wire
+
+
+def has_plaintext(wire: socket.socket) -> bool:
+    try:
+        while DATA.encode() not in wire.recv(65536):
+            pass
+    except BlockingIOError:
+        return False
+    return True
+
+
+async def join_service(site: Site, name: str, service: str, flags: str = "") -> None:
+    host = site.hosts[name]
+    host.write("/root/join", await site.operate(f"raftmesh generate join-token --service {service}"))
+    command = f"raftmesh dp install {service} {flags} --join-token-file /root/join"
+    log(await host.shell(f"chmod 600 /root/join; {command} 2>&1"))
+
+
+async def test_a_floating_address_gets_mtls_follows_a_failover_and_cannot_be_taken(
+    harness: MeshHarness, tmp_path: Path
+) -> None:
+    site = await boot_site(harness, tmp_path, ("db1", "db2", "api", "evil"))
+    floating = FloatingAddress(site)
+    for name in ("db1", "db2", "evil"):
+        site.hosts[name].write("/opt/name", name)
+    await asyncio.gather(*(site.hosts[name].shell(POSTGRESQL) for name in ("db1", "db2", "evil")))
+    await floating.move_to("db1")
+    await site.operate("raftmesh mesh tls permissive db")
+    await join_service(site, "db1", "db", "--port 5432/tcp")
+    await join_service(site, "db2", "db", "--port 5432/tcp")
+    await join_service(site, "evil", "evil", "--port 5432/tcp")
+    await join_service(site, "api", "api", "--direct-access evil")
+
+    with capture_packets(site.hosts["api"]) as wire:
+        assert (await floating.query("api")).startswith("db1|")
+        assert has_plaintext(wire)
+    await await_state(site, r"api \S+ calls db:5432.*\n  It needs a path.*floatingAddresses")
+    with pytest.raises(CommandFailed, match="floatingAddresses"):
+        await site.operate("raftmesh mesh tls strict db")
+
+    (example,) = re.findall(r"(?s)```yaml\n(.*?)```", FLOATING_PAGE.read_text())
+    (tmp_path / "floating.yaml").write_text(example.replace("10.0.0.50", floating.ip))
+    token = await site.hosts["evil"].shell("cat /etc/raftmesh/dp/token")
+    with pytest.raises(CommandFailed, match=r"(?i)error.*token"):
+        await site.operate(f"RAFTMESH_CP_TOKEN={token} raftmesh apply -f floating.yaml")
+    log(await site.operate("raftmesh apply -f floating.yaml 2>&1"))
+    await await_state(site, r"db .*can be strict")
+    await floating.assert_protected("api", "db1")
+    await floating.assert_protected("db2", "db1")
+
+    log(await site.operate("raftmesh mesh tls strict db 2>&1"))
+
+    async def rejects_plaintext() -> bool:
+        database = f"host={floating.ip} user=postgres sslmode=disable connect_timeout=10"
+        return await site.browser.run("psql", database, "-Atc", "select 'open'", check=False) != "open"
+
+    await eventually(rejects_plaintext, "a client without a proxy is rejected", poll_s=1)
+    await floating.assert_protected("api", "db1")
+    await floating.assert_protected("db2", "db1")
+    log(await site.operate("raftmesh doctor || true"))
+
+    # This host has a valid identity, and its caller has direct access to it. It takes the address, and declares it.
+    await floating.move_to("evil")
+    await site.hosts["evil"].shell(
+        f"sed -i 's/address: .*/address: {floating.ip}/' /etc/raftmesh/dp/dataplane.yaml\n"
+        f"sed -i 's/ --follow-address//' {UNITS}/raftmesh-dp.service\n"
+        "systemctl daemon-reload; systemctl stop raftmesh-dp; systemctl start raftmesh-dp"
+    )
+    assert f"address: {floating.ip}" in await site.operate("raftmesh get dataplane evil-evil -o yaml")
+    with capture_packets(site.hosts["evil"]) as wire:
+        for client in ("api", "db2") * FLOATING_CALLS:
+            assert "server closed the connection" in await floating.query(client)
+        assert not has_plaintext(wire)
+
+    await floating.move_to("db1")
+    await site.operate(
+        "raftmesh mesh allow db --to db; raftmesh delete meshtrafficpermission allow-all --yes"
+    )
+
+    async def is_denied() -> bool:
+        return "server closed the connection" in await floating.query("api")
+
+    await eventually(is_denied, "the permissions of db apply at its floating address", poll_s=1)
+    await site.operate("raftmesh mesh allow api --to db")
+
+    async def is_allowed() -> bool:
+        return not await is_denied()
+
+    await eventually(is_allowed, "the caller is allowed again", poll_s=1)
+    await asyncio.sleep(2)  # for the other host to get the permission, too
+    await site.cluster.kill()
+    await floating.move_to("db2")
+    await floating.assert_protected("api", "db2")
+    await floating.assert_protected("db1", "db2")
+
+
+async def test_a_strict_http_service_gets_a_floating_address_without_losing_a_connection(
+    harness: MeshHarness, tmp_path: Path
+) -> None:
+    site = await boot_site(harness, tmp_path, ("db1", "db2", "api"))
+    floating = FloatingAddress(site)
+    first, second, api = site.hosts.values()
+    for name in ("db1", "db2"):
+        site.hosts[name].write("/opt/index.html", name)
+        await site.hosts[name].shell(
+            "systemd-run python3 -m http.server -d /opt 80; systemd-run redis-server --protected-mode no\n"
+            "until curl -s localhost && redis-cli ping; do sleep 0.1; done"
+        )
+        await join_service(site, name, "db", "--port 80 --port 6379/tcp")
+    await join_service(site, "api", "api")
+    await floating.move_to("db1")
+
+    async def responds(client: str, server: str) -> bool:
+        return await site.hosts[client].shell(f"curl -sm 10 {floating.ip}", check=False) == server
+
+    assert not await responds("api", "db1")
+    await await_state(site, r"api \S+ calls db:80 in plaintext, and is rejected.*\n.*floatingAddresses")
+
+    async def has_direct_access() -> bool:
+        return await api.shell(f"redis-cli -h {first.address} ping", check=False) == "PONG"
+
+    await eventually(has_direct_access, "the caller has learned the service", poll_s=1)
+    await api.shell(f"systemd-run --unit subscriber redis-cli -h {first.address} subscribe news")
+    spec = {
+        "selector": {"dataplaneTags": {"kuma.io/service": "db"}},
+        "ports": [{"port": 80}, {"port": 6379}],
+        "floatingAddresses": [floating.ip],
+    }
+    await site.cluster.put({"type": "MeshService", "mesh": "default", "name": "db-primary", "spec": spec})
+    for client in ("api", "db2"):
+        await eventually(partial(responds, client, "db1"), f"{client} reaches the address", poll_s=1)
+    await floating.move_to("db2")
+    assert await responds("api", "db2") and await responds("db1", "db2")
+    assert not await site.browser.run("curl", "-sm", "10", floating.ip, check=False)
+    await api.shell(f"systemd-run --unit floating redis-cli -h {floating.ip} subscribe news")
+    await asyncio.sleep(45)  # longer than a drain
+
+    async def subscribers() -> list[str]:
+        return [await host.shell("redis-cli publish news text") for host in (first, second)]
+
+    assert await subscribers() == ["1", "1"]
+    await site.operate("raftmesh delete meshtrafficpermission allow-all --yes")
+
+    async def are_closed() -> bool:
+        return await subscribers() == ["0", "0"]
+
+    await eventually(are_closed, "a denial closes the connections to both addresses", 60, poll_s=1)

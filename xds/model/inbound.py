@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 
 from mesh import naming
@@ -13,6 +15,18 @@ from xds.model.shares import Share
 from xds.model.telemetry import TelemetrySource
 
 LOOPBACK = "127.0.0.1"
+
+
+class OwnCalls(NamedTuple):
+    """The calls of a host to a floating address of its own service, while another host has that address.
+
+    Attributes:
+        source: The host's address.
+        server_ids: The SPIFFE IDs of which the server must present one; None if the proxy cannot verify them.
+    """
+
+    source: str
+    server_ids: tuple[str, ...] | None
 
 
 class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
@@ -32,6 +46,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
         in_container_network: Whether the application gets each call at its original address and port (ADR 246).
         redirect_port: The port at which a catch-all inbound accepts all redirected connections; 0 for other inbounds.
         sheds_connections: Whether the port is not ready, so that HTTP clients should connect to another instance.
+        own_calls: Set only for the listener at a floating address (ADR 296).
     """
 
     facts: InboundFacts
@@ -60,6 +75,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     in_container_network: bool = False
     redirect_port: int = 0
     sheds_connections: bool = False
+    own_calls: OwnCalls | None = None
 
     @property
     def callers_mesh(self) -> str:
@@ -88,7 +104,8 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     @property
     def listener_name(self) -> str:
         facts = self.facts
-        return naming.inbound_listener_name(facts.address, facts.port, facts.section, unified=self.unified)
+        unified = self.unified and self.own_calls is None  # a unified name has no address
+        return naming.inbound_listener_name(facts.address, facts.port, facts.section, unified=unified)
 
     @property
     def route_name(self) -> str:

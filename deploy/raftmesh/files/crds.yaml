@@ -8155,6 +8155,12 @@ spec:
                     value:
                       description: The service tag or the SPIFFE ID.
                       type: string
+              floatingAddresses:
+                description: Up to 16 IP addresses that move between the service's hosts, as with keepalived. Callers that
+                  use them get mTLS, and verify the service's identity. The hosts need transparent proxying.
+                type: array
+                items:
+                  type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from ipaddress import ip_address
 from typing import Literal
 
 import msgspec
@@ -12,11 +13,13 @@ from mesh.kinds import checks
 from mesh.kinds.base import Int32, IntOrString, Kds, Kind, Model, Tags, default
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, LabelSelector, Vip
+from mesh.kinds.proxies.addresses import is_local
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.reader import Reader
 from mesh.resource import MANAGED_BY, Resource, section_of
 
 GENERATOR = "meshservice-generator"  # the value of the label MANAGED_BY
+FLOATING_ADDRESSES_MAX = 16  # each costs every caller a listener for each port
 
 
 class DataplaneRef(Model):
@@ -87,12 +90,15 @@ class MeshService(Model):
     Attributes:
         state: Whether at least one proxy is ready on all ports of the service. The control plane maintains it.
         identities: The identities that clients accept from the service's proxies. The control plane maintains them.
+        floating_addresses: Up to 16 IP addresses that move between the service's hosts, as with keepalived. Callers
+            that use them get mTLS, and verify the service's identity. The hosts need transparent proxying.
     """
 
     state: Literal["Available", "Unavailable"] = default("Unavailable")
     selector: Selector = msgspec.field(default_factory=Selector)
     ports: tuple[Port, ...] = ()
     identities: tuple[Identity, ...] | None = None
+    floating_addresses: tuple[str, ...] = ()
 
 
 class Tls(Model):
@@ -217,6 +223,31 @@ def validate(resource: Resource[MeshService], reader: Reader) -> Errors:
         yield FieldError("spec.selector", message)
     for position, port in enumerate(service.ports):
         yield from checks.port(f"spec.ports[{position}].port", port.port)
+    yield from _floating_address_errors(resource)
+
+
+def _floating_address_errors(resource: Resource[MeshService]) -> Errors:
+    path = "spec.floatingAddresses"
+    addresses = resource.spec.floating_addresses
+    if not addresses:
+        return
+    if MANAGED_BY in resource.labels:
+        yield FieldError(
+            path, "would be overwritten in a generated MeshService; write one of your own for them"
+        )
+    if not resource.spec.ports:
+        yield FieldError("spec.ports", "must list the ports that callers use at the floating addresses")
+    if len(addresses) > FLOATING_ADDRESSES_MAX:
+        yield FieldError(path, f"must not have more than {FLOATING_ADDRESSES_MAX} entries")
+        return
+    for position, address in enumerate(addresses):
+        if not checks.is_ip(address):
+            yield FieldError(
+                f"{path}[{position}]", "must be an IP address without a prefix length, such as 10.0.0.50"
+            )
+        elif is_local(address) or ip_address(address).is_reserved:
+            message = "must be an address of a network, not a loopback, link-local, multicast or virtual one"
+            yield FieldError(f"{path}[{position}]", message)
 
 
 def validate_multi_zone(resource: Resource[MeshMultiZoneService], reader: Reader) -> Errors:

@@ -27,6 +27,7 @@ from mesh.proxies.serving import has_deregistered
 from mesh.resource import Resource
 from mesh.view import View
 from observe.traffic.edges import TAGGED, PlaintextCall, Sighting, Source, Target, edge_document, timestamp
+from observe.traffic.plaintext.floating import floating_changed_at
 from observe.traffic.summary import Summary
 from raftmesh_api.traffic import Need, PlaintextCaller, PortMode
 from xds.envoy.messages.traffic_stats import PLAINTEXT_INTERVAL_S
@@ -46,7 +47,8 @@ _REMEDIES: dict[Need, str] = {
     "manual-reconnection": "a new connection, which will have mTLS: reload or restart the client, because strict mode "
     "would interrupt its stream, subscription or blocking request",
     "redirection": "a path through its proxy: it calls from a container, an excluded port, or another address than "
-    "that of the server's Dataplane",
+    "that of the server's Dataplane. If that address floats between the hosts of {service}, list it in "
+    "`floatingAddresses` of a MeshService (`raftmesh docs howto/floating-address`)",
     "reconnection": "to reconnect, and then has mTLS: strict mode closes its connection in a pause. "
     "A subscription without messages looks like a pause",
 }
@@ -116,7 +118,9 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
         if not servers(*call[:2]) or not (is_served or seen.rejected > open_since):
             continue
         host = host_at(view, call.mesh, call.address)
-        need = _need(view, call, seen.unredirected > summary.since, host, servers(*call[:2]))
+        # A sighting does not tell which other address was called, so a new floating address may have been the remedy.
+        unredirected_since = max(summary.since, floating_changed_at(view, servers(*call[:2])))
+        need = _need(view, call, seen.unredirected > unredirected_since, host, servers(*call[:2]))
         if need == "reconnection" and is_open and _is_busy(view, call, seen.streaming > open_since):
             need = "manual-reconnection"
         if need != "reconnection" or is_open:

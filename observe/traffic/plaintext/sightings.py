@@ -24,6 +24,7 @@ from mesh.resource import Resource
 from mesh.view import View
 from observe.traffic import limits
 from observe.traffic.edges import PlaintextCall, Sighting
+from observe.traffic.plaintext.floating import floating_changed_at, has_mtls_at
 from xds.envoy.messages.traffic_stats import CLOSED_PORT, CONNECTED, STREAMING
 from xds.types import STAT_SCOPE
 
@@ -79,7 +80,7 @@ class Sightings:
             return
         # This is decided now, because the view forgets for how long a proxy was connected when it reconnects.
         is_unexpected = event == CONNECTED and _expects_mtls(view, server, port, address, start)
-        is_unredirected = is_unexpected or destination != server.spec.networking.address
+        is_unredirected = is_unexpected or not has_mtls_at(view, server, destination, port)
         sighting = Sighting(
             now, now if is_unredirected else 0.0, streaming=now if event == STREAMING else 0.0
         )
@@ -89,7 +90,8 @@ class Sightings:
         """Record the callers whose connections are older than a proxy, as its runner has reported them."""
         instance = stream_of(view, server).instance if server.kind == "Dataplane" else None
         for caller in instance.bypassing if instance else ():
-            is_unredirected = caller.destination not in ("", server.spec.networking.address)
+            destination = caller.destination or server.spec.networking.address
+            is_unredirected = not has_mtls_at(view, server, destination, caller.port)
             sighting = Sighting(now, now if is_unredirected else 0.0, bypassing=now)
             self._note_at(view, server, caller.port, caller.address, sighting)
 
@@ -144,7 +146,7 @@ def _expects_mtls(view: View, server: Resource, port: int, address: str, time: f
         or excludes_outbound_port(view, host, port)
     ):
         return False
-    since = max(_connect_time(view, host), _connect_time(view, server))
+    since = max(_connect_time(view, host), _connect_time(view, server), floating_changed_at(view, [server]))
     if not has_listed_access(host, service):
         grant = learned_access(view, host).get(service)
         if grant is None or server.spec.networking.address not in (

@@ -375,6 +375,7 @@ SAMPLES: dict[str, list[Json]] = {
                 "ports": [{"port": 80, "targetPort": 80, "name": "main", "appProtocol": "http"}],
             }
         },
+        mesh_service("web", 8080, floatingAddresses=["10.0.0.50"]),
     ],
     "MeshMultiZoneService": [MULTIZONE],
     "HostnameGenerator": [

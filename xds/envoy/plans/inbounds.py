@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from mesh.proxies.serving import NOT_LISTENING, Reason
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.collectors import Server
 from xds.envoy.policies import hooks
-from xds.envoy.resources.backends import Item
+from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.inbound import (
     common_part,
     inbound_cluster,
@@ -23,12 +23,14 @@ from xds.envoy.resources.inbound import (
     own_fields,
     shared_listener,
 )
+from xds.envoy.resources.redirection.direct_access import expected_ids, own_call_cluster, verifier_of
 from xds.envoy.resources.servers import server_items, servers_of
 from xds.model.identity import permissions
-from xds.model.inbound import Inbound
+from xds.model.inbound import Inbound, OwnCalls
 from xds.model.inputs import policy_config
+from xds.model.inputs.addresses.floating import floating_sockets, has_floating_addresses
 from xds.model.inputs.client import Client
-from xds.model.inputs.dataplanes import closed_ports, dataplane_facts
+from xds.model.inputs.dataplanes import DataplaneFacts, closed_ports, dataplane_facts
 from xds.model.inputs.facts import is_http
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.policy_sets import PolicySet, members, requires_mtls
@@ -118,6 +120,25 @@ def _shedding_ports(ctx: Context, mesh: str, name: str) -> frozenset[int]:
     return frozenset(ports)
 
 
+def floating_inbounds(
+    ctx: Context, facts: DataplaneFacts, profile: Profile, inbounds: Iterable[tuple[Inbound, PolicySet]]
+) -> Iterator[tuple[Inbound, PolicySet]]:
+    """Yield a copy of an inbound, with its policies, for each floating address at which it also serves."""
+    # Without mTLS, the passthrough listeners forward the calls in both directions.
+    if facts.transparent is None or profile.security is None or not has_floating_addresses(ctx, facts.mesh):
+        return
+    # Envoy refuses a second listener on an address.
+    taken = {(inbound.address, inbound.port) for inbound in facts.inbounds}
+    for inbound, policies in inbounds:
+        for (address, port), servers in floating_sockets(ctx, facts.mesh, facts.name).items():
+            if port != inbound.facts.port or (address, port) in taken:
+                continue
+            taken.add((address, port))
+            own_calls = OwnCalls(facts.address, expected_ids(ctx, verifier_of(profile), servers))
+            moved = dataclasses.replace(inbound.facts, address=address, advertised=address)
+            yield replace(inbound, facts=moved, shares_parts=False, own_calls=own_calls), policies
+
+
 def inbound_items(
     ctx: Context, plain: Inbound, policies: PolicySet, name: str, client: Client, *, is_patched: bool
 ) -> Iterator[Item]:
@@ -143,6 +164,10 @@ def inbound_items(
     else:
         listener = inbound_listener.query(_configured(inbound, _configs(ctx, policies, client.zone)))
         yield Item(LISTENER, plain.listener_name, listener)
+    if plain.own_calls is not None:
+        # The application's cluster is that of the listener at the host's own address.
+        yield own_call_cluster(plain)
+        return
     cluster = replace(plain, configs=needs.of_cluster, security=None, proxy=(), source=None)
     if plain.facts.service_port in _shedding_ports(ctx, plain.mesh, name):
         cluster = replace(cluster, sheds_connections=True)

@@ -21,7 +21,7 @@ from xds.engine import Context, Query, derivation
 from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetry
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
 from xds.envoy.plans.identities import identities, identity_items
-from xds.envoy.plans.inbounds import inbound_items
+from xds.envoy.plans.inbounds import floating_inbounds, inbound_items
 from xds.envoy.plans.loading import DesiredMode, loaded_of
 from xds.envoy.plans.outbounds import outbound_groups, profile_of, reach_of
 from xds.envoy.plans.patched import patch_of, patched_group, patched_items
@@ -73,12 +73,11 @@ class _Outline(NamedTuple):
     """A proxy's plan before its inbound resources are added and MeshProxyPatch is applied.
 
     Attributes:
-        policies: The policy set of each inbound.
+        inbounds: Each inbound with its policy set.
     """
 
     plan: ProxyPlan
-    inbounds: tuple[Inbound, ...]
-    policies: tuple[PolicySet, ...]
+    inbounds: tuple[tuple[Inbound, PolicySet], ...]
     patch: str
 
 
@@ -89,7 +88,7 @@ def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     if outline is None:
         return None
     of_inbounds: list[Item] = []
-    for inbound, policies in zip(outline.inbounds, outline.policies, strict=True):
+    for inbound, policies in outline.inbounds:
         of_inbounds += inbound_items(ctx, inbound, policies, name, client, is_patched=bool(outline.patch))
     items = (*of_inbounds, *outline.plan.items)
     groups = outline.plan.groups
@@ -108,7 +107,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     if dataplane is None or settings is None or sets is None:
         return None
     if is_proxyless(dict(dataplane.labels)):
-        return _Outline(ProxyPlan(*proxyless_plan(ctx, dataplane, settings, sets, client)), (), (), "")
+        return _Outline(ProxyPlan(*proxyless_plan(ctx, dataplane, settings, sets, client)), (), "")
     facts = (
         dataplane.with_bound_outbounds() if client.binds_outbounds else dataplane.redirected(client.redirect)
     )
@@ -147,7 +146,9 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
         )
     )
     plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe), loaded.desired_mode)
-    return _Outline(plan, inbounds, sets.endpoints[: len(inbounds)], patch_of(policies.proxy))
+    declared = tuple(zip(inbounds, sets.endpoints[: len(inbounds)], strict=True))
+    floating = floating_inbounds(ctx, facts, profile, declared)
+    return _Outline(plan, (*declared, *floating), patch_of(policies.proxy))
 
 
 def _listeners(

@@ -26,6 +26,7 @@ from xds.envoy.draft import (
 from xds.envoy.messages import cluster, failing_instances, hcm, request_ids, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
+from xds.envoy.resources.redirection.direct_access import own_call_chains
 from xds.model.inbound import Inbound
 from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import InboundFacts
@@ -215,6 +216,8 @@ def _listener_draft(inbound: Inbound) -> Draft:
         traffic_stats.count_plaintext(draft, inbound.counting)
     if inbound.answers_checks and inbound.security is not None:
         _add_check_chain(draft)
+    if inbound.own_calls is not None:
+        draft["filter_chains"] += own_call_chains(inbound, inbound.own_calls)
     return draft
 
 
@@ -251,7 +254,8 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     # mode keeps the mTLS connections (ADR 277). HTTP chains can only be replaced all together (ADR 147).
     keeps_mtls = is_tcp and Counting.ADDRESSES in inbound.counting
     keeps_mtls |= bool(inbound.connection_log) and not is_http(inbound.facts.protocol)
-    if not is_permissive and not keeps_mtls:
+    # At a floating address, the chains must tell other proxies from the host's own calls.
+    if not is_permissive and not keeps_mtls and inbound.own_calls is None:
         return [secured]
     hcm.add_tls_inspector(draft)
     if is_tcp:

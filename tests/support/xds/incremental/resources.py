@@ -141,6 +141,7 @@ def service(name: str, port: int, protocol: str, vip: str) -> Variants:
         *named["spec"]["ports"],
         {"port": 8081, "targetPort": 8080, "appProtocol": "tcp", "name": "b"},
     ]
+    two["spec"]["floatingAddresses"] = ["10.0.1.50"]
     strict = mesh_service(
         name, port, "tcp", vip=vip, identities=[{"type": "SpiffeID", "value": "spiffe://d/x"}]
     )

@@ -10,7 +10,7 @@ from cp.auth.users import User
 from mesh.confinement.declarations import FIELD_EFFECTS, KIND_EFFECTS, kinds_allowed_for
 from mesh.confinement.effects import LOAD, UNDECLARED, Effect, Owner
 from mesh.confinement.plain_fields import PLAIN_FIELDS
-from mesh.confinement.uses import all_fields, fields_of
+from mesh.confinement.uses import all_fields, fields_of, forbidden_use
 from mesh.kinds.base import Model
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -61,3 +61,9 @@ def test_every_policy_field_that_a_service_owner_can_write_is_allowed_or_separat
                 effect = declared if isinstance(declared, Effect) else declared.effect
                 is_checked = effect.secret_kind is not None or effect is LOAD
                 assert is_checked or effect.allows(Owner.SERVICE, as_producer=as_producer), (kind, path)
+
+
+def test_only_the_mesh_owner_may_give_a_service_floating_addresses() -> None:
+    spec = {"ports": [{"port": 80}], "floatingAddresses": ["10.0.0.50"]}
+    allowed = [owner for owner in Owner if not forbidden_use(owner, "MeshService", spec, as_producer=False)]
+    assert allowed == [Owner.MESH]

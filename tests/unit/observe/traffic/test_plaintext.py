@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
 import pytest
 
-from chaos.builders import dataplane, policy
+from chaos.builders import TRANSPARENT, dataplane, policy
 from cp.proxies.lifecycle.instance_reports import InstanceReport, newer_status
 from cp.runtime.settings.schema import Config
 from mesh.features import NEWEST
@@ -151,6 +152,49 @@ def test_a_pooled_connection_to_a_second_address_blocks_strict(destination: str,
     for hosts in (proxied, older):
         assert hosts.learn() == 1
         assert hosts.rejected() == rejected
+
+
+REDIRECTED_DB = dataplane("db", address=DB, networking=TRANSPARENT)
+
+
+def floating(port: int = 80, **labels: str) -> Json:
+    spec = {
+        "selector": {"dataplaneTags": {"kuma.io/service": "db"}},
+        "ports": [{"port": port}],
+        "floatingAddresses": [FLOATING_IP],
+    }
+    return {"type": "MeshService", "mesh": "default", "name": "db-primary", "labels": labels, "spec": spec}
+
+
+def test_a_floating_address_gives_mtls_to_the_callers_that_were_seen_there() -> None:
+    hosts = Hosts(REDIRECTED_DB)
+    hosts.call(JOB, to=FLOATING_IP)
+    hosts.learn()
+    assert (hosts.rejected(), hosts.direct_addresses()) == ({JOB}, {DB})
+
+    (service,) = view_of([floating()])
+    service = replace(service, modified_ms=int(1000 * hosts.now) + 1)
+    hosts.view = hosts.view.with_changes(2, [(service.key, service)])[0]
+    hosts.call(JOB, event="TcpPeriodic", to=FLOATING_IP)
+    assert (hosts.rejected(), hosts.direct_addresses()) == (set(), {DB, FLOATING_IP})
+    assert hosts.direct_addresses("web") == set()
+    target = Names(hosts.view, "").target("default", listener_name(FLOATING_IP, 80))
+    assert target is not None and target.name == "db"
+
+    hosts.call(JOB, to="10.0.0.101")
+    assert hosts.rejected() == {JOB}
+
+
+@pytest.mark.parametrize(
+    "documents",
+    [[REDIRECTED_DB, floating(**{"kuma.io/zone": "far"})], [REDIRECTED_DB, floating(81)], [floating()]],
+    ids=["of another zone", "at another port", "without redirection"],
+)
+def test_a_floating_address_that_no_local_host_serves_captures_no_calls(documents: list[Json]) -> None:
+    hosts = Hosts(*documents)
+    hosts.call(JOB, to=FLOATING_IP)
+    hosts.learn()
+    assert (hosts.rejected(), hosts.direct_addresses()) == ({JOB}, {DB})
 
 
 def test_a_pooled_connection_blocks_strict_while_its_host_excludes_the_port() -> None:

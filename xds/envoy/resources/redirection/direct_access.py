@@ -11,12 +11,15 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from ipaddress import ip_address
 from typing import NamedTuple
 
+from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import EXCLUDED_PORT, KUBERNETES, RESERVED_PORT
 from mesh.proxies.installed_hosts import is_in_transition, learned_access, proven_address
+from mesh.proxies.types import OWN_CALLS_CHAIN
 from mesh.resource import ENV, K8S_NAMESPACE, SERVICE_TAG, is_proxyless
 from xds.ecds.split import SERVER_IDS_FILTER, encode_listener
 from xds.encode import encode
@@ -29,6 +32,8 @@ from xds.envoy.resources.backends import Item, Profile
 from xds.model.identity.server_identities import instance_identities, selected_proxies
 from xds.model.identity.spiffe import spiffe_of
 from xds.model.identity.tls import Security, server_ids
+from xds.model.inbound import Inbound, OwnCalls
+from xds.model.inputs.addresses.floating import floating_servers, floating_sockets, has_floating_addresses
 from xds.model.inputs.addresses.kubernetes import Reach, headless_ports
 from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
@@ -39,7 +44,9 @@ from xds.model.telemetry import TelemetrySource
 from xds.types import CLUSTER, LISTENER, Encoded, SplitOptions
 
 CLUSTER_NAME = "direct_access"
+OWN_CALLS_CLUSTER = f"{CLUSTER_NAME}_floating"
 ANY_SERVICE = "*"
+_CLEAR_MARK = {"level": 1, "name": 36, "int_value": 0}  # SO_MARK
 _SET_FILTER_STATE = "envoy.extensions.filters.network.set_filter_state.v3.Config"
 
 
@@ -82,6 +89,11 @@ class Verifier(NamedTuple):
     security: Security | None
 
 
+def verifier_of(profile: Profile) -> Verifier | None:
+    """Return a client's settings for verifying a server; None if its Envoy cannot do that for each listener."""
+    return Verifier(profile.mesh, profile.zone, profile.security) if profile.verifies_instances else None
+
+
 @derivation
 def learned_services(ctx: Context, mesh: str, name: str) -> Learned:
     """Return the direct access that a Dataplane's workload has learned."""
@@ -105,8 +117,12 @@ def direct_groups(
         for inbound in facts.inbounds
         for address in (inbound.address, inbound.advertised)
     }
-    verifier = Verifier(profile.mesh, profile.zone, profile.security) if profile.verifies_instances else None
-    cluster_query = direct_cluster.query(profile.security, profile.caps_rto, profile.verifies_instances)
+    if has_floating_addresses(ctx, facts.mesh):
+        own.update(floating_sockets(ctx, facts.mesh, facts.name))
+    verifier = verifier_of(profile)
+    cluster_query = direct_cluster.query(
+        profile.security, profile.caps_rto, profile.verifies_instances, CLUSTER_NAME, False
+    )
     count = _shard_count(ctx, instances)
     for shard in range(count):
         excluded = tuple(sorted(address for address in own if _shard_of(address, count) == shard))
@@ -133,7 +149,7 @@ def direct_items(
             LISTENER,
             listener_name(address, port),
             direct_listener.query(
-                address, port, logged, source, counting, _expected_ids(ctx, verifier, names)
+                address, port, logged, source, counting, expected_ids(ctx, verifier, names)
             ),
         )
         for (address, port), names in ctx.derive(addresses)
@@ -144,7 +160,7 @@ def direct_items(
     return (*items, Item(CLUSTER, CLUSTER_NAME, cluster_query))
 
 
-def _expected_ids(ctx: Context, verifier: Verifier | None, names: tuple[str, ...]) -> tuple[str, ...] | None:
+def expected_ids(ctx: Context, verifier: Verifier | None, names: tuple[str, ...]) -> tuple[str, ...] | None:
     """Return the SPIFFE IDs of the Dataplanes at an address; None for a client that cannot verify them."""
     if verifier is None:
         return None
@@ -194,12 +210,25 @@ def _shards(ctx: Context, instances: Instances) -> tuple[Shard, ...]:
                 # No operator has chosen this service, so it must not capture the calls to another host.
                 if address[0] in proven or address[0] == _proven_address(ctx, mesh, name):
                     addresses.setdefault(address, set()).add(name)
+    _assign_floating(addresses, floating_servers(ctx, mesh))
 
     count = 1 if len(addresses) <= _UNSHARDED_ADDRESSES_MAX else _SHARDS
     shards: list[list[tuple[Address, tuple[str, ...]]]] = [[] for _ in range(count)]
     for address in sorted(addresses):
         shards[_shard_of(address, count)].append((address, tuple(sorted(addresses[address]))))
     return tuple(map(tuple, shards))
+
+
+def _assign_floating(addresses: dict[Address, set[str]], floating: Mapping[Address, tuple[str, ...]]) -> None:
+    """Add the floating addresses of the instances in `addresses`. No other proxy can claim one as its own."""
+    if not floating:
+        return
+    called = {(name, port) for (_, port), names in addresses.items() for name in names}
+    for (address, port), servers in floating.items():
+        if any((name, port) in called for name in servers):
+            addresses[address, port] = set(servers)
+        else:
+            addresses.pop((address, port), None)
 
 
 @derivation
@@ -288,13 +317,49 @@ def direct_listener(
         ids: The SPIFFE IDs of which the server must present one; empty or None to accept any proxy in the mesh.
     """
     name = listener_name(address, port)
-    draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
-    filters = [] if ids is None else [_server_ids_filter(ids)]
-    draft["filter_chains"] = [{"filters": [*filters, hcm.tcp_proxy(name, CLUSTER_NAME)]}]
+    draft = _listener_draft(address, port, ids, CLUSTER_NAME)
     accesslog.edit_direct(draft, name, logged, source)
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     traffic_stats.count_direct_access(draft, counting)
     return encode_listener(name, serialized(hcm.LISTENER, draft), SplitOptions())
+
+
+def _listener_draft(address: str, port: int, ids: tuple[str, ...] | None, cluster_name: str) -> Draft:
+    name = listener_name(address, port)
+    draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
+    filters = [] if ids is None else [_server_ids_filter(ids)]
+    draft["filter_chains"] = [{"filters": [*filters, hcm.tcp_proxy(name, cluster_name)]}]
+    return draft
+
+
+def own_call_chains(inbound: Inbound, calls: OwnCalls) -> list[Draft]:
+    """Return the filter chains with which an inbound at a floating address forwards the host's own calls.
+
+    Envoy chooses a listener only by the destination, so a standby that calls the primary arrives at its own inbound.
+    """
+    draft = _listener_draft(inbound.facts.address, inbound.facts.port, calls.server_ids, OWN_CALLS_CLUSTER)
+    transparency.complete_listener(draft, transparency.FROM_APPLICATION)
+    traffic_stats.count_direct_access(draft, inbound.counting)
+    (chain,) = draft["filter_chains"]
+    source = {
+        "address_prefix": calls.source,
+        "prefix_len": wrap_value(ip_address(calls.source).max_prefixlen),
+    }
+    # The mesh's own TLS has a more specific chain. So a call cannot loop if the address arrives here at that moment.
+    plain = {"transport_protocol": "raw_buffer", "source_prefix_ranges": [source]}
+    return [
+        chain | {"name": OWN_CALLS_CHAIN, "filter_chain_match": plain},
+        chain | {"filter_chain_match": plain | {"transport_protocol": "tls"}},
+    ]
+
+
+def own_call_cluster(inbound: Inbound) -> Item:
+    """Return the plan item for the cluster of `own_call_chains`."""
+    verifies_instances = required(inbound.own_calls).server_ids is not None
+    query = direct_cluster.query(
+        inbound.security, inbound.caps_rto, verifies_instances, OWN_CALLS_CLUSTER, inbound.original_source
+    )
+    return Item(CLUSTER, OWN_CALLS_CLUSTER, query)
 
 
 def _server_ids_filter(ids: tuple[str, ...]) -> Draft:
@@ -313,14 +378,26 @@ def _server_ids_filter(ids: tuple[str, ...]) -> Draft:
 
 @derivation
 def direct_cluster(
-    ctx: Context, security: Security | None, caps_rto: bool, verifies_instances: bool
+    ctx: Context,
+    security: Security | None,
+    caps_rto: bool,
+    verifies_instances: bool,
+    name: str,
+    clears_mark: bool,
 ) -> Encoded:
-    """Return the cluster that forwards connections to their original address, with mTLS."""
-    draft: Draft = cluster.passthrough(CLUSTER_NAME)
+    """Return the cluster that forwards connections to their original address, with mTLS.
+
+    Args:
+        clears_mark: Whether its listener marks connections for the application, which keeps them on this host.
+    """
+    draft: Draft = cluster.passthrough(name)
     if security is not None:
         draft["transport_socket"] = member_socket(security)
         if verifies_instances:
             # The listeners expect different servers, so each connection has a full handshake of its own.
             draft["transport_socket"]["typed_config"]["max_session_keys"] = wrap_value(0)
     transparency.complete_cluster(draft, caps_rto=caps_rto)
-    return encode(CLUSTER, CLUSTER_NAME, serialized(cluster.CLUSTER, draft))
+    if clears_mark:
+        binding = draft.setdefault("upstream_bind_config", {})
+        binding["socket_options"] = [*binding.get("socket_options", ()), _CLEAR_MARK]
+    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))

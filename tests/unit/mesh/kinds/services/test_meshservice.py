@@ -87,3 +87,17 @@ def test_an_external_service_name_that_is_not_a_dns_label_gets_a_warning() -> No
         'Invalid MeshExternalService SNI (port "80"): name "mes.http" does not conform to RFC 1123: must not contain '
         "dots. This is deprecated.",
     ]
+
+
+@pytest.mark.parametrize(
+    "address", ["10.0.0.50/24", "db.example.com", "127.0.0.1", "0.0.0.0", "241.0.0.1", "fe80::1"]
+)
+def test_a_floating_address_must_be_an_ip_address_of_a_network(address: str) -> None:
+    document = edited(SERVICE, ("spec.floatingAddresses", ["10.0.0.50", "fd00::50", address]))
+    assert [field for field, _ in faults(document)] == ["spec.floatingAddresses[2]"]
+
+
+def test_a_generated_service_cannot_have_floating_addresses() -> None:
+    document = edited(SERVICE, ("spec.floatingAddresses", ["10.0.0.50"]))
+    generated = document | {"labels": {"kuma.io/managed-by": "meshservice-generator"}}
+    assert [field for field, _ in faults(generated)] == ["spec.floatingAddresses"]
