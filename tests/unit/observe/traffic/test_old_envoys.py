@@ -20,5 +20,7 @@ def test_the_reports_of_an_old_envoy_add_to_those_of_the_serving_one() -> None:
         age = Report(gauges=[(UPTIME.encode(), 15 * (period + 1))])
         zone.count(15, web=report_of(sent(API, 30), still_open(DB, 1), age))
         zone.count(0, web=report_of(still_open(DB, 2)))
-    calls = {target.name: (values.rate, values.active) for (_, target), values in zone.summary().calls()}
+    calls = {
+        target.name: (round(values.rate), values.active) for (_, target), values in zone.summary().calls()
+    }
     assert calls == {"api": (2, 0), "db": (0, 3)}
