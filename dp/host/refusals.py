@@ -3,7 +3,7 @@
     application --SYN--> queue --probe--> server's host: does the application listen? --no--> reset
 
 On the server's host, the reset lets a calling proxy try another instance, without a control plane. On the client's
-host, `connect` fails before Envoy accepts, so that the client tries the next server of its list.
+host, `connect` fails before Envoy accepts, also if the server is unreachable, so that the client tries its next one.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from dp.transparent_proxy.model import PROBE_MARK, QUEUED_MARK, REFUSED_MARK
+from dp.transparent_proxy.model import PROBE_MARK, QUEUED_MARK, REFUSED_MARK, UNREACHABLE_MARK
 from dp.transparent_proxy.settings import Settings, address, exclusion
 
 # The ranges that are not routed on the internet (RFC 6890), where a probe would cost a long round trip.
@@ -25,7 +25,8 @@ _PROBED: Final = {
 }
 _ADDRESS_TYPES: Final = {"ip": "ipv4_addr", "ip6": "ipv6_addr"}
 # A port that was open is not probed again for this long, so the connections of a busy client stay in the kernel.
-_OPEN_FOR: Final = "500ms"
+# If its server dies meanwhile, they are still accepted and then closed.
+_OPEN_FOR: Final = "100ms"
 # Firewalls commonly limit the SYNs to this port, as `ufw limit` does, and would count the probes.
 _SSH_PORT: Final = 22
 _SYN: Final = "tcp flags & (syn | ack) == syn"
@@ -116,6 +117,7 @@ def _outgoing(settings: Settings, state: RunnerState) -> Iterator[str]:
         "after_queue",
         "type filter hook output priority -140;",
         f"meta mark {REFUSED_MARK} {_SYN} {_RESET}",
+        f"meta mark {UNREACHABLE_MARK} {_SYN} reject with icmpx type host-unreachable",
         *(
             f"meta mark {QUEUED_MARK} add @open_{header} {{ {header} daddr . tcp dport }}"
             for header in _PROBED

@@ -26,7 +26,7 @@ from dp.host.sockets import list_sockets
 from dp.http.server import unix_socket
 from dp.transparent_proxy.model import PROBE_QUEUE
 from dp.transparent_proxy.packet_queue import PacketQueue
-from dp.transparent_proxy.port_probes import answer_queue, is_refused
+from dp.transparent_proxy.port_probes import PortState, answer_queue, probe_port
 from dp.transparent_proxy.programs import CannotInstall
 from dp.transparent_proxy.rules import declared_ports
 from dp.transparent_proxy.settings import Settings
@@ -35,6 +35,8 @@ log = logging.getLogger("raftmesh.dp")
 
 STATE_BYTES_MAX: Final = 4 << 20
 WATCHDOG_S: Final = 6
+# ARP gives up on a host after three seconds. A proxy would not wait longer than this for its server, either.
+PROBE_TIMEOUT_S: Final = 5.0
 _CREDENTIALS: Final = struct.Struct("iII")
 _ACCEPTED: Final = "connections to a stopped application will be accepted, and then closed: %s"
 
@@ -77,7 +79,7 @@ class Refuser:
         os.chown(status.socket_path(), self._uid, -1)
         await asyncio.start_unix_server(self._follow_runner, sock=listening, limit=STATE_BYTES_MAX)
         queue = PacketQueue(PROBE_QUEUE)
-        await asyncio.gather(answer_queue(queue, self._is_closed), _feed_watchdog())
+        await asyncio.gather(answer_queue(queue, self._probe), _feed_watchdog())
 
     async def _follow_runner(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer):
@@ -122,10 +124,22 @@ class Refuser:
                 log.warning(_ACCEPTED, error)
             self._error = str(error)
 
-    async def _is_closed(self, address: str, port: int) -> bool:
+    async def _probe(self, address: str, port: int) -> PortState:
         """Probe an address; for a virtual IP, the service's instances, of which one may be back already."""
         targets = self._instances.get((address, port)) or [(address, port)]
-        return all(await asyncio.gather(*(is_refused(*target, self._proxy_socket) for target in targets)))
+        probes = [
+            asyncio.create_task(probe_port(*target, PROBE_TIMEOUT_S, self._proxy_socket)) for target in targets
+        ]
+        state = PortState.SILENT
+        try:
+            for finished in asyncio.as_completed(probes):
+                state = min(state, await finished)
+                if state is PortState.OPEN:
+                    break
+        finally:
+            for probe in probes:
+                probe.cancel()
+        return state
 
     def _proxy_socket(self, family: int) -> socket.socket:
         """Return a socket of the proxy's user, to which the same rules apply as to Envoy's connections."""

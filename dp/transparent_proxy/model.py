@@ -9,11 +9,12 @@ from typing import Literal
 
 Family = Literal["ipv4", "ipv6"]
 
-# The queue of port_probes.py, and the firewall marks of a probe, of a SYN to refuse, and of a SYN to queue.
+# The queue of port_probes.py, and the firewall marks of a probe, and of a SYN to refuse, to queue, or to reject by ICMP.
 PROBE_QUEUE = 1500
 PROBE_MARK = 0x1501
 REFUSED_MARK = 0x1502
 QUEUED_MARK = 0x1503
+UNREACHABLE_MARK = 0x1504
 
 
 @dataclass(frozen=True, slots=True)

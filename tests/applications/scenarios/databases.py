@@ -57,7 +57,8 @@ async def copy(call: Call) -> str:
             MESHED,
             Observation("connected, then closed"),
             "The proxy accepts a connection before it knows whether the server does. Hosts of `dp install` "
-            "[refuse it](../concepts/readiness.md#refused-connections), as does the Compose overlay. The difference "
+            "[refuse it](../concepts/readiness.md#refused-connections), as does the Compose overlay. They also let it "
+            "fail as usual if the server's host is dead or a firewall blocks it. The difference "
             "remains for other hosts, pods, explicit outbounds, gateways and public addresses. It also remains for the "
             "name of a service that is external or in another zone, has a route, or has no proxy or more than 16.",
             "Use `dp install` at both ends. Otherwise, check readiness with the protocol (`pg_isready`), and call the "

@@ -1,4 +1,4 @@
-"""The services whose applications have all stopped, so that a client's host can refuse calls to them (ADR 263).
+"""The services whose instances are all stopped or unreachable, so that a client's host can fail calls to them (ADR 263).
 
 The host probes the instances before each refusal, so an outdated list keeps nobody from a running application.
 """
@@ -51,7 +51,8 @@ def _stopped_ports(ctx: Context, mesh: str, name: str, zone: str) -> tuple[Stopp
     stopped = []
     for port in service.ports:
         endpoints = service_endpoints(ctx, mesh, name, port.number)
-        if 0 < len(endpoints) <= INSTANCES_MAX and all(endpoint.is_last_resort for endpoint in endpoints):
+        is_down = all(endpoint.is_last_resort or endpoint.unreachable for endpoint in endpoints)
+        if is_down and 0 < len(endpoints) <= INSTANCES_MAX:
             instances = tuple((endpoint.address, endpoint.port) for endpoint in endpoints)
             stopped += [StoppedService(address, port.number, instances) for address in service.vips]
     return tuple(stopped) if stopped and not _may_be_routed(ctx, service) else ()
