@@ -128,7 +128,8 @@ class Refuser:
         """Probe an address; for a virtual IP, the service's instances, of which one may be back already."""
         targets = self._instances.get((address, port)) or [(address, port)]
         probes = [
-            asyncio.create_task(probe_port(*target, PROBE_TIMEOUT_S, self._proxy_socket)) for target in targets
+            asyncio.create_task(probe_port(*target, PROBE_TIMEOUT_S, self._proxy_socket))
+            for target in targets
         ]
         state = PortState.SILENT
         try:

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import pwd
+import re
 import socket
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from itertools import islice
 from typing import Any, Final, NamedTuple
+
+from h2.connection import H2Connection
+from h2.events import ResponseReceived
+from h2.exceptions import H2Error
 
 from dp.envoy.pidfd import can_copy_descriptors
 from dp.errors import BadInput
@@ -25,6 +30,17 @@ _RESPONSE_BYTES_MAX: Final = 2048
 _WATCHED_MAX: Final = 100_000
 _CALLERS_SHOWN: Final = 5
 _HTTP_PROTOCOLS: Final = ("http", "http2", "grpc")
+# With these, a server that only speaks HTTP/2 rejects an older request.
+_WRONG_VERSION_STATUSES: Final = (400, 426, 505)
+_HEALTH_CHECK: Final = (
+    (":method", "POST"),
+    (":scheme", "http"),
+    (":path", "/grpc.health.v1.Health/Check"),
+    (":authority", "localhost"),
+    ("content-type", "application/grpc"),
+    ("te", "trailers"),
+)
+_EMPTY_MESSAGE: Final = bytes(5)
 
 
 class DeclaredPort(NamedTuple):
@@ -150,15 +166,77 @@ def _direct_access(networking: Mapping[str, Any]) -> set[str]:
     return set(networking.get("transparentProxying", {}).get("directAccessServices", ()))
 
 
+def probe_protocol(address: str, port: int, protocol: str) -> Finding | None:
+    """Return a finding if an application's port would not serve all its calls with the declared protocol.
+
+    A proxy speaks only one HTTP version to its application, and servers such as etcd choose their API by it.
+    """
+    if protocol == "http":
+        if mismatch := probe_http(address, port):
+            return mismatch
+        loses_calls = _http2_protocol(address, port) == "grpc"
+    elif protocol in _HTTP_PROTOCOLS and _serves_http1(address, port):
+        # A web server responds alike in both versions.
+        loses_calls = protocol == "grpc" or _http2_protocol(address, port) != "http2"
+    else:
+        return None
+    if not loses_calls:
+        return None
+    other = "gRPC" if protocol == "http" else "HTTP/1.1"
+    return Finding(
+        f"port {port}: is declared as {protocol}, but also serves {other}, and those calls may fail; "
+        "end its --port with /tcp, which passes both",
+        True,
+    )
+
+
+def _send_http1(address: str, port: int) -> bytes:
+    """Send one request, and return the beginning of the response; empty after a reset. Raises OSError."""
+    try:
+        with socket.create_connection((address, port), PROBE_S) as connection:
+            connection.sendall(b"OPTIONS / HTTP/1.0\r\nHost: localhost\r\n\r\n")
+            return connection.recv(_RESPONSE_BYTES_MAX)
+    except (ConnectionResetError, BrokenPipeError):
+        return b""
+
+
+def _serves_http1(address: str, port: int) -> bool:
+    try:
+        status = re.match(rb"HTTP/1\.[01] (\d{3})", _send_http1(address, port))
+    except OSError:
+        return False
+    return status is not None and int(status[1]) not in _WRONG_VERSION_STATUSES
+
+
+def _http2_protocol(address: str, port: int) -> str:
+    """Send gRPC's health check. Return the protocol of the response, "grpc" or "http2"; "" if there is none."""
+    client = H2Connection()
+    client.initiate_connection()
+    client.send_headers(1, _HEALTH_CHECK)
+    client.send_data(1, _EMPTY_MESSAGE, end_stream=True)
+    deadline = time.monotonic() + PROBE_S
+    with (
+        contextlib.suppress(OSError, H2Error),
+        socket.create_connection((address, port), PROBE_S) as connection,
+    ):
+        while time.monotonic() < deadline:
+            connection.sendall(client.data_to_send())
+            data = connection.recv(_RESPONSE_BYTES_MAX)
+            if not data or data.startswith(b"HTTP/"):
+                break
+            for event in client.receive_data(data):
+                if isinstance(event, ResponseReceived):
+                    # A server without the health service also says so in gRPC.
+                    content_type = dict(event.headers).get(b"content-type", b"")
+                    return "grpc" if content_type.startswith(b"application/grpc") else "http2"
+    return ""
+
+
 def probe_http(address: str, port: int) -> Finding | None:
     """Send one request to an application that is declared as HTTP. Return a finding unless it responds in HTTP."""
     remedy = "add /tcp to its --port, or /grpc or /http2"
     try:
-        with socket.create_connection((address, port), PROBE_S) as connection:
-            connection.sendall(b"OPTIONS / HTTP/1.0\r\n\r\n")
-            response = connection.recv(_RESPONSE_BYTES_MAX)
-    except (ConnectionResetError, BrokenPipeError):
-        response = b""
+        response = _send_http1(address, port)
     except OSError as error:
         # A busy HTTP server is silent, too.
         return Finding(

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import re
-import statistics
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from functools import partial
 
 import pytest
 import pytest_asyncio

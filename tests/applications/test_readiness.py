@@ -153,8 +153,8 @@ async def test_readiness_opens_no_connection_and_does_not_activate_a_socket(site
     caller = site.servers[0]
     assert "1 of 1 are connected and ready" in await site.cluster.raftmesh("doctor", "service", "web")
     journal = await caller.shell("journalctl --unit api")
-    # The only connection is that with which `dp install` checks the protocol of the HTTP port.
-    assert journal.count("connection") == journal.count('"OPTIONS / ') == 1, journal
+    # The only connections are those with which `dp install` checks the HTTP port for HTTP/1.1 and gRPC.
+    assert (journal.count("connection"), journal.count('"OPTIONS / ')) == (2, 1), journal
     assert await site.web.shell("systemctl is-active web.service", check=False) == "inactive"
     caller.virtual_ips[ACTIVATED_PORT] = await resolve(caller, "web.svc.mesh.local")
     assert (await request(caller, ACTIVATED_PORT)).served_by == site.web.name

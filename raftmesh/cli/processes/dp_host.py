@@ -227,7 +227,7 @@ def _check_callers(
 ) -> None:
     """Print the effect on each listening port. Raises HarmfulWrite if current callers would fail, unless --yes."""
     from dp.host.service import installed_networking, installed_ports
-    from dp.host.survey import DeclaredPort, Finding, find_callers, find_interrupted, findings, probe_http
+    from dp.host.survey import DeclaredPort, Finding, find_callers, find_interrupted, findings, probe_protocol
 
     applications = (bootstrap.networking or {}).get("applications", ())
     modes = {entry["inboundPort"]: entry.get("permissive") for entry in applications}
@@ -253,11 +253,11 @@ def _check_callers(
         found = [*findings(declared, callers, flags.mesh), *filter(None, [proxied])]
         address = installation.dataplane["networking"]["address"]
         for port in ports:
-            if port.protocol != "http" or port.app_port not in callers:
+            if port.app_port not in callers:
                 continue
             if warnings := protocol_warnings([port]):
                 found.append(Finding(warnings[0], True))
-            elif mismatch := probe_http(address, port.app_port):
+            elif mismatch := probe_protocol(address, port.app_port, port.protocol):
                 found.append(mismatch)
     harmful = [finding.text for finding in found if finding.locks_out and not flags.yes]
     for finding in found:
