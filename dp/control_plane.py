@@ -27,7 +27,7 @@ from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
 from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
-from mesh.proxies.types import PORT_PROBES_FEATURE, PROBE_FEATURE
+from mesh.proxies.types import PORT_PROBES_FEATURE, PROBE_FEATURE, PROMPT_HELLO_FEATURE
 from mesh.tasks.backoff import Backoff
 from raftmesh_api.transport.tls import verifying_context
 from raftmesh_api.version import installed_version
@@ -205,6 +205,8 @@ def _host_features(options: Options) -> Iterator[str]:
         yield RTO_MAX_FEATURE
     if pidfd.can_copy_descriptors():
         yield reauthorization.CLOSING_FEATURE
+    if hasattr(socket, "TCP_QUICKACK"):
+        yield PROMPT_HELLO_FEATURE
 
 
 def redirection_of(options: Options) -> dict[str, Any]:

@@ -254,7 +254,8 @@ class PlaintextCaller(Model, frozen=True):
         caller: The service of the installed host at that address, if there is one.
         predates_proxy: Whether it has an open connection from before the installation of the server's proxy.
         need: Its requirement for strict mTLS, which `remedy` explains. Only "reconnection" is met automatically.
-        rejected: Whether the port is strict, and has just rejected this installed host, or a call to another address.
+        rejected: Whether its last call was rejected, within the last 15 minutes.
+        other_services: For an undeclared port, the other services of its hosts. Each closes it by becoming strict.
     """
 
     mesh: str
@@ -267,6 +268,7 @@ class PlaintextCaller(Model, frozen=True):
     need: Need
     remedy: str
     rejected: bool = False
+    other_services: tuple[str, ...] = ()
 
     @property
     def client(self) -> str:

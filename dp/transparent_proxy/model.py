@@ -9,7 +9,7 @@ from typing import Literal
 
 Family = Literal["ipv4", "ipv6"]
 
-# The queue of port_probes.py, and the firewall marks of a probe, and of a SYN to refuse, to queue, or to reject by ICMP.
+# The queue of port_probes.py, and the firewall marks of a probe, and of a SYN to refuse, to queue, or to fail by ICMP.
 PROBE_QUEUE = 1500
 PROBE_MARK = 0x1501
 REFUSED_MARK = 0x1502

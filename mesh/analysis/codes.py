@@ -255,6 +255,16 @@ CODES: dict[str, Code] = {
         "error",
         "watch them with raftmesh tap, and check the routes, the callers' credentials and the application's log",
     ),
+    "undeclared-port": Code(
+        "warning",
+        "if these calls are wanted, repeat `raftmesh dp install` on the server with --port PORT/tcp, or with "
+        "--exclude-inbound-ports PORT to leave the port unprotected",
+    ),
+    "port-not-listening": Code(
+        "info",
+        "nothing, if the application opens these ports only now and then, as Galera does for a state transfer; "
+        "otherwise check its configuration and its log",
+    ),
     "connections-drained": Code(
         "warning",
         "check that the clients have reconnected; raftmesh plan says beforehand whether a change closes connections",

@@ -145,8 +145,16 @@ def _of_omitted_sni(proxy: ProxySummary) -> Iterator[Diagnostic]:
 def _of_service(service: ServiceSummary, members: Sequence[ProxySummary]) -> Iterator[Diagnostic]:
     subject = "Service", service.mesh, service.name, service.zone
     stopped = {proxy.name: ports for proxy in members if (ports := stopped_ports(proxy, service))}
-    if stopped:
-        yield _of_stopped_applications(service, stopped)
+    # An application that listens at another port of the service runs, and may open these only when it needs them.
+    running = {
+        proxy.name for proxy in members if service.name in proxy.services and proxy.serves(service.name)
+    }
+    if down := {name: ports for name, ports in stopped.items() if name not in running}:
+        yield _of_stopped_applications(service, down)
+    if partly := {name: ports for name, ports in stopped.items() if name in running}:
+        numbers = sorted({port.port for ports in partly.values() for port in ports})
+        message = f"has instances that run, but do not listen at port {', '.join(map(str, numbers))}"
+        yield diagnostic("port-not-listening", subject, message, instances=tuple(partly))
     if stopped and len(stopped) == len(members):
         return
     left_out = f"; {LEFT_OUT}" if service.left_out else ""

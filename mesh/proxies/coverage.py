@@ -5,7 +5,7 @@ Only specs are read, not statuses, so that Global and `raftmesh plan` reach the 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -185,6 +185,23 @@ def permissive_ports(reader: Reader, dataplane: Resource) -> set[int]:
         for inbound in proxy.endpoints
         if is_open_to_plain_text(reader, replace(proxy, endpoints=(inbound,)))
     }
+
+
+def opens_undeclared_ports(reader: Reader, dataplane: Resource) -> bool:
+    """Return whether an installed host accepts plaintext at its undeclared ports (xds/envoy/plans/sidecar.py)."""
+    if not permissive_ports(reader, dataplane):
+        return False
+    proxy = proxy_in(reader, dataplane)
+
+    def is_permissive(tags: Mapping[str, str]) -> bool:
+        # No policy for a single port selects an endpoint without port and name.
+        return is_open_to_plain_text(reader, replace(proxy, endpoints=(Endpoint("", 0, "", tags),)))
+
+    tag_sets = [inbound.tags for inbound in proxy.endpoints]
+    common = {
+        key: value for key, value in tag_sets[0].items() if all(tags.get(key) == value for tags in tag_sets)
+    }
+    return is_permissive(common) or all(map(is_permissive, tag_sets))
 
 
 def is_open_to_plain_text(reader: Reader, proxy: Proxy) -> bool:

@@ -71,3 +71,5 @@ OWN_CALLS_CHAIN = "own_calls"
 
 PORT_PROBES_FEATURE = "feature-port-probes"
 """A reconciler on the proxy's host refuses the application's calls to closed ports (ADR 263)."""
+PROMPT_HELLO_FEATURE = "feature-prompt-client-hello"
+"""The proxy's mTLS connections arrive together with their ClientHello, and it expects that of others (ADR 290)."""

@@ -18,6 +18,10 @@ SOURCES_MAX = 5_000
 PLAINTEXT_MAX = 50_000
 PLAINTEXT_PER_SERVICE_MAX = 2_000
 OUTSIDERS_PER_PORT_MAX = 50
+# Anybody can get rejected at any port, so only the latest of these callers are kept, apart from the others.
+REJECTED_PER_SERVICE_MAX = 50
+# A cluster member may give up after one rejection, and people ask minutes later.
+REJECTIONS_LISTED_S = 900.0
 # Periods in which a service reported. Beyond this the shortest are forgotten, which understates the coverage.
 SPANS_MAX = 32
 # A shorter gap between two reports is the jitter of their delivery.

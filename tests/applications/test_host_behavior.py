@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import re
+import signal
+import statistics
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 import pytest_asyncio
@@ -50,10 +54,7 @@ class Site:
         """Repeat a command of raftmesh until its output matches, and return that output."""
 
         async def matching() -> str:
-            try:
-                output = await self.cluster.raftmesh(*command.split())
-            except CommandFailed as error:
-                output = str(error)
+            output = await self.cluster.raftmesh(*command.split(), check=False)
             print(output)
             return output if re.search(pattern, output) else ""
 
@@ -69,7 +70,7 @@ async def boot(harness: MeshHarness, name: str, script: str = "true") -> Systemd
 
 
 async def join(host: SystemdMachine, cluster: Cluster, service: str, flags: str = "") -> None:
-    services = {service, *re.findall(r"--port ([\w-]+)=", flags)}
+    services = dict.fromkeys([service, *re.findall(r"--port ([\w-]+)=", flags)])
     token = await cluster.raftmesh("generate", "join-token", *(f"--service={name}" for name in services))
     host.write("/root/token", token)
     host.write("/root/ca.pem", cluster.ca_path.read_text())
@@ -216,3 +217,258 @@ async def test_psql_tries_its_next_mesh_name_once_a_dead_host_is_known_as_unreac
         await eventually(fails_over, "psql reaches the second server", 120, poll_s=1)
         print(f"failed over after {time.monotonic() - pulled_at:.0f} s")
     await await_server(site.app, both, first)
+
+
+# --- ports that are not declared, or not always open -----------------------------------------------
+
+GALERA_OPTIONS = """[mysqld]
+user = mysql
+datadir = /var/lib/mysql
+skip_name_resolve
+innodb_buffer_pool_size = 16M
+innodb_log_file_size = 8M
+binlog_format = ROW
+wsrep_on = ON
+wsrep_provider = /usr/lib/galera/libgalera_smm.so
+wsrep_provider_options = gcache.size=4M
+wsrep_cluster_address = gcomm://{members}
+wsrep_node_address = {address}
+"""
+MARIADB = """
+install -d -o mysql /var/lib/mysql /run/mysqld
+mariadb-install-db --no-defaults --user=mysql --datadir=/var/lib/mysql --innodb-log-file-size=8M >/dev/null
+"""
+START_MARIADB = """
+systemd-run --collect --unit db --uid mysql --property Type=notify mariadbd {options}
+mariadb -e "{statements}"
+"""
+FAILED_LOGINS = """mariadb -Ne "show global status like 'Aborted_connects'" """
+CREATE_USER = "create or replace user shop"
+
+
+async def restart_without_data(member: SystemdMachine) -> None:
+    """Restart a Galera node, so that it needs a state transfer to its ports 4444 and 4568."""
+    await member.shell("systemctl stop db || true; rm -f /var/lib/mysql/grastate.dat")
+    await member.shell(START_MARIADB.format(options="", statements="select 1"))
+    assert "Synced" in await member.shell("""mariadb -e "show status like 'wsrep_local_state_comment'" """)
+
+
+async def test_a_galera_node_recovers_through_ports_that_are_closed_most_of_the_time(site: Site) -> None:
+    members = [await boot(site.harness, f"db-{number}", MARIADB) for number in (1, 2)]
+    donor, joiner = members
+    for member in members:
+        options = GALERA_OPTIONS.format(members=f"{donor.address},{joiner.address}", address=member.address)
+        member.write("/etc/my.cnf", options)
+    await donor.shell(START_MARIADB.format(options="--wsrep-new-cluster", statements=CREATE_USER))
+    await site.cluster.raftmesh("mesh", "tls", "permissive", "db", "db-peer")
+    listening = "--port 3306/tcp --port db-peer=4567/tcp"
+    for member in members:
+        await join(member, site.cluster, "db", listening)
+
+    await restart_without_data(joiner)
+    listed = await site.await_output("mesh tls", rf"{donor.address}\) calls db:4444 in plaintext")
+    assert not re.search(r"(?m)^db\S* .*can be strict", listed)
+    for service in ("db", "db-peer"):
+        with pytest.raises(CommandFailed, match=r"to db:4444 would be rejected.*--port 4444/tcp"):
+            await site.cluster.raftmesh("mesh", "tls", "strict", service)
+
+    # This is the row of docs/howto/clustered-software.md.
+    for member in members:
+        await join(
+            member, site.cluster, "db", f"{listening} --port db-peer=4444/tcp --port db-peer=4568/tcp --yes"
+        )
+    await site.cluster.raftmesh("mesh", "tls", "strict", "db", "db-peer", "--yes")
+    await restart_without_data(joiner)
+    report = await site.await_output("doctor service db-peer", "do not listen at port 4444, 4568")
+    assert "start the application" not in report
+    for member in members:
+        await member.shell("systemctl stop db")
+
+
+async def test_a_rejected_caller_is_listed_with_its_port(site: Site) -> None:
+    server = await boot(site.harness, "cache-1")
+    await join(server, site.cluster, "cache", "--port 6379/tcp --port other=6380/tcp")
+    await server.shell("systemd-run redis-server --protected-mode no --save ''")
+    await site.cluster.raftmesh("mesh", "tls", "permissive", "other")
+    outsider = site.outsider.address
+
+    async def keep_calling() -> None:
+        while True:
+            await site.outsider.run("redis-cli", "-h", server.address, "ping", check=False)
+            await asyncio.sleep(0.5)
+
+    # Each of these calls is made only once.
+    await site.app.run("redis-cli", "-h", server.address, "-p", "4444", "ping", check=False)
+    await site.outsider.run("redis-cli", "-h", server.address, "-p", "4568", "ping", check=False)
+    await site.outsider.run("redis-cli", "-h", site.app.address, "-p", "9100", "ping", check=False)
+    calling = asyncio.create_task(keep_calling())
+    try:
+        calls = [
+            rf"app \({site.app.address}\) calls cache:4444",
+            f"{outsider} calls cache:4568",
+            f"{outsider} calls cache:6379",
+            f"{outsider} calls app:9100",
+        ]
+        for call in calls:
+            await site.await_output("mesh tls", f"{call} in plaintext, and is rejected")
+        await site.await_output(
+            "doctor", rf"port 4444 from app \({site.app.address}\), port 4568 from {outsider}"
+        )
+        await site.await_output("doctor", rf"without a mesh certificate.*{outsider}.*port 6379")
+    finally:
+        calling.cancel()
+
+
+# --- protocols -------------------------------------------------------------------------------------
+
+# It detects HTTP/2 without TLS by itself.
+HAPROXY = """frontend web
+  mode http
+  maxconn 10
+  bind :80-81
+  http-request return status 200
+"""
+
+
+async def test_etcd_keeps_its_grpc_and_http_apis_or_is_not_installed(site: Site) -> None:
+    server = await boot(site.harness, "etcd-1")
+    url = f"http://{server.address}:2379"
+    await server.shell(
+        f"systemd-run etcd --data-dir /var/lib/etcd --listen-client-urls {url} --advertise-client-urls {url}\n"
+        f"until curl -sf {url}/health; do sleep 0.1; done"
+    )
+    await site.cluster.raftmesh("mesh", "tls", "permissive", "etcd")
+    for port in ("2379/grpc", "2379/http2", "2379"):
+        with pytest.raises(CommandFailed, match=r"port 2379: .* also serves .*/tcp"):
+            await join(server, site.cluster, "etcd", f"--port {port}")
+    await join(server, site.cluster, "etcd", "--port 2379/tcp")
+    for client in (site.outsider, site.app):
+        assert '"health":"true"' in await client.run("curl", "-s", f"{url}/health")
+        assert "OK" in await client.run("etcdctl", f"--endpoints={url}", "put", "key", "value")
+
+
+async def test_a_web_server_with_both_http_versions_is_installed(site: Site) -> None:
+    server = await boot(site.harness, "web-1")
+    server.write("/opt/haproxy.cfg", HAPROXY)
+    await server.shell(
+        "systemd-run haproxy -f /opt/haproxy.cfg; until curl -s localhost:81; do sleep 0.1; done"
+    )
+    await join(server, site.cluster, "web", "--port 80 --port 81/http2")
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def mariadb(site: Site) -> SystemdMachine:
+    server = await boot(site.harness, "mysql-1", MARIADB)
+    options = "--datadir=/var/lib/mysql --skip-name-resolve --innodb-log-file-size=8M"
+    await server.shell(START_MARIADB.format(options=options, statements=CREATE_USER))
+    await site.cluster.raftmesh("mesh", "tls", "permissive", "mysql")
+    print(f"greeted after {await greeting_ms(site.outsider, server):.1f} ms without a proxy")
+    await join(server, site.cluster, "mysql", "--port 3306/tcp")
+    return server
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shop(site: Site, mariadb: SystemdMachine) -> SystemdMachine:
+    client = await boot(site.harness, "shop-1")
+    await join(client, site.cluster, "shop", "--direct-access mysql")
+    return client
+
+
+async def greeting_ms(client: Machine, server: Machine) -> float:
+    """Return the median time until MariaDB's greeting arrives."""
+    times = []
+    for _ in range(9):
+        started = time.monotonic()
+        with await client.connect(server.address, 3306) as connection:
+            assert b"MariaDB" in await asyncio.get_running_loop().sock_recv(connection, 100)
+        times.append(time.monotonic() - started)
+    return statistics.median(times) * 1000
+
+
+def select(host: str, statement: str = "select 42", options: str = "") -> str:
+    return f"mariadb --no-defaults {options} -h {host} -u shop -Ne '{statement}'"
+
+
+async def test_a_mysql_client_without_a_proxy_connects_within_its_shortest_timeout(
+    site: Site, mariadb: SystemdMachine
+) -> None:
+    for _ in range(10):
+        assert (
+            int(await site.outsider.run("sh", "-c", select(mariadb.address, options="--connect-timeout=1")))
+            == 42
+        )
+    print(f"greeted after {await greeting_ms(site.outsider, mariadb):.1f} ms with a proxy")
+
+
+async def test_a_permissive_port_serves_mtls_although_each_client_hello_is_lost_once(
+    mariadb: SystemdMachine, shop: SystemdMachine
+) -> None:
+    await mariadb.run(
+        "nft",
+        """table ip loss {
+            set seen { type inet_service; flags dynamic; }
+            chain first_data {
+                type filter hook prerouting priority -250;
+                iif eth0 tcp dport 3306 meta length > 150 tcp sport != @seen add @seen { tcp sport } counter drop
+            }
+        }""",
+    )
+    for host in (mariadb.address, "mysql.svc.mesh.local"):
+        assert (await shop.shell(f"for call in 1 2 3 4 5; do {select(host)}; done")).split() == ["42"] * 5
+    assert int(re.findall(r"packets (\d+)", await mariadb.run("nft", "list table ip loss"))[0]) >= 10
+    await mariadb.run("nft", "delete table ip loss")
+
+
+@pytest.mark.parametrize("side", ["client", "server"])
+async def test_a_permissive_port_serves_mtls_although_a_proxy_stalls(
+    mariadb: SystemdMachine, shop: SystemdMachine, side: str
+) -> None:
+    stalling = shop if side == "client" else mariadb
+
+    async def stall() -> None:
+        """Stop Envoy in turns, as a CPU limit does."""
+        while True:
+            stalling.send(signal.SIGSTOP, "/envoy")
+            try:
+                await asyncio.sleep(0.08)
+            finally:
+                stalling.send(signal.SIGCONT, "/envoy")
+            await asyncio.sleep(0.002)
+
+    assert stalling.pids("/envoy")
+    failed_before = await mariadb.shell(FAILED_LOGINS)
+    task = asyncio.create_task(stall())
+    try:
+        output = await shop.shell(f"seq 200 | xargs -P 10 -I CALL {select(mariadb.address)}")
+    finally:
+        task.cancel()
+    assert output.split() == ["42"] * 200
+    # A handshake that is taken for plaintext would reach MariaDB.
+    assert await mariadb.shell(FAILED_LOGINS) == failed_before
+
+
+# --- outputs ---------------------------------------------------------------------------------------
+
+
+async def test_top_counts_the_open_connections_of_calls_by_address(
+    site: Site, databases: list[SystemdMachine]
+) -> None:
+    await site.outsider.spawn("redis", "redis-server", "--protected-mode", "no", "--save", "")
+    await eventually(
+        partial(site.app.shell, f"redis-cli -h {site.outsider.address} ping", check=False), "Redis runs"
+    )
+    for database, count in zip(databases, (3, 2), strict=True):
+        for _ in range(count):
+            await site.app.shell(
+                f"systemd-run --slice idle psql -h {database.address} -U postgres -c '\\! sleep 300'"
+            )
+    await site.app.shell(f"systemd-run --slice idle redis-cli -h {site.outsider.address} blpop jobs 0")
+
+    async def shows(expected: dict[str, int]) -> bool:
+        edges = json.loads(await site.cluster.raftmesh("top", "-o", "json"))["edges"]
+        calls = [edge for edge in edges if edge["source"]["name"] == "app" and edge["active"]]
+        return {edge["destination"]["name"]: edge["active"] for edge in calls} == expected
+
+    await eventually(partial(shows, {"pg1": 3, "pg2": 2, "passthrough": 1}), "they are counted", poll_s=2)
+    await site.app.shell("systemctl stop idle.slice")
+    await eventually(partial(shows, {}), "the closed connections are not counted", poll_s=2)

@@ -56,7 +56,7 @@ def proxyless_plan(
     if spiffe is not None and spiffe.spire_timeout:  # nothing would write its certificate
         return tuple(items), (), ()
     # Each gRPC library decides by itself whether it resumes sessions.
-    security = security_of(ctx, facts.mesh, spiffe, False, True)
+    security = security_of(ctx, facts.mesh, spiffe, False, True, False)
     if security is not None:
         security = dataclasses.replace(security, identity_secret=naming.identity_secret_name(facts.mesh))
     # A gRPC server cannot accept both TLS and plaintext, so it switches mTLS on or off together with its clients.

@@ -47,6 +47,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
         redirect_port: The port at which a catch-all inbound accepts all redirected connections; 0 for other inbounds.
         sheds_connections: Whether the port is not ready, so that HTTP clients should connect to another instance.
         own_calls: Set only for the listener at a floating address (ADR 296).
+        expects_prompt_hello: Whether a TCP client that is silent for a moment is taken for one without a proxy.
     """
 
     facts: InboundFacts
@@ -76,6 +77,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     redirect_port: int = 0
     sheds_connections: bool = False
     own_calls: OwnCalls | None = None
+    expects_prompt_hello: bool = False
 
     @property
     def callers_mesh(self) -> str:

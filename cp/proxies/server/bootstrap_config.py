@@ -24,7 +24,7 @@ from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.runtime_flags import STATIC_LAYER, flags_for
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
-from mesh.proxies.types import EARLY_DENIAL_FEATURE
+from mesh.proxies.types import EARLY_DENIAL_FEATURE, PORT_PROBES_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.ecds.early_denial import DELAYED_ROUTE_SELECTION
 from xds.envoy.messages.lean_stats import EXCLUDED
@@ -35,6 +35,8 @@ from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 TYPE = "type.googleapis.com/envoy."
 NAMING_FEATURE = "feature-unified-resource-naming"
 DNS_FEATURE = "feature-embedded-dns"
+# The statistics of the listeners at a host's address: neither a wildcard, nor a virtual IP in 240.0.0.0/4.
+_HOST_LISTENER_STATS = r"listener\.(([1-9]\d?|1\d\d|2[0-3]\d)\.[\d.]+|\[[0-9a-f]\w*\])_\d+\.\w+"
 REPORTS_CLUSTER = "system_reports"
 ADMIN_SOCKET = "kuma-envoy-admin.sock"
 
@@ -234,15 +236,26 @@ def _stats_sink(p: Parameters) -> dict[str, Any]:
     """Return the OpenTelemetry stats sink for traffic counts, each cluster's active requests, and Envoy's age."""
     sink = TYPE + "extensions.stat_sinks.open_telemetry.v3.SinkConfig"
     name = {"@type": TYPE + "extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
+
+    def named(**match: object) -> dict[str, Any]:
+        return {
+            "singlePredicate": {"input": {"name": "name", "typedConfig": dict(name)}, "valueMatch": match}
+        }
+
     wanted = [
-        {"singlePredicate": {"input": {"name": "name", "typedConfig": dict(name)}, "valueMatch": match}}
-        for match in (
-            {"prefix": f"{STAT_SCOPE}."},
-            {"suffix": ".upstream_rq_active"},
-            {"exact": "server.live"},
-            {"exact": UPTIME},
-        )
+        named(prefix=f"{STAT_SCOPE}."),
+        named(suffix=".upstream_rq_active"),
+        named(exact="server.live"),
+        named(exact=UPTIME),
     ]
+    if PORT_PROBES_FEATURE in p.features:
+        # All direct-access listeners share a cluster, so only their own gauges tell the servers apart.
+        # The suffix spares nearly all statistics the regular expression.
+        conditions = [
+            named(suffix=".downstream_cx_active"),
+            named(safeRegex={"googleRe2": {}, "regex": _HOST_LISTENER_STATS}),
+        ]
+        wanted.append({"andMatcher": {"predicate": conditions}})
     drop = {
         "predicate": {"notMatcher": {"orMatcher": {"predicate": wanted}}},
         "onMatch": {"action": {"name": "drop", "typedConfig": {"@type": f"{sink}.DropAction"}}},

@@ -40,6 +40,7 @@ def check_controllers(state: ClusterState) -> Iterator[Diagnostic]:
     "inbound-not-ready",
     "instance-drained",
     "application-unreachable",
+    "port-not-listening",
     "proxy-duplicated",
     "cache-not-written",
     "redirection-broken",

@@ -30,6 +30,7 @@ from observe.diagnosis.calls.evidence import (
 from observe.diagnosis.calls.explanations.destinations import dead_ends
 from observe.diagnosis.calls.explanations.drains import drained_connections
 from observe.diagnosis.calls.explanations.lost_listeners import lost_listeners
+from observe.diagnosis.calls.explanations.undeclared_ports import undeclared_ports
 from observe.diagnosis.calls.hosts import explain_by_hosts
 from observe.diagnosis.calls.rules.detection import detect
 from observe.diagnosis.calls.severity import severity_of
@@ -62,6 +63,7 @@ def diagnose(
         [
             *_by_change(problems),
             *drained_connections(evidence),
+            *undeclared_ports(evidence),
             *state.silence(evidence),
         ]
     )

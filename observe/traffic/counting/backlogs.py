@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from observe.traffic.counting.counts import Sample, Series
-from observe.traffic.edges import INBOUND
+from observe.traffic.edges import INBOUND, PASSTHROUGH
 
 # A pool fills up within a few reports, or by a few connections.
 _RISES_MIN, _ADDED_MIN = 4, 20
@@ -66,7 +66,8 @@ def follow_backlogs(
     """
     levels: dict[int, int] = {}
     for series, level in active:
-        if series.key.target.protocol == "tcp" and series.key.target.kind != INBOUND:
+        # The passthrough connections lead to any number of servers, so their sum shows no backlog.
+        if series.key.target.protocol == "tcp" and series.key.target.kind not in (INBOUND, PASSTHROUGH):
             levels[series.row] = levels.get(series.row, 0) + level
     ended = {series.row for series in report.series} if levels else ()
     return {

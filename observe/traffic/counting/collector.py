@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import copy
 import random
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache, partial
-from itertools import chain, islice
+from itertools import chain, islice, product
 
 from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from mesh.admission.zone_naming import alias_of_default
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.naming import passthrough_name
 from mesh.proxies.installed_hosts import is_installed, old_envoys
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.records.loading import Caller, Place, caller_of, is_on_demand
@@ -41,13 +43,21 @@ from observe.traffic.edges import (
 )
 from observe.traffic.failures import Failure, Reason
 from observe.traffic.names import Names, NamesCache, inbound_of, places_of, source_of, tagged_service
+from observe.traffic.plaintext.floating import has_mtls_at
 from observe.traffic.plaintext.sightings import COUNTER_PREFIX
 from xds.config_source import NodeInfo
+from xds.envoy.draft import stat_name
+from xds.envoy.resources.redirection import direct_access
 from xds.limits import STAT_SERIES_MAX
 from xds.server.load_reports import FailedProbe, Load
 from xds.server.stat_reports import Report
 
 _GAUGE_START, _GAUGE_END = "cluster.", ".upstream_rq_active"
+_LISTENER_GAUGE = re.compile(r"listener\.\[?([0-9a-f._]{2,45})\]?_([0-9]{1,5})\.downstream_cx_active")
+_PASSTHROUGH_CLUSTERS = frozenset(
+    stat_name(passthrough_name("outbound", version, unified=unified))
+    for version, unified in product((4, 6), (False, True))
+)
 _SEEN, _SUCCEEDED = Outcome(counts=False), Outcome()
 _FAILED = Outcome(failure=Failure(Reason.UNKNOWN.value), shares=FAILURES)
 
@@ -198,6 +208,14 @@ class Collector:
         if text.startswith(_GAUGE_START) and text.endswith(_GAUGE_END):
             cluster = self._names.cluster_of(reader.proxy, text[len(_GAUGE_START) : -len(_GAUGE_END)])
             keys: list[Key] | None = self._of_cluster(reader, cluster, "", _SEEN)
+            if self._is_passthrough(reader.proxy, cluster):
+                keys = reader.passthrough_keys()
+        elif listener := _LISTENER_GAUGE.fullmatch(text):
+            # Envoy writes the colons of an IPv6 address as underscores.
+            address, port = listener[1].replace("_", ":"), int(listener[2])
+            # An inbound's connections are counted by its cluster.
+            is_inbound = has_mtls_at(self._view(), reader.proxy, address, port)
+            keys = [] if is_inbound else reader.direct_keys(address, port)
         else:
             keys = self._keys(reader, name)
         series = self._series(reporter, keys or (), start)
@@ -212,6 +230,12 @@ class Collector:
         if is_final and len(reporter.series) < 2 * STAT_SERIES_MAX:
             reporter.series[name] = series
         return series
+
+    def _is_passthrough(self, proxy: Resource, cluster: str) -> bool:
+        """Return whether the connections of a cluster, by its name in statistics, count as passthrough traffic."""
+        if cluster == direct_access.CLUSTER_NAME:
+            return not is_installed(self._view(), proxy)
+        return cluster in _PASSTHROUGH_CLUSTERS
 
     def _keys(self, reader: Reader, name: bytes) -> list[Key] | None:
         """Return `reader.keys(name)`. All callers of a service send the same names, so each is parsed only once."""

@@ -20,7 +20,7 @@ from observe.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, R
 from observe.traffic.names import inbound_at, version_of
 from xds import demand_requests
 from xds.envoy.messages import traffic_stats as sides
-from xds.envoy.resources.redirection.direct_access import address_in
+from xds.envoy.resources.redirection.direct_access import address_in, listener_name
 from xds.server.load_reports import FailedProbe
 from xds.types import STAT_SCOPE
 
@@ -127,6 +127,14 @@ class Reader(NamedTuple):
         if address_in(listener) and self.target(self.proxy.mesh, listener, "") is not None:
             return self._sent(sides.OUTBOUND, "", listener, "", outcome, protocol, (address, peer))
         return self._sent(side, named, cluster, endpoint, outcome, protocol, (address, peer))
+
+    def direct_keys(self, address: str, port: int) -> list[Key] | None:
+        """Return the series of the open connections at a direct-access listener."""
+        return self._sent(sides.OUTBOUND, "", listener_name(address, port), "", Outcome(counts=False), "tcp")
+
+    def passthrough_keys(self) -> list[Key] | None:
+        """Return the series of the open connections that pass through to their original destination."""
+        return self._sent(sides.PASSTHROUGH, "", "", "", Outcome(counts=False), "tcp")
 
     def probe_keys(self, probe: FailedProbe) -> list[Key]:
         """Return the series of a failed probe, which counts like a failed call with one attempt."""

@@ -230,7 +230,7 @@ class Table:
         services that have come and gone would keep new ones out for a month.
         """
         self._counts.expire(now)
-        self.plaintext.expire(now - limits.CALLS_KEPT_S)
+        self.plaintext.expire(now)
         observed_until = _expired_until(
             [spans[-1][1] for spans in self._observed.values()], limits.SOURCES_MAX, now
         )
@@ -315,12 +315,14 @@ class Table:
                     values.errors_resumed = self._errors_resumed[row]
                 if query.with_history and query.window_s:
                     self.histories.respond(row, values, query.window_s, now)
+        # A diagnosis asks often, and needs only the rejections.
+        list_plaintext = self.plaintext.rejected_since if query.window_s else self.plaintext.since
         return Part(
             dropped_at=self._dropped_at,
             targets=list(positions),
             rows=list(rows.items()),
             seen=seen,
-            plaintext=[] if query.window_s else self.plaintext.since(query.seen_after, query.mesh),
+            plaintext=list_plaintext(query.seen_after, query.mesh),
             observed=[entry for entry in self._observed.items() if query.mesh in ("", entry[0].mesh)],
         )
 

@@ -6,8 +6,10 @@ from collections.abc import Iterator, Sequence
 from functools import cache, partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from mesh.features import Feature
-from mesh.proxies.coverage import permissive_ports
+from mesh.proxies.coverage import opens_undeclared_ports, permissive_ports
 from mesh.proxies.identity import caller_name
 from mesh.proxies.insights import insight_key
 from mesh.proxies.installed_hosts import (
@@ -26,6 +28,7 @@ from mesh.proxies.installed_hosts import (
 from mesh.proxies.serving import has_deregistered
 from mesh.resource import Resource
 from mesh.view import View
+from observe.traffic import limits
 from observe.traffic.edges import TAGGED, PlaintextCall, Sighting, Source, Target, edge_document, timestamp
 from observe.traffic.plaintext.floating import floating_changed_at
 from observe.traffic.summary import Summary
@@ -56,7 +59,11 @@ _REMEDIES: dict[Need, str] = {
 
 def servers_of(view: View, mesh: str, service: str) -> list[Resource]:
     """Return the Dataplanes of a service, without the hosts that are joining or leaving."""
-    found = (view.get(*key) for key in view.lookup("dataplane_by_service", mesh, service))
+    # A host that only calls has no inbound, but may still reject callers.
+    keys = view.lookup("dataplane_by_service", mesh, service) or view.lookup(
+        "dataplane_by_workload", mesh, service
+    )
+    found = (view.get(*key) for key in keys)
     return [server for server in found if server is not None and not is_in_transition(view, server)]
 
 
@@ -69,9 +76,11 @@ def open_servers(view: View, mesh: str, service: str, port: int) -> set[str]:
     """Return the names of a service's Dataplanes that accept plaintext at a port."""
     names = set()
     for server in servers_of(view, mesh, service):
-        permissive = permissive_ports(view, server)
-        # An undeclared port is only open while the whole proxy is permissive.
-        if port in permissive or permissive == declared_ports(server):
+        if port in declared_ports(server):
+            is_open = port in permissive_ports(view, server)
+        else:
+            is_open = opens_undeclared_ports(view, server)
+        if is_open:
             names.add(server.name)
     return names
 
@@ -115,7 +124,9 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
         is_open = seen.active > open_since
         # Connections outlast the switch to strict for a moment.
         is_served = seen.active > summary.since and (is_open or accepting(*call[:3]))
-        if not servers(*call[:2]) or not (is_served or seen.rejected > open_since):
+        is_recent = seen.rejected > summary.now - limits.REJECTIONS_LISTED_S
+        is_rejected = seen.rejected > open_since or (is_recent and not accepting(*call[:3]))
+        if not servers(*call[:2]) or not (is_served or is_rejected):
             continue
         host = host_at(view, call.mesh, call.address)
         # A sighting does not tell which other address was called, so a new floating address may have been the remedy.
@@ -124,7 +135,17 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
         if need == "reconnection" and is_open and _is_busy(view, call, seen.streaming > open_since):
             need = "manual-reconnection"
         if need != "reconnection" or is_open:
-            yield _caller(call, seen, caller_name(host) if host else "", need, open_since)
+            caller = _caller(call, seen, caller_name(host) if host else "", need, open_since)
+            yield replace(
+                caller,
+                rejected=is_rejected and seen.rejected > seen.active,
+                other_services=_other_services(call, servers(*call[:2])) if need == "port" else (),
+            )
+
+
+def _other_services(call: PlaintextCall, servers: Sequence[Resource]) -> tuple[str, ...]:
+    services = {inbound.service for server in servers for inbound in server.spec.networking.inbound}
+    return tuple(sorted(services - {call.service, ""}))
 
 
 def _is_busy(view: View, call: PlaintextCall, is_streaming: bool) -> bool:
@@ -143,7 +164,6 @@ def _caller(
         caller=caller,
         last_seen=timestamp(max(seen.active, seen.rejected)),
         predates_proxy=seen.bypassing > open_since,
-        rejected=seen.rejected > max(open_since, seen.active),
         need=need,
         remedy=_REMEDIES[need].format(
             port=call.port, service=call.service, caller=caller, version=other_version

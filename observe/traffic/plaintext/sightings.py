@@ -8,7 +8,9 @@ from __future__ import annotations
 import copy
 import re
 from collections import Counter
+from collections.abc import Iterable
 from datetime import datetime
+from itertools import chain
 
 from mesh.proxies.identity import caller_name
 from mesh.proxies.installed_hosts import (
@@ -48,9 +50,21 @@ class Sightings:
         self._entries: dict[PlaintextCall, Sighting] = {}
         # The number of entries by mesh and service, and by mesh, service and port.
         self._sizes: Counter[tuple[object, ...]] = Counter()
+        # By mesh and service, the latest rejections, oldest first.
+        self._rejections: dict[tuple[str, str], dict[PlaintextCall, Sighting]] = {}
 
     def note(self, call: PlaintextCall, sighting: Sighting) -> None:
-        """Record a sighting. At a limit it loses its address, so that it still keeps the port from becoming strict."""
+        """Record a sighting."""
+        if sighting.active:
+            self._keep(call, sighting)
+            return
+        latest = self._rejections.setdefault((call.mesh, call.service), {})
+        latest[call] = sighting.merged(latest.pop(call, None))
+        if len(latest) > limits.REJECTED_PER_SERVICE_MAX:
+            del latest[next(iter(latest))]
+
+    def _keep(self, call: PlaintextCall, sighting: Sighting) -> None:
+        """Store a sighting for days. At a limit it loses its address, but still keeps the port from becoming strict."""
         if call not in self._entries and self._is_full(call, 1):
             call = call._replace(address="")
         if call not in self._entries:
@@ -74,9 +88,9 @@ class Sightings:
         port = int(match[1])
         _, address, destination, event = match.groups()
         if event == CLOSED_PORT:
-            # The client has called a strict port at another address, such as the IPv6 one, and cannot get mTLS there.
-            if _service_at(server, port):
-                self._note_at(view, server, port, address, Sighting(unredirected=now, rejected=now))
+            # A declared port was called at another address, such as the IPv6 one, where there is no mTLS.
+            unredirected = now if _service_at(server, port) else 0.0
+            self._note_at(view, server, port, address, Sighting(unredirected=unredirected, rejected=now))
             return
         # This is decided now, because the view forgets for how long a proxy was connected when it reconnects.
         is_unexpected = event == CONNECTED and _expects_mtls(view, server, port, address, start)
@@ -96,38 +110,54 @@ class Sightings:
             self._note_at(view, server, caller.port, caller.address, sighting)
 
     def note_rejection(self, view: View, server: Resource, port: int, address: str, now: float) -> None:
-        """Record a client that a strict port has rejected, if direct access would help it."""
-        if host_at(view, server.mesh, address) is not None:
-            self._note_at(view, server, port, address, Sighting(rejected=now))
+        """Record a client that a strict port has rejected."""
+        self._note_at(view, server, port, address, Sighting(rejected=now))
 
     def _note_at(self, view: View, server: Resource, port: int, address: str, sighting: Sighting) -> None:
         if server.kind != "Dataplane":
             return
-        call = PlaintextCall(server.mesh, _service_at(server, port) or caller_name(server), port, address)
+        service = _service_at(server, port)
+        call = PlaintextCall(server.mesh, service or caller_name(server), port, address)
+        is_outsider = host_at(view, server.mesh, address) is None
+        # A rejected host of the mesh gets direct access, unless the port is undeclared.
+        if not sighting.active and (is_outsider or not service):
+            self.note(call, sighting)
+            return
         is_crowded = call not in self._entries and self._sizes[call[:3]] >= limits.OUTSIDERS_PER_PORT_MAX
         # The clients of a public port must not displace the hosts of the mesh.
-        if is_crowded and host_at(view, server.mesh, address) is None:
+        if is_crowded and is_outsider:
             call = call._replace(address="")
-        self.note(call, sighting)
+        self._keep(call, sighting)
 
     def since(self, time: float, mesh: str = "") -> list[tuple[PlaintextCall, Sighting]]:
-        """Return the callers that were seen after a time, in one mesh or in all."""
-        return [
-            (call, seen)
-            for call, seen in self._entries.items()
-            if max(seen) > time and mesh in ("", call.mesh)
-        ]
+        """Return the callers that were seen after a time, in one mesh or in all. A rejected one may occur twice."""
+        return _select(self._entries.items(), time, mesh) + self.rejected_since(time, mesh)
 
-    def expire(self, until: float) -> None:
-        """Forget the callers that were not seen after a time."""
-        self._entries = dict(self.since(until))
+    def rejected_since(self, time: float, mesh: str = "") -> list[tuple[PlaintextCall, Sighting]]:
+        """Return the callers that were rejected after a time, except for those that direct access may help."""
+        return _select(chain.from_iterable(map(dict.items, self._rejections.values())), time, mesh)
+
+    def expire(self, now: float) -> None:
+        """Forget the callers that were not seen for long."""
+        self._entries = dict(_select(self._entries.items(), now - limits.CALLS_KEPT_S))
+        rejected = self.rejected_since(now - limits.REJECTIONS_LISTED_S)
+        self._rejections = {}
+        for call, seen in rejected:
+            self.note(call, seen)
         self._sizes = Counter(key for call in self._entries for key in (call[:2], call[:3]))
 
     def snapshot(self) -> Sightings:
         """Return a read-only copy that later reports do not change."""
         snapshot = copy.copy(self)
         snapshot._entries = self._entries.copy()
+        snapshot._rejections = {service: latest.copy() for service, latest in self._rejections.items()}
         return snapshot
+
+
+def _select(
+    entries: Iterable[tuple[PlaintextCall, Sighting]], time: float, mesh: str = ""
+) -> list[tuple[PlaintextCall, Sighting]]:
+    return [(call, seen) for call, seen in entries if max(seen) > time and mesh in ("", call.mesh)]
 
 
 def _service_at(server: Resource, port: int) -> str:

@@ -18,7 +18,7 @@ from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.cli.tables import human_duration, table
 from raftmesh_api.endpoint import Document
-from raftmesh_api.traffic import GET_PLAINTEXT, Plaintext, PortMode
+from raftmesh_api.traffic import GET_PLAINTEXT, Plaintext, PlaintextCaller, PortMode
 from raftmesh_api.transactions import Put
 
 # A proxy's first reports may be from before its host was redirected.
@@ -95,12 +95,21 @@ def _require_known_callers(state: Plaintext, services: Sequence[str]) -> None:
             reasons.append(f"no proxy in this zone has a port of {service}")
         elif any(port.in_transition for port in ports):
             reasons.append(f"a host of {service} is joining or leaving, so its callers send plaintext")
-        elif any(caller.service == service and caller.need != "reconnection" for caller in state.callers):
+        elif any(caller.need != "reconnection" for caller in _served_callers(state, service)):
             reasons.append(f"{service} has plaintext callers, which `raftmesh mesh tls` lists")
         elif any(port.mode == "Permissive" and port.observed_seconds < OBSERVED_S_MIN for port in ports):
             reasons.append(f"{service} has not reported its callers yet, which only hosts of `dp install` do")
     if reasons:
         raise HarmfulWrite(f"{'; '.join(reasons)}. Retry later, or add --yes to switch without that check")
+
+
+def _served_callers(state: Plaintext, service: str) -> list[PlaintextCaller]:
+    """Return the plaintext callers whose calls work, and depend on the mode of a service."""
+    return [
+        caller
+        for caller in state.callers
+        if service in (caller.service, *caller.other_services) and not caller.rejected
+    ]
 
 
 def _policy(mesh: str, service: str, mode: str) -> Document:
@@ -126,13 +135,13 @@ def _lines(state: Plaintext) -> Iterator[str]:
 
 
 def _verdict(port: PortMode, state: Plaintext) -> str:
-    callers = [caller for caller in state.callers if caller.service == port.service]
+    callers = _served_callers(state, port.service)
     if port.in_transition:
         return (
             f"not protected; `dp install` or `dp uninstall` is unfinished on {', '.join(port.in_transition)}"
         )
     if port.mode == "Strict":
-        is_closing = any(caller.port == port.port and not caller.rejected for caller in callers)
+        is_closing = any(caller.port == port.port for caller in callers)
         return "closing its last plaintext connections" if is_closing else "protected"
     if any(caller.need != "reconnection" for caller in callers):
         return "not protected; has plaintext callers"

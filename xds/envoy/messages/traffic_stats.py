@@ -127,14 +127,15 @@ def count_plaintext(listener: Draft, counting: Counting) -> None:
         "filter_chains": [chain for chain in listener["filter_chains"] if "transport_socket" not in chain]
     }
 
-    def logger(event: str, only: Draft | None = None) -> Any:
+    def logger(event: str, only: Draft | None = None, scope: str = "plaintext") -> Any:
         addresses = "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%;%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
         fields = f"%DOWNSTREAM_LOCAL_PORT%;{addresses};{event}"
-        return _logger(counting, {"counters": [_counter("plain", fields)]}, only, "plaintext")
+        return _logger(counting, {"counters": [_counter("plain", fields)]}, only, scope)
 
     for proxy in hcm.tcp_proxies(chains):
         if proxy.get("cluster") == NO_DESTINATION_INBOUND:
-            _append(proxy, "access_log", (logger(CLOSED_PORT),))
+            # A port scan must not displace the callers that keep a port from becoming strict.
+            _append(proxy, "access_log", (logger(CLOSED_PORT, scope="closed"),))
         else:
             _log_while_open(proxy, logger("%ACCESS_LOG_TYPE%", _while_open()), PLAINTEXT_INTERVAL_S)
     for manager in hcm.managers(chains):
@@ -300,7 +301,7 @@ def _logger(counting: Counting, stats: Draft, only: Draft | None = None, scope: 
     """
     place: Draft = {"stat_prefix": STAT_SCOPE}
     if Counting.SCOPED in counting:
-        series_max = _PLAINTEXT_SERIES_MAX if scope == "plaintext" else _SERIES_MAX
+        series_max = _PLAINTEXT_SERIES_MAX if scope in ("plaintext", "closed") else _SERIES_MAX
         limits = dict.fromkeys(("max_counters", "max_histograms"), wrap_value(series_max))
         shared = {"prefix": STAT_SCOPE, "sharing_name": f"{STAT_SCOPE}.{scope}", "enable_eviction": True}
         place = {"stats_scope": shared | limits}

@@ -34,6 +34,8 @@ RTO_MAX = {"level": 6, "name": 44, "int_value": 2000}
 USER_TIMEOUT = {"level": 6, "name": 18, "int_value": 10_000}
 # That timeout also replaces the number of probes, so several must fit into it.
 EARLY_TCP_KEEPALIVE = TCP_KEEPALIVE | {"keepalive_time": wrap_value(4), "keepalive_interval": wrap_value(2)}
+# Without TCP_QUICKACK, Linux holds back the last packet of the TCP handshake for up to 200 ms, to send it with data.
+DELAYED_ACK = {"level": 6, "name": 12, "int_value": 0}
 
 # HTTP/2 libraries close the whole connection for a larger header field, and other callers share that connection.
 HEADERS_KB_MAX = 64
@@ -255,6 +257,15 @@ def complete_cluster(draft: Draft, *, caps_rto: bool = False) -> None:
     draft["upstream_connection_options"] = {"tcp_keepalive": TCP_KEEPALIVE}
     if caps_rto:
         draft.setdefault("upstream_bind_config", {})["socket_options"] = [RTO_MAX]
+
+
+def connect_with_hello(draft: Draft) -> None:
+    """Let the servers of a completed cluster accept a connection only when its ClientHello arrives (ADR 290).
+
+    All its connections must have TLS, because a server that speaks first would greet 200 ms late.
+    """
+    binding = draft.setdefault("upstream_bind_config", {})
+    binding["socket_options"] = [*binding.get("socket_options", ()), DELAYED_ACK]
 
 
 def _has_unix_socket(draft: Draft) -> bool:

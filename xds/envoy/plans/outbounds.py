@@ -84,6 +84,7 @@ def profile_of(
         peer_drain_s=client.peer_drain_s,
         lean_stats=client.lean_stats,
         verifies_instances=client.verifies_instances,
+        retries_direct=client.expects_prompt_hello,
         direct=services_open_to(ctx, facts.mesh, facts.services),
         tls_config=policies.tls[0] if facts.inbounds else (),
         client_tags=facts.tags if faults_exist(ctx, facts.mesh, zone) else (),

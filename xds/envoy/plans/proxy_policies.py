@@ -5,7 +5,7 @@ Most policy changes leave these settings unchanged, so no plan is recomputed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from mesh.kinds.observability import meshaccesslog
@@ -56,6 +56,7 @@ class ProxyPolicies(NamedTuple):
         passthrough: The configs for traffic that leaves the mesh.
         tls: The MeshTLS config for each inbound port.
         proxy_tls: The merged MeshTLS policies that are not limited to certain ports.
+        service_tls: For each inbound port, the merged MeshTLS policies that select its whole service.
         log_clusters: (endpoint, cluster name) for each access log collector.
         opa: The names of the proxy's MeshOPAs.
         authenticates: For each inbound port, whether it requires JWTs, or a binding policy requires mTLS.
@@ -65,6 +66,7 @@ class ProxyPolicies(NamedTuple):
     passthrough: KindConfigs
     tls: tuple[KindConfigs, ...]
     proxy_tls: KindConfigs
+    service_tls: tuple[KindConfigs, ...]
     log_clusters: Pairs
     outbounds: OfOutbounds
     opa: policy_config.Names
@@ -98,7 +100,8 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
             policy_config.inbound_configs(ctx, mesh, _names_by_kind(ctx, policy_set, MESH_TLS.name))
             for policy_set in sets.endpoints
         ),
-        proxy_tls=_proxy_tls(ctx, sets),
+        proxy_tls=_common_tls(ctx, mesh, sets.endpoints),
+        service_tls=tuple(_common_tls(ctx, mesh, [policy_set]) for policy_set in sets.endpoints),
         log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
         outbounds=_of_outbounds(ctx, sets.outbound),
         opa=members_of_kind(ctx, sets.proxy, meshopa.KIND.name),
@@ -119,10 +122,10 @@ def _names_by_kind(ctx: Context, policies: PolicySet, *kinds: str) -> list[tuple
     return [(kind, names) for kind in sorted(kinds) if (names := members_of_kind(ctx, policies, kind))]
 
 
-def _proxy_tls(ctx: Context, sets: ProxySets) -> KindConfigs:
-    """The merged MeshTLS policies that select all endpoints of a proxy, and name no section."""
-    mesh, kind = sets.proxy.mesh, MESH_TLS.name
-    first, *others = [members_of_kind(ctx, policy_set, kind) for policy_set in sets.endpoints] or [()]
+def _common_tls(ctx: Context, mesh: str, endpoints: Sequence[PolicySet]) -> KindConfigs:
+    """The merged MeshTLS policies that select all of these endpoints, and name no section."""
+    kind = MESH_TLS.name
+    first, *others = [members_of_kind(ctx, policy_set, kind) for policy_set in endpoints] or [()]
     names = tuple(
         name
         for name in first

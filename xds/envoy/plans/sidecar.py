@@ -112,7 +112,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
         dataplane.with_bound_outbounds() if client.binds_outbounds else dataplane.redirected(client.redirect)
     )
     spiffe = spiffe_of(ctx, mesh, name, client.zone)
-    security = security_of(ctx, mesh, spiffe, client.unified, client.resumes_sessions)
+    security = security_of(ctx, mesh, spiffe, client.unified, client.resumes_sessions, client.prompt_hello)
     policies = proxy_policies(ctx, sets, client.unified)
     source = source_of(facts, client, policies.log_clusters)
     inbounds = tuple(_inbounds(facts, client, security, policies.of_inbound_listeners, source))
@@ -229,6 +229,7 @@ def _inbounds(
             answers_checks=client.separates_probes and not is_http(inbound.protocol),
             envoy_zone=dict(facts.labels).get(ENVOY_ZONE, ""),
             counting=client.counting,
+            expects_prompt_hello=client.expects_prompt_hello,
         )
         if facts.transparent is not None and networks:
             planned = _in_container_network(planned, facts.transparent.inbound_port)
@@ -327,6 +328,7 @@ def _plain_ports(
 
     An inbound that requires mTLS or authorizes requests closes its own port and its application's. With mTLS,
     undeclared ports are open only if the whole proxy is permissive, or its runner is configured to leave them open.
+    An installed host is also permissive as a whole if each of its services is, because `mesh tls` selects services.
     """
     closed = {
         port
@@ -342,10 +344,12 @@ def _plain_ports(
     ]
     declared = {inbound.port for inbound in facts.inbounds}
     closed |= {port for inbound in strict for port in (inbound.port, inbound.service_port)}
-    is_permissive = len(strict) < len(facts.inbounds) and meshtls.is_permissive(
-        policies.proxy_tls, security.permissive
-    )
-    if not client.strict_inbound_ports or is_permissive:
+    is_permissive = meshtls.is_permissive(policies.proxy_tls, security.permissive)
+    if client.probes_ports:
+        is_permissive |= all(
+            meshtls.is_permissive(configs, security.permissive) for configs in policies.service_tls
+        )
+    if not client.strict_inbound_ports or (is_permissive and len(strict) < len(facts.inbounds)):
         return _PlainPorts(None, tuple(sorted(closed)))
     return _PlainPorts(tuple(sorted(declared - closed)), tuple(sorted(declared & closed)))
 

@@ -66,7 +66,7 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
     items: list[Item] = []
     identities: list[Identity] = []
     for mesh_resource in MESH.list(ctx, ""):
-        security = security_of(ctx, mesh_resource.name, None, client.unified, client.resumes_sessions)
+        security = security_of(ctx, mesh_resource.name, None, client.unified, client.resumes_sessions, False)
         if security is None:
             continue
         if security.trusts_spiffe_ids:  # each mesh has a bundle of its own

@@ -46,7 +46,9 @@ def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     chains: list[Chain] = []
     items: list[Item] = []
     for mesh_resource in MESH.list(ctx, ""):
-        of_mesh, clusters = mesh_chains(ctx, mesh_resource.name, zone, client.unified, client.caps_rto)
+        of_mesh, clusters = mesh_chains(
+            ctx, mesh_resource.name, zone, client.unified, client.caps_rto, client.prompt_hello
+        )
         chains.extend(of_mesh)
         items.extend(clusters)
     return ProxyPlan((*own_items(ctx, resource, zone, client, chains), *items), ())
@@ -81,7 +83,7 @@ def own_items(
 
 @derivation
 def mesh_chains(
-    ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool
+    ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool, prompt_hello: bool
 ) -> tuple[tuple[Chain, ...], tuple[Item, ...]]:
     """Return the ZoneIngress filter chains and clusters for one mesh's destinations.
 
@@ -94,7 +96,7 @@ def mesh_chains(
         name = f"{mesh}:{tagged_cluster_name(dict(tags))}"
         chains.append(Chain(naming.sni_of_tags(dict(tags), mesh), name))
         query = assignments.service_assignment.query(name, mesh, tags, ClientLocality(zone))
-        items[name] = passed_items(ctx, name, query, caps_rto)
+        items[name] = passed_items(ctx, name, query, caps_rto, prompt_hello=prompt_hello)
     for kind, stored in destinations(ctx, mesh):
         facts = destination(ctx, kind, mesh, stored)
         if facts is None or not _is_reached_here(facts, zone):
@@ -107,7 +109,7 @@ def mesh_chains(
             chains += [Chain(sni, name, subsets=subsets) for sni in known]
             if kind == "MeshExternalService":
                 query = assignments.egress_assignment.query(name, mesh, stored, zone)
-            items[name] = passed_items(ctx, name, query, caps_rto, subsets)
+            items[name] = passed_items(ctx, name, query, caps_rto, subsets, prompt_hello=prompt_hello)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 
 

@@ -135,6 +135,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     counting: Counting = Counting.NONE
     lean_stats: bool = False
     verifies_instances: bool = False  # see Client
+    retries_direct: bool = False  # see Client.expects_prompt_hello
     log_dirs: tuple[str, ...] = ()
     direct: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client

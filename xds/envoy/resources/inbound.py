@@ -43,6 +43,8 @@ CONNECT_ATTEMPTS = 11
 CONNECT_INTERVAL = "200ms"
 # Together with the wait of the TLS inspector, this is the connect timeout of a calling proxy.
 LATE_HANDSHAKE_S = 3
+# How long an installed host waits for a ClientHello. A client that awaits its server's greeting is delayed by this.
+PROMPT_HELLO_WAIT = "20ms"
 
 # The defaults of an inbound without a MeshTimeout.
 STREAM_IDLE_S = 3600
@@ -260,6 +262,10 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     hcm.add_tls_inspector(draft)
     if is_tcp:
         hcm.serve_silent_clients(draft)
+    handshake_s = LATE_HANDSHAKE_S
+    if is_tcp and inbound.expects_prompt_hello:
+        draft["listener_filters_timeout"] = duration(PROMPT_HELLO_WAIT)
+        handshake_s += hcm.SILENT_CLIENT_S
     others = chain if is_permissive else secured
     plain = copy_draft(others) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
     foreign = copy_draft(others) | {"filter_chain_match": {"transport_protocol": "tls"}}
@@ -267,7 +273,7 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     if is_permissive:
         return [plain, foreign, secured]
     # A plaintext client that waits for the server's greeting would hang, and would never be reported.
-    plain["transport_socket_connect_timeout"] = seconds(LATE_HANDSHAKE_S)
+    plain["transport_socket_connect_timeout"] = seconds(handshake_s)
     return [secured, foreign, plain]
 
 

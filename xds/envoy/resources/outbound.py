@@ -49,6 +49,9 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     elif backend.http2 is None:
         # A gateway may route requests to a TCP port, whose sidecar passes the connections on to the application.
         transparency.complete_server_pool(draft, transparency.AT_GATEWAY)
+    prompt_hello = backend.tls is not None and backend.tls.prompt_hello
+    if prompt_hello and not backend.has_unmeshed and not is_http(backend.protocol):
+        transparency.connect_with_hello(draft)
     if backend.keeps_http_version:
         transparency.keep_http_version(draft)
     if backend.tls is not None and backend.tls.sni_by_zone:

@@ -126,25 +126,35 @@ def _filter(chain: Chain) -> Draft:
 
 
 @derivation
-def passed_cluster(ctx: Context, name: str, checked: bool, caps_rto: bool, subset_tag: str) -> Encoded:
+def passed_cluster(
+    ctx: Context, name: str, checked: bool, caps_rto: bool, subset_tag: str, prompt_hello: bool
+) -> Encoded:
     """Return a zone proxy's EDS cluster for TLS passthrough. It needs no TLS, as the bytes are already encrypted."""
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
     if subset_tag:
         # A caller's knowledge may be outdated, for example while Global is down.
         cluster.set_subsets(draft, subset_tag)
     transparency.complete_cluster(draft, caps_rto=caps_rto)
+    if prompt_hello:
+        transparency.connect_with_hello(draft)
     plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
     return cluster.with_checks(plain) if checked else plain
 
 
 def passed_items(
-    ctx: Context, name: str, assignment: Query, caps_rto: bool, subsets: Pairs = ()
+    ctx: Context,
+    name: str,
+    assignment: Query,
+    caps_rto: bool,
+    subsets: Pairs = (),
+    *,
+    prompt_hello: bool = False,
 ) -> tuple[Item, Item]:
     """Return a cluster to which a zone proxy forwards bytes, and its assignment."""
     spend(_WORK_PER_DESTINATION)
     assigned = assignments.name_of(ctx, assignment)
     subset_tag = subsets[0][0] if subsets else ""
-    query = passed_cluster.query(name, assigned != name, caps_rto, subset_tag)
+    query = passed_cluster.query(name, assigned != name, caps_rto, subset_tag, prompt_hello)
     return Item(CLUSTER, name, query), Item(ENDPOINT, assigned, assignment)
 
 
@@ -246,7 +256,7 @@ def _ingress(
             for server_name in known
         ]
         chains += probe_chains(ctx, target, facts.zone)
-        items += passed_items(ctx, name, query, client.caps_rto, subsets)
+        items += passed_items(ctx, name, query, client.caps_rto, subsets, prompt_hello=client.prompt_hello)
     return chains, items
 
 

@@ -106,13 +106,15 @@ def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
 
 @derivation
 def security_of(
-    ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool, resumes_sessions: bool
+    ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool, resumes_sessions: bool, prompt_hello: bool
 ) -> Security | None:
     """Return the mTLS settings of a proxy with this identity, or else with the CA of its mesh; None for plain text."""
     security = _security(ctx, mesh, spiffe, unified)
     if security is None:
         return None
-    return replace(security, revoked=revoked_in(ctx, mesh), resumes_sessions=resumes_sessions)
+    return replace(
+        security, revoked=revoked_in(ctx, mesh), resumes_sessions=resumes_sessions, prompt_hello=prompt_hello
+    )
 
 
 @derivation

@@ -29,6 +29,7 @@ class Security:
         offers_h2: Whether to offer h2 by ALPN, which proxyless gRPC peers require.
         revoked: The clients that servers reject.
         resumes_sessions: Whether a connection may resume an earlier TLS session (ADR 260).
+        prompt_hello: Whether a connection to a TCP port is only completed by its ClientHello (ADR 290).
     """
 
     identity_secret: str
@@ -42,6 +43,7 @@ class Security:
     offers_h2: bool = False
     revoked: tuple[RevokedInstance, ...] = ()
     resumes_sessions: bool = True
+    prompt_hello: bool = False
 
     @property
     def trusts_spiffe_ids(self) -> bool:
@@ -73,7 +75,7 @@ class UpstreamTls:
 
     Attributes:
         sni_by_zone: (zone, server name) for the zones whose endpoints need another name.
-        offers_h2, resumes_sessions: See Security.
+        offers_h2, resumes_sessions, prompt_hello: See Security.
     """
 
     identity_secret: str
@@ -83,6 +85,7 @@ class UpstreamTls:
     sni_by_zone: Pairs = ()
     offers_h2: bool = False
     resumes_sessions: bool = True
+    prompt_hello: bool = False
 
 
 def upstream_tls(
@@ -113,6 +116,7 @@ def upstream_tls(
         sni_by_zone,
         security.offers_h2,
         security.resumes_sessions,
+        security.prompt_hello,
     )
 
 
@@ -168,4 +172,5 @@ def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tupl
         (),
         security.offers_h2,
         security.resumes_sessions,
+        security.prompt_hello,
     )

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
-from mesh.proxies.types import EARLY_DENIAL_FEATURE, PORT_PROBES_FEATURE, PROBE_FEATURE
+from mesh.proxies.types import EARLY_DENIAL_FEATURE, PORT_PROBES_FEATURE, PROBE_FEATURE, PROMPT_HELLO_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.demand_requests import OnDemandRequest
 
@@ -312,6 +312,17 @@ class Client:
     def caps_rto(self) -> bool:
         """Whether its kernel can cap the TCP retransmission timeout of a socket (TCP_RTO_MAX_MS, Linux 6.15)."""
         return "feature-tcp-rto-max" in self.features
+
+    @property
+    def prompt_hello(self) -> bool:
+        """Whether its ClientHello completes the TCP handshake (ADR 290)."""
+        # An older installed host may call an upgraded one. Its TCP connections outlive the change of their cluster.
+        return PROMPT_HELLO_FEATURE in self.features or self.probes_ports
+
+    @property
+    def expects_prompt_hello(self) -> bool:
+        """Whether it is an installed host that waits only briefly for TLS. Adding that later would drain listeners."""
+        return PROMPT_HELLO_FEATURE in self.features and self.probes_ports
 
     @property
     def strict_inbound_ports(self) -> bool:

@@ -60,6 +60,7 @@ def bypassed_server(symptom: Symptom) -> ProbableCause | None:
 def without_mtls(symptom: Symptom) -> ProbableCause:
     """Explain a rejected plaintext call: the client has no proxy, or dialled an address unknown to its proxy."""
     evidence = symptom.evidence
+    port = f" (port {symptom.target.port})" if symptom.target.port else ""
     # Another zone may use the same addresses.
     zones = {server.zone for server in symptom.servers}
     for caller in evidence.dataplanes_at(symptom.target.mesh, symptom.failure.peer):
@@ -71,6 +72,10 @@ def without_mtls(symptom: Symptom) -> ProbableCause:
         detail = f"{symptom.failure.peer} is the address of Dataplane {caller.display_name}"
         if symptom.host_name:
             detail += f", which should call {symptom.host_name} instead of an address or an old host name"
-        problem = symptom.problem("called-by-address", "is called by IP address, and so without mTLS", detail)
+        problem = symptom.problem(
+            "called-by-address", "is called by IP address, and so without mTLS", detail + port
+        )
         return ProbableCause(problem, any_of(of_resources(caller.key), _of_tls(symptom)))
-    return tls_rule("clients-turned-away", "is rejecting clients without a mesh certificate")(symptom)
+    cause = tls_rule("clients-turned-away", "is rejecting clients without a mesh certificate")(symptom)
+    cause.problem = replace(cause.problem, detail=cause.problem.detail + port)
+    return cause

@@ -27,7 +27,7 @@ from observe.traffic.plaintext.needs import plaintext_callers, port_modes, rejec
 from observe.traffic.plaintext.sightings import COUNTER_PREFIX
 from tests.support.observe.traffic.zone import Zone, allowing
 from tests.support.xds.envoy.worlds import Json, view_of
-from xds.envoy.messages.traffic_stats import CONNECTED, STREAMING
+from xds.envoy.messages.traffic_stats import CLOSED_PORT, CONNECTED, STREAMING
 from xds.envoy.resources.redirection.direct_access import listener_name
 from xds.server.stat_reports import Report
 from xds.types import STAT_SCOPE
@@ -336,3 +336,40 @@ def test_a_call_by_address_is_counted_for_the_server_that_is_there(name: str, st
     hosts = Hosts(dataplane(name, address=DB), insight)
     target = Names(hosts.view, "default").target("default", listener_name(DB, 80))
     assert required(target).name == "db"
+
+
+def test_a_port_scan_is_listed_for_a_while_and_displaces_no_caller(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PLAINTEXT_PER_SERVICE_MAX", 5)
+    hosts = Hosts(tls("Strict"))
+    ports = range(1000, 1000 + 2 * limits.REJECTED_PER_SERVICE_MAX)
+    hosts.send("db", *(f"{COUNTER_PREFIX}{port};{OUTSIDER};{DB};{CLOSED_PORT}" for port in ports))
+    hosts.now += 300
+    callers = list(plaintext_callers(hosts.summary(), hosts.view))
+    assert len(callers) == limits.REJECTED_PER_SERVICE_MAX
+    assert (callers[-1].port, callers[-1].need, callers[-1].rejected) == (ports[-1], "port", True)
+    hosts.view = hosts.changed(tls("Permissive"))
+    hosts.call(JOB)
+    assert (hosts.needs(), hosts.rejected()) == ({JOB: "permission"}, {JOB})
+
+
+def test_a_rejected_caller_is_forgotten() -> None:
+    hosts = Hosts(tls("Strict"))
+    hosts.call(OUTSIDER, port=4444, event=CLOSED_PORT)
+    hosts.now += limits.REJECTIONS_LISTED_S + 1
+    assert hosts.needs() == {}
+    hosts.collector.table.expire_calls(hosts.now)
+    assert hosts.collector.table.plaintext.since(0) == []
+
+
+@pytest.mark.parametrize(
+    ("proxy", "listener", "expected"),
+    [("job", f"{DB}_80", {"db": 3}), ("db", f"{DB}_80", {}), ("job", f"{OUTSIDER}_80", {})],
+    ids=["direct access", "inbound", "no server"],
+)
+def test_the_open_connections_of_a_direct_access_listener_count_for_its_server(
+    proxy: str, listener: str, expected: dict[str, int]
+) -> None:
+    hosts = Hosts()
+    hosts.count(15, **{proxy: Report(gauges=[(f"listener.{listener}.downstream_cx_active".encode(), 3)])})
+    active = hosts.collector.reporters["Dataplane", "default", proxy].active
+    assert {series.key.target.name: level for series, level in active} == expected

@@ -128,7 +128,14 @@ def direct_groups(
         excluded = tuple(sorted(address for address in own if _shard_of(address, count) == shard))
         addresses = _shard_addresses.query(instances, shard)
         yield direct_items.query(
-            addresses, excluded, cluster_query, logged, source, profile.counting, verifier
+            addresses,
+            excluded,
+            cluster_query,
+            logged,
+            source,
+            profile.counting,
+            verifier,
+            profile.retries_direct,
         )
 
 
@@ -142,6 +149,7 @@ def direct_items(
     source: TelemetrySource | None,
     counting: Counting,
     verifier: Verifier | None,
+    retries: bool,
 ) -> tuple[Item, ...]:
     """Return the listeners on the addresses of one shard, and their cluster."""
     items = [
@@ -149,7 +157,7 @@ def direct_items(
             LISTENER,
             listener_name(address, port),
             direct_listener.query(
-                address, port, logged, source, counting, expected_ids(ctx, verifier, names)
+                address, port, logged, source, counting, expected_ids(ctx, verifier, names), retries
             ),
         )
         for (address, port), names in ctx.derive(addresses)
@@ -310,14 +318,20 @@ def direct_listener(
     source: TelemetrySource | None,
     counting: Counting,
     ids: tuple[str, ...] | None,
+    retries: bool,
 ) -> Encoded:
     """Return the direct-access listener for one instance's address.
 
     Args:
         ids: The SPIFFE IDs of which the server must present one; empty or None to accept any proxy in the mesh.
+        retries: Whether a connection that cannot be established gets a second attempt.
     """
     name = listener_name(address, port)
     draft = _listener_draft(address, port, ids, CLUSTER_NAME)
+    if retries:
+        for proxy in hcm.tcp_proxies(draft):
+            # A permissive host takes a late handshake for plaintext, which fails it before any data is sent (ADR 290).
+            proxy["max_connect_attempts"] = wrap_value(2)
     accesslog.edit_direct(draft, name, logged, source)
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     traffic_stats.count_direct_access(draft, counting)
@@ -397,6 +411,8 @@ def direct_cluster(
             # The listeners expect different servers, so each connection has a full handshake of its own.
             draft["transport_socket"]["typed_config"]["max_session_keys"] = wrap_value(0)
     transparency.complete_cluster(draft, caps_rto=caps_rto)
+    if security is not None and security.prompt_hello:
+        transparency.connect_with_hello(draft)
     if clears_mark:
         binding = draft.setdefault("upstream_bind_config", {})
         binding["socket_options"] = [*binding.get("socket_options", ()), _CLEAR_MARK]

@@ -14,6 +14,7 @@ from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, holding, traffic_stats, transparency
 from xds.envoy.policies import hooks
+from xds.model.inputs.client import Counting
 from xds.model.loading import listed_addresses
 from xds.model.transparent_proxy import Passthrough
 from xds.types import CLUSTER, LISTENER, Encoded, HttpDiscovery, SplitOptions
@@ -76,7 +77,11 @@ def _chains(passthrough: Passthrough) -> list[Draft]:
     closed = [chain(nowhere, port) for port in passthrough.closed]
     if passthrough.ports is None:
         return [*closed, chain(name)]
-    return [*closed, *(chain(name, port) for port in passthrough.ports)] or [chain(nowhere)]
+    chains = [*closed, *(chain(name, port) for port in passthrough.ports)]
+    # Only a connection that matches a chain is counted with its client and port.
+    if not chains or Counting.ADDRESSES in passthrough.counting:
+        chains.append(chain(nowhere))
+    return chains
 
 
 @derivation

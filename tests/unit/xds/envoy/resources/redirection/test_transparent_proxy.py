@@ -6,7 +6,10 @@ from typing import Any
 
 import pytest
 
-from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
+from mesh.kinds.base import required
+from mesh.proxies.coverage import opens_undeclared_ports
+from mesh.proxies.types import PORT_PROBES_FEATURE
 from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, LISTENER
@@ -129,3 +132,43 @@ def test_no_passthrough_or_virtual_ip_listeners_exist_without_redirection() -> N
     found = config(None)
     assert passthrough(found) == {}
     assert "outbound:241.0.0.1:80" not in found[LISTENER]
+
+
+def mode_of(mode: str, service: str = "", section: str = "") -> Json:
+    document = policy("MeshTLS", f"tls-{service}{section}x", rules=[{"default": {"mode": mode}}])
+    if service:
+        document["spec"]["targetRef"] = {"kind": "MeshSubset", "tags": {"kuma.io/service": service}}
+    if section:
+        document["spec"]["targetRef"] = {"kind": "Dataplane", "name": "web", "sectionName": section}
+    return document
+
+
+@pytest.mark.parametrize(
+    ("policies", "is_open"),
+    [
+        ([], False),
+        ([mode_of("Permissive", "db")], False),
+        ([mode_of("Permissive", "db"), mode_of("Permissive", "peer")], True),
+        ([mode_of("Permissive", section="3306"), mode_of("Permissive", section="4567")], False),
+        ([mode_of("Permissive"), mode_of("Strict", "db")], True),
+        ([mode_of("Permissive"), mode_of("Strict", "db"), mode_of("Strict", "peer")], False),
+    ],
+    ids=["strict", "one service", "both services", "both ports", "the mesh but one", "the mesh but both"],
+)
+def test_the_checks_of_writes_know_when_an_installed_host_opens_its_undeclared_ports(
+    policies: list[Json], is_open: bool
+) -> None:
+    ports = {"db": 3306, "peer": 4567}
+    inbounds = [{"port": port, "tags": {"kuma.io/service": service}} for service, port in ports.items()]
+    host = dataplane("web", networking=TRANSPARENT | {"inbound": inbounds})
+    view = view_of([mesh(mtls=MTLS), host, *policies])
+    installed = node("web", features=[*STRICT["features"], PORT_PROBES_FEATURE])
+    listeners = rendered(DerivedConfigSource(view).connect(installed, lambda deltas: None).snapshot())[
+        LISTENER
+    ]
+    chains = listeners["inbound:passthrough:ipv4"]["filterChains"]
+    others = [
+        chain["filters"][0]["typedConfig"]["cluster"] for chain in chains if "filterChainMatch" not in chain
+    ]
+    assert (others == ["inbound:passthrough:ipv4"]) == is_open
+    assert opens_undeclared_ports(view, required(view.get("Dataplane", "default", "web"))) == is_open
