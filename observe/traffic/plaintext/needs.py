@@ -55,6 +55,10 @@ _REMEDIES: dict[Need, str] = {
     "reconnection": "to reconnect, and then has mTLS: strict mode closes its connection in a pause. "
     "A subscription without messages looks like a pause",
 }
+_LINK_REMEDY = (
+    "a new connection, which will have mTLS: restart the instances of {caller} one at a time, because closing their "
+    "links can split a cluster"
+)
 
 
 def servers_of(view: View, mesh: str, service: str) -> list[Resource]:
@@ -132,12 +136,15 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
         # A sighting does not tell which other address was called, so a new floating address may have been the remedy.
         unredirected_since = max(summary.since, floating_changed_at(view, servers(*call[:2])))
         need = _need(view, call, seen.unredirected > unredirected_since, host, servers(*call[:2]))
-        if need == "reconnection" and is_open and _is_busy(view, call, seen.streaming > open_since):
+        would_be_closed = need == "reconnection" and is_open
+        is_link = would_be_closed and _is_instance(host, servers(*call[:2]))
+        if is_link or (would_be_closed and _is_busy(view, call, seen.streaming > open_since)):
             need = "manual-reconnection"
         if need != "reconnection" or is_open:
             caller = _caller(call, seen, caller_name(host) if host else "", need, open_since)
             yield replace(
                 caller,
+                remedy=_LINK_REMEDY.format(caller=caller.caller) if is_link else caller.remedy,
                 rejected=is_rejected and seen.rejected > seen.active,
                 other_services=_other_services(call, servers(*call[:2])) if need == "port" else (),
             )
@@ -146,6 +153,11 @@ def plaintext_callers(summary: Summary, view: View) -> Iterator[PlaintextCaller]
 def _other_services(call: PlaintextCall, servers: Sequence[Resource]) -> tuple[str, ...]:
     services = {inbound.service for server in servers for inbound in server.spec.networking.inbound}
     return tuple(sorted(services - {call.service, ""}))
+
+
+def _is_instance(host: Resource | None, servers: Sequence[Resource]) -> bool:
+    """Whether a calling host runs the workload that it calls, as the members of a cluster do."""
+    return host is not None and any(caller_name(server) == caller_name(host) for server in servers)
 
 
 def _is_busy(view: View, call: PlaintextCall, is_streaming: bool) -> bool:

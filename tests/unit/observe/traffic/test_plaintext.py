@@ -293,6 +293,18 @@ def test_a_plaintext_connection_without_a_pause_blocks_strict_until_it_has_ended
     assert hosts.rejected() == set()
 
 
+def test_an_idle_plaintext_link_between_instances_blocks_strict_and_asks_for_a_rolling_restart() -> None:
+    member = "10.0.0.6"
+    instance = dataplane("db-2", address=member, service="db", networking=TRANSPARENT)
+    hosts = Hosts(instance, installed("db-2", member), allowing("job", "db"))
+    hosts.call(JOB, member, event="TcpPeriodic")
+    hosts.learn()
+    assert hosts.needs() == {JOB: "reconnection", member: "manual-reconnection"}
+    (caller,) = rejected_callers(hosts.summary(), hosts.view, hosts.changed(tls("Strict")))
+    assert caller.address == member
+    assert "restart the instances of db one at a time" in caller.remedy
+
+
 def test_a_plaintext_http_stream_blocks_strict_until_it_has_ended() -> None:
     hosts = Hosts()
     hosts.call(JOB, event=STREAMING)
