@@ -207,9 +207,8 @@ async def a_typo_in_a_permission(world: World) -> None:
     status, shown = await world.cli("apply", "-f", world.file(permission("wbe")), reply="y")
     assert status == 0 and "did you mean spiffe://default/web?" in shown and "would be denied" in shown
     await world.statuses_become(service=403, tag=403)
-    # The correction takes access away from the misspelled client, which drains the port.
-    (warning,) = (await world.put(permission("web"))).splitlines()
-    assert "would be closed when the drain time ends, because access is restricted" in warning
+    # The correction takes access away from the misspelled client, which closes no connection of another.
+    assert await world.put(permission("web")) == ""
     await world.statuses_become(service=200, tag=200)
     assert (await world.cli("delete", "meshtrafficpermission", "clients", reply="n"))[0] == 1
     _, deleted = await world.request("DELETE", path_of(permission("web")))
