@@ -111,9 +111,9 @@ def pss_kb(pid: int) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith("Pss:"))
 
 
-def a_global(home: Path, program: str = "") -> AbstractContextManager[ControlPlane]:
+def a_global(home: Path, program: str = "", **settings: str) -> AbstractContextManager[ControlPlane]:
     """A global control plane: of Kuma, with a PostgreSQL, if `program` is the path of a kuma-cp, else of raftmesh."""
-    return _durable(home, "global", program, {})
+    return _durable(home, "global", program, settings)
 
 
 def a_durable_zone(
@@ -146,13 +146,15 @@ def _durable(home: Path, mode: str, program: str, given: Mapping[str, str]) -> I
 
 
 @contextmanager
-def a_zone(home: Path, name: str, above: ControlPlane | None, program: str = "") -> Iterator[ControlPlane]:
+def a_zone(
+    home: Path, name: str, above: ControlPlane | None, program: str = "", **more: str
+) -> Iterator[ControlPlane]:
     """A zone under a global control plane, or a zone on its own."""
     settings = {"KUMA_MODE": "zone", "KUMA_MULTIZONE_ZONE_NAME": name, "KUMA_STORE_TYPE": "memory"}
     if above is not None:
         address = f"grpc://{HOST}:{above.ports['MULTIZONE_GLOBAL_KDS_GRPC']}"
         settings["KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS"] = address
-    with _running(home, name, program, settings) as made:
+    with _running(home, name, program, settings | more) as made:
         yield made
 
 

@@ -13,13 +13,13 @@ import hashlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from functools import lru_cache
 from itertools import accumulate
 from typing import NamedTuple
 
 from kds.events.limits import FINGERPRINTS_MAX
 from mesh.documents.codec import encode_value
 from mesh.resource import Resource, ResourceKey
+from mesh.resource_cache import cache_last_version
 
 BITS = 64
 PART_BITS = 4
@@ -61,7 +61,7 @@ def key_hash(key: ResourceKey) -> int:
     return _hash("\0".join(key).encode())
 
 
-@lru_cache(maxsize=FINGERPRINTS_MAX)
+@cache_last_version(FINGERPRINTS_MAX)
 def item(resource: Resource, *, with_status: bool) -> Item:
     """Return a resource's key hash and fingerprint. The result is cached.
 

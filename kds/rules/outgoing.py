@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from functools import cache, lru_cache
+from functools import cache
 from typing import Any, Protocol
 
 import msgspec
@@ -36,6 +36,7 @@ from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, UNREACHABLE_LABEL, ZONE, Resource, ResourceKey
+from mesh.resource_cache import cache_last_version
 from mesh.signing_secrets import TOKEN_KEY
 from mesh.view import Changes, View
 
@@ -226,7 +227,7 @@ def _is_hidden_from_kuma(resource: Resource, receiver: Receiver) -> bool:
 # --- copies ---------------------------------------------------------------------------------
 
 
-@lru_cache(maxsize=_CACHED_COPIES)
+@cache_last_version(_CACHED_COPIES)
 def _copy_for_zone(resource: Resource, abilities: Abilities, hashes_names: bool) -> Resource | Withheld:
     kind = KINDS[resource.kind]
     if token_keys.is_private(resource) and not (resource.kind == "Secret" and abilities.is_kuma):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from functools import lru_cache
 
 import msgspec
 
@@ -23,6 +22,7 @@ from mesh.policy.metadata import Meta
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS
 from mesh.resource import POLICY_ROLE, PRODUCER, ZONE_TAG, Resource, ResourceKey
+from mesh.resource_cache import cache_last_version
 from mesh.view import Changes, View
 
 _POLICIES = sorted(POLICY_KINDS)
@@ -67,7 +67,7 @@ def forward_policy(policy: Resource, reader: Reader) -> Resource | Withheld:
     return replace(policy, spec=msgspec.convert({**spec, "to": to}, type(policy.spec)))
 
 
-@lru_cache(maxsize=_CACHED_POLICIES)
+@cache_last_version(_CACHED_POLICIES)
 def _confined(policy: Resource) -> producers.Json:
     return producers.confine_spec(Meta(*policy.key, policy.labels), plain(policy.spec))
 

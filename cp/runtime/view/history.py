@@ -19,8 +19,8 @@ from raftstore.types import Commit
 # The fixed memory cost of a commit and of an event, measured with tracemalloc. A commit copies paths in the view's
 # persistent maps. An event adds itself, its resource without the value, and further paths.
 _COMMIT_BYTES, _EVENT_BYTES = 2_000, 1_500
-# A decoded value takes several times its encoded size. Large values are mostly long strings, which do not grow.
-_DECODED_FACTOR, _DECODED_EXTRA_BYTES_MAX = 3, 16_000
+# A value is kept as JSON and decoded. The latter has about as many bytes, and this many more for each object and list.
+_CONTAINER_BYTES = 50
 # Dropped entries are freed once they make up more than 1/_DROPPED_SHARE of the list.
 _DROPPED_SHARE = 200
 
@@ -161,9 +161,10 @@ class History:
 
 def _memory_bytes(commit: Commit) -> int:
     """Estimate the bytes of memory that a commit and its resulting view keep."""
-    sizes = (len(event.value or b"") for event in commit.events)
+    values = (event.value or b"" for event in commit.events)
     return _COMMIT_BYTES + sum(
-        _EVENT_BYTES + size + min(_DECODED_FACTOR * size, size + _DECODED_EXTRA_BYTES_MAX) for size in sizes
+        _EVENT_BYTES + 2 * len(value) + _CONTAINER_BYTES * (value.count(b"{") + value.count(b"["))
+        for value in values
     )
 
 

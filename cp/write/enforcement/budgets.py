@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from functools import lru_cache, partial
+from functools import partial
 
 import msgspec
 
@@ -35,6 +35,7 @@ from mesh.records import CHARGED_POLICIES
 from mesh.records.values import ChargedPolicies
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey, reaches_other_namespaces
+from mesh.resource_cache import cache_last_version
 from mesh.view import View
 
 Usage = dict[tuple[ResourceKey, str], int]
@@ -257,9 +258,11 @@ def _count_ports(view: View, policy: Meta, cost: Cost) -> int:
 
 def _costs(policy: Resource) -> tuple[Cost, ...]:
     # Only stored policies are cached, so that refused ones cannot fill the memory.
-    return _cached_costs(policy) if policy.version else _cached_costs.__wrapped__(policy)
+    return _cached_costs(policy) if policy.version else _counted_costs(policy)
 
 
-@lru_cache(maxsize=_CACHED_POLICIES)
-def _cached_costs(policy: Resource) -> tuple[Cost, ...]:
+def _counted_costs(policy: Resource) -> tuple[Cost, ...]:
     return tuple(costs_of(policy.kind, plain(policy.spec), policy.namespace))
+
+
+_cached_costs = cache_last_version(_CACHED_POLICIES)(_counted_costs)

@@ -15,7 +15,7 @@ from mesh.resource import Resource
 from mesh.view import View
 from raftstore.errors import Compacted
 from raftstore.types import Commit, Event, Key, Op
-from tests.support.peers.documents import dataplane
+from tests.support.peers.documents import dataplane, route
 
 
 def commit(index: int, size: int = 0) -> Commit:
@@ -59,7 +59,7 @@ def test_reading_an_index_older_than_the_retained_history_raises_compacted() -> 
 
 
 def test_history_evicts_commits_over_its_byte_limit_but_keeps_the_latest() -> None:
-    history = History(view(0), bytes_max=20_000)
+    history = History(view(0), bytes_max=15_000)
     for index in range(1, 6):
         history.append(commit(index, 1000), view(index))
     assert len(history) == 2
@@ -67,20 +67,28 @@ def test_history_evicts_commits_over_its_byte_limit_but_keeps_the_latest() -> No
     assert [c.index for c in history.after(5)] == [6]
 
 
+def long_route() -> Resource:
+    document = route(0, 0).document
+    document["spec"]["to"][0]["rules"] *= 100
+    return resource(document)
+
+
 @pytest.mark.slow
-def test_history_memory_stays_near_its_byte_limit_even_if_every_version_is_listed() -> None:
+@pytest.mark.parametrize("kind", ["Dataplane", "MeshHTTPRoute"])
+def test_history_memory_stays_near_its_byte_limit_even_if_every_version_is_listed(kind: str) -> None:
     limit, stored = 1_000_000, [resource(dataplane(number, 1_000)) for number in range(1_000)]
+    rewritten = stored[:10] if kind == "Dataplane" else [long_route()]
     live = LiveView(MemoryStore())
     live.view, live.ready = View.of(stored), True
     live.history = History(live.view, bytes_max=limit)
     tracemalloc.start()
     try:
         for index in range(1, 400):
-            changed = stored[index % 10]
+            changed = rewritten[index % len(rewritten)]
             event = replace(commit(index).events[0], key=Key(*changed.key), value=value_of(changed))
             live.fold(Commit(index, (event,)))
-            live.view.list("Dataplane", changed.mesh)
+            live.view.list(kind, changed.mesh)
         _, most = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert 0.7 * limit < most < 1.5 * limit
+    assert 0.7 * limit < most < 1.3 * limit
