@@ -36,7 +36,7 @@ def main() -> int:
         "--against",
         type=Path,
         metavar="DIR",
-        help="another checkout to compare with: for peers, storm, large, start, runner, host, "
+        help="another checkout to compare with: for peers, operator, storm, large, start, runner, host, "
         "data_path, or for etcd",
     )
     given = parser.parse_args()

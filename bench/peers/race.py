@@ -91,19 +91,23 @@ class Race:
         """Measure everything. Raises TimeoutError if a change does not arrive, ConnectionError, OSError."""
         try:
             await self.connect()
-            reporting = asyncio.create_task(self._report())
-            try:
-                if self._mesh is MeshVariant.README and not self._quick:
-                    # The first report of a proxy costs more than its later ones.
-                    await asyncio.sleep(LARGE_ZONE_INTERVAL_S)
-                await self.rest()
-            finally:
-                # The reports would blur the CPU time of single changes. Their counts stay in the control plane.
-                reporting.cancel()
+            await self.rest_with_reports()
             await self._changes()
         finally:
             self.fleet.close()
         return self.samples
+
+    async def rest_with_reports(self) -> None:
+        """Measure the control plane at rest, while the proxies report their traffic."""
+        reporting = asyncio.create_task(self._report())
+        try:
+            if self._mesh is MeshVariant.README and not self._quick:
+                # The first report of a proxy costs more than its later ones.
+                await asyncio.sleep(LARGE_ZONE_INTERVAL_S)
+            await self.rest()
+        finally:
+            # The reports would blur the CPU time of single changes. Their counts stay in the control plane.
+            reporting.cancel()
 
     async def _changes(self) -> None:
         # Only the comparison with Kuma has rows for requests, and for a policy that selects nothing.
@@ -146,13 +150,19 @@ class Race:
         reports = [traffic_report(number, self._proxies) for number in range(services)]
         start = time.monotonic()
         for count in itertools.count():
-            await asyncio.sleep(start + count * LARGE_ZONE_INTERVAL_S / self._proxies - time.monotonic())
+            # A quick run must not end before each proxy has reported.
+            if not self._quick or count >= self._proxies:
+                await asyncio.sleep(start + count * LARGE_ZONE_INTERVAL_S / self._proxies - time.monotonic())
             self.fleet.report(count % self._proxies, reports[count % services], LARGE_ZONE_INTERVAL_S)
 
     async def connect(self) -> None:
         """Write the mesh, and connect its proxies."""
-        plane, services = self._plane, self._proxies // INSTANCES
         await self.register()
+        await self.connect_proxies()
+
+    async def connect_proxies(self) -> None:
+        """Connect the proxies of a registered mesh, and wait for their configuration."""
+        plane, services = self._plane, self._proxies // INSTANCES
         self._registered_mb = plane.memory_mb()
         with self._phase(CONNECTING):
             before = plane.cpu_s()
