@@ -82,9 +82,6 @@ INVENTORY_MAX = 10_000
 HISTORY_BUCKETS = 120
 
 # --- dry runs -----------------------------------------------------------------------------
-# Proxies whose configuration a dry run derives: the first dry run of a worker takes some 5 ms for each, the next
-# ones only derive changes.
-IMPACT_PROXIES_MAX = 2_000
 # A user who plans a change repeats the dry run within minutes; afterwards the memory is released.
 IMPACT_IDLE_S = 120.0
 # Proxies, and resources of each, that a response lists, because people read it; the totals include all.
@@ -100,9 +97,9 @@ CHECK_S_MAX = 30.0
 CHECK_BURST = 100.0
 CHECK_COST_PER_S = 500
 CHECK_PAUSE_S = 1.0
-# Proxies whose calls are examined: half a second when they are first derived.
-CHECK_PROXIES_MAX = 100
-# Derivations that run or wait, including those whose writes have given up.
+# From this number of proxies on, a mesh counts as large.
+CHECK_LARGE_PROXIES = 100
+# A committed write is not checked while so many derivations run or wait.
 CHECK_DERIVATIONS_MAX = 4
 # Units of work (mesh/work.py) for the statuses of the written policies.
 CHECK_WORK_MAX = 200_000

@@ -153,6 +153,8 @@ class Plan(Model, frozen=True):
         ended_calls: The calls of the last week that would fail.
         ended_calls_reason: Why `ended_calls` is incomplete, or "".
         drains: The open connections that would be closed.
+        unverified_reason: Set if the transaction takes something away, and the check did not finish or lacks the
+            traffic of a replica or zone. A client should then ask its user, as it does for `ended_calls`.
     """
 
     index: int
@@ -166,6 +168,7 @@ class Plan(Model, frozen=True):
     ended_calls_total: int = 0
     ended_calls_reason: str = ""
     drains: tuple[Drain, ...] = ()
+    unverified_reason: str = ""
 
     @property
     def has_changes(self) -> bool:

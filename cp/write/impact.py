@@ -7,28 +7,29 @@ the transaction applied, and back, costs in proportion to the transaction and no
 both directions tells whether each Envoy resource is added, changed or removed.
 
 This module has its own derivation, so the one that serves proxies never sees uncommitted changes. It covers the proxies
-of all meshes that were asked about, whichever replica they are connected to. The first request pays for a full
-derivation, which is then kept for some time, and updated with later commits.
+that the transaction can affect (reach.py), whichever replica they are connected to, and derives only one of several
+equal instances. It is kept for some time, and updated with later commits.
 """
 
 from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
+from cp.limits import IMPACT_IDLE_S
 from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.plan import Plan
+from cp.write.reach import Twins, reached_dataplanes, twins_among
 from mesh.analysis.analyzers.service_modes import doomed_services
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.quarantine.substitutes import effective
-from mesh.registry import KINDS, policies_with
+from mesh.registry import KINDS, ROUTE_KINDS, policies_with
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from raftstore.errors import Compacted
@@ -83,14 +84,13 @@ class Impact(NamedTuple):
 
     Attributes:
         proxies: The affected proxies, sorted by key.
-        left_out: The number of proxies that were not examined, because there are too many.
         paths: The paths that calls can take before and after the change. It is None unless they were requested and some
             proxy changes.
-        resources: The changed Envoy resources, as they are before and after the change.
+        resources: The changed Envoy resources, as they are before and after the change. Of several equal
+            instances, only one is included.
     """
 
     proxies: tuple[ProxyChange, ...]
-    left_out: int
     paths: tuple[Paths, Paths] | None = None
     resources: tuple[Resources, Resources] = ({}, {})
 
@@ -99,6 +99,7 @@ class Impact(NamedTuple):
 class _Followed:
     """A proxy whose configuration the derivation tracks, and its changes since the last `take`."""
 
+    node: NodeInfo
     stream: ProxyStream | None = None
     deltas: list[Delta] = field(default_factory=list)
 
@@ -116,22 +117,21 @@ class _Followed:
 
 
 class Derivation:
-    """The derived Envoy configuration of all proxies in some meshes, on which changes can be tried out.
+    """The derived Envoy configuration of some proxies, on which changes can be tried out.
 
     Its methods block, so `Impacts` calls them in a thread.
     """
 
-    def __init__(self, view: View, config: Config, *, proxies_max: int = IMPACT_PROXIES_MAX) -> None:
+    def __init__(self, view: View, config: Config) -> None:
         self.view = view
         self._zone = zone_name(config, view)
-        self._proxies_max = proxies_max
         self._source = DerivedConfigSource(
             view,
             zone=self._zone,
             restrict_outbound=config.defaults.restrict_outbound,
             log_dirs=config.defaults.access_log_dirs,
         )
-        self._meshes: set[str] = set()
+        self._twins: Twins = {}
         self._followed: dict[ResourceKey, _Followed] = {}
 
     def catch_up(self, view: View, keys: Iterable[ResourceKey]) -> None:
@@ -142,83 +142,102 @@ class Derivation:
         """
         self._move(view, [(key, view.get(*key)) for key in keys])
 
-    def impact(
-        self,
-        changes: Sequence[Change],
-        meshes: Iterable[str],
-        with_paths: bool = False,
-        only: Sequence[ResourceKey] | None = None,
-    ) -> Impact:
+    def impact(self, changes: Sequence[Change], meshes: Iterable[str], with_paths: bool = False) -> Impact:
         """Return the effect of `changes` on the proxies of these meshes. The derivation stays at its current view.
 
         Args:
-            with_paths: Whether to include the paths of calls before and after the change.
-            only: The proxies to examine instead of whole meshes.
+            with_paths: Whether to include the paths of the calls that the change can affect, before and after it.
         """
-        self._meshes.update(meshes if only is None else ())
         base = self.view
-        left_out = self._follow(only)
         back = [(key, base.get(*key)) for key, _ in changes]
         after, _ = base.with_changes(base.index, changes)
+        self._follow(self._select(after, changes, meshes))
         self._take_all()
         self._move(after, changes)
         forward = self._take_all()
-        added = self._added(after, changes) if only is None else []
+        added = self._added(after, changes)
         paths = self._paths() if with_paths and forward else None
         self._move(base, back)
         backward = self._take_all()
-        differences = _compared(forward, backward)
+        differences = [twin for change in _compared(forward, backward) for twin in self._with_twins(change)]
         gone = [
             ProxyChange(key, "remove", ()) for key, new in changes if new is None and key in self._followed
         ]
         return Impact(
             tuple(sorted([*differences, *added, *gone])),
-            left_out,
             (self._paths(), paths) if paths else None,
             (backward, forward),
         )
 
     def paths(self, meshes: Iterable[str]) -> Paths:
-        """Return the paths that calls can take from the proxies of these meshes, and of those examined earlier."""
-        self._meshes.update(meshes)
-        self._follow()
+        """Return the paths that calls can take from the proxies of these meshes."""
+        dataplanes = (dataplane for mesh in sorted(meshes) for dataplane in self.view.list("Dataplane", mesh))
+        self._follow(twins_among(dataplanes, self.view, self.view, set()))
         return self._paths()
 
     def paths_of(self, proxies: Sequence[ResourceKey]) -> Paths:
         """Return the paths that calls can take between these proxies."""
-        self._follow(proxies)
+        self._follow({key: () for key in proxies if self.view.get(*key) is not None})
         return self._paths()
+
+    def close(self) -> None:
+        """Release the derived configurations. They have reference cycles, which a worker seldom collects."""
+        self._follow({})
+        vars(self._source.engine).clear()
+        vars(self._source).clear()
+
+    def _select(self, after: View, changes: Sequence[Change], meshes: Iterable[str]) -> Twins:
+        """Return the proxies to derive for a change."""
+        view = self.view
+        reached = (
+            found for mesh in sorted(meshes) for found in reached_dataplanes(view, after, changes, mesh)
+        )
+        twins = dict(twins_among(reached, view, after, {key for key, _ in changes}))
+        zone_proxies = [*view.list("ZoneEgress")]
+        # An ingress applies no policy. Only routes add to its filter chains.
+        if any(key.kind in ROUTE_KINDS or not KINDS[key.kind].is_policy for key, _ in changes):
+            zone_proxies += view.list("ZoneIngress")
+        return twins | {proxy.key: () for proxy in zone_proxies if zone_of_proxy(proxy) in ("", self._zone)}
+
+    def _with_twins(self, change: ProxyChange) -> Iterator[ProxyChange]:
+        """Yield the change of a derived proxy, and the same for each equal instance."""
+        yield change
+        derived = self.view.get(*change.key)
+        for twin in self._twins[change.key]:
+            assert derived is not None
+            addresses = derived.spec.networking.address, twin.spec.networking.address
+            resources = (found._replace(name=_swapped(found.name, *addresses)) for found in change.resources)
+            yield ProxyChange(twin.key, change.op, tuple(sorted(resources)))
 
     def _paths(self) -> Paths:
         streams = (followed.stream for key, followed in self._followed.items() if key.kind == "Dataplane")
-        return Paths(self._source.engine, (stream.proxy.query for stream in streams if stream is not None))
+        paths = Paths(self._source.engine, (stream.proxy.query for stream in streams if stream is not None))
+        for key, twins in self._twins.items():
+            if twins and (derived := self.view.get(*key)) is not None:
+                paths.add_twins(derived, twins)
+        return paths
 
     def _move(self, view: View, changes: Sequence[Change]) -> None:
         _, differing = self.view.with_changes(view.index, changes)
         self._source.advance(view, differing)
         self.view = view
 
-    def _follow(self, only: Sequence[ResourceKey] | None = None) -> int:
-        """Track the proxies that exist in the current view, and return how many are left out because of the limit."""
-        there = [*self.view.list("ZoneIngress"), *self.view.list("ZoneEgress")] if self._meshes else []
-        there = [dataplane for dataplane in there if zone_of_proxy(dataplane) in ("", self._zone)]
-        for mesh in sorted(self._meshes):
-            there += self.view.list("Dataplane", mesh)
-        if only is not None:
-            there = [proxy for key in only if (proxy := self.view.get(*key)) is not None]
-        wanted = {dataplane.key: dataplane for dataplane in there[: self._proxies_max]}
-        for key in [key for key in self._followed if key not in wanted]:
+    def _follow(self, twins: Twins) -> None:
+        """Derive these proxies of the current view from now on, and no others."""
+        self._twins = twins
+        wanted = {key: _node(key, self.view) for key in twins}
+        # A proxy that has reconnected may have other features.
+        for key in [key for key, followed in self._followed.items() if followed.node != wanted.get(key)]:
             stream = self._followed.pop(key).stream
             if stream is not None:
                 stream.close()
-        for key, resource in wanted.items():
+        for key, node in wanted.items():
             if key not in self._followed:
-                self._followed[key] = self._connected(resource, self.view)
-        return len(there) - len(wanted)
+                self._followed[key] = self._connected(node)
 
-    def _connected(self, resource: Resource, view: View) -> _Followed:
-        followed = _Followed()
-        followed.stream = self._source.connect(_node(resource, view), followed.notify)
+    def _connected(self, node: NodeInfo) -> _Followed:
+        followed = _Followed(node)
+        followed.stream = self._source.connect(node, followed.notify)
         return followed
 
     def _added(self, view: View, changes: Sequence[Change]) -> list[ProxyChange]:
@@ -227,7 +246,7 @@ class Derivation:
         for key, new in changes:
             if new is None or key.kind not in TYPE_OF_KIND or key in self._followed:
                 continue
-            followed = self._connected(new, view)
+            followed = self._connected(_node(key, view))
             assert followed.stream is not None
             names = followed.stream.snapshot() or {}
             resources = [
@@ -248,10 +267,19 @@ def node_metadata(view: View, proxy: ResourceKey) -> Mapping[str, Any]:
     return {} if insight is None else insight.spec.metadata or {}
 
 
-def _node(resource: Resource, view: View) -> NodeInfo:
-    metadata = dict(node_metadata(view, resource.key))
-    metadata["dataplane.proxyType"] = TYPE_OF_KIND[resource.kind]
-    return NodeInfo(f"{resource.mesh}.{resource.name}", metadata=metadata)
+def _node(proxy: ResourceKey, view: View) -> NodeInfo:
+    metadata = dict(node_metadata(view, proxy))
+    metadata["dataplane.proxyType"] = TYPE_OF_KIND[proxy.kind]
+    return NodeInfo(f"{proxy.mesh}.{proxy.name}", metadata=metadata)
+
+
+def _swapped(name: str, one: str, other: str) -> str:
+    """Return the name of a listener with the addresses of two proxies exchanged."""
+    for old, new in ((one, other), (other, one)):
+        for form in (":{}:", ":[{}]:", "_{}:"):
+            if form.format(old) in name:
+                return name.replace(form.format(old), form.format(new))
+    return name
 
 
 def _compared(forward: Resources, back: Resources) -> list[ProxyChange]:
@@ -327,45 +355,53 @@ def meshes_of(view: View, keys: Iterable[ResourceKey]) -> set[str]:
 
 
 class Impacts:
-    """One worker's service for predicting the effect of writes. It caches a `Derivation` between requests."""
+    """One worker's service for predicting the effect of writes. It caches a `Derivation` between requests.
+
+    Attributes:
+        requests: The number of derivations that run or wait, including those whose callers have given up.
+    """
 
     def __init__(self, live: LiveView, config: Config) -> None:
+        self.requests = 0
         self._live = live
         self._config = config
         self._lock = asyncio.Lock()
         self._derivation: Derivation | None = None
         self._forget: asyncio.TimerHandle | None = None
 
-    async def of(
-        self,
-        view: View,
-        changes: Sequence[Change],
-        *,
-        with_paths: bool = False,
-        only: Sequence[ResourceKey] | None = None,
-    ) -> Impact:
+    async def of(self, view: View, changes: Sequence[Change], *, with_paths: bool = False) -> Impact:
         """Return the effect that `changes` would have on proxies. Errors of the derivation are passed on.
+
+        The computation continues if the caller is cancelled, so that the next request finds its results.
 
         Args:
             view: The state to which the changes apply. It must be a current or earlier state of the live view.
             with_paths: Whether to include the paths of calls before and after the change.
-            only: The proxies to examine, instead of all in the affected meshes.
         """
-        async with self._lock:
-            if self._forget is not None:
-                self._forget.cancel()
-            try:
-                derivation = await self._at(effective(view))
-                meshes = meshes_of(view, (key for key, _ in changes))
-                impact = await asyncio.to_thread(derivation.impact, changes, meshes, with_paths, only)
-            except BaseException:
-                self._derivation = None  # it may be halfway between two views
-                raise
-            self._forget = asyncio.get_running_loop().call_later(IMPACT_IDLE_S, self._drop)
-            return impact
+        return await asyncio.shield(self._impact(view, changes, with_paths))
+
+    async def _impact(self, view: View, changes: Sequence[Change], with_paths: bool) -> Impact:
+        self.requests += 1
+        try:
+            async with self._lock:
+                if self._forget is not None:
+                    self._forget.cancel()
+                try:
+                    derivation = await self._at(effective(view))
+                    meshes = meshes_of(view, (key for key, _ in changes))
+                    return await asyncio.to_thread(derivation.impact, changes, meshes, with_paths)
+                except BaseException:
+                    self._derivation = None  # it may be halfway between two views
+                    raise
+                finally:
+                    self._forget = asyncio.get_running_loop().call_later(IMPACT_IDLE_S, self._drop)
+        finally:
+            self.requests -= 1
 
     def _drop(self) -> None:
-        self._derivation = None
+        derivation, self._derivation = self._derivation, None
+        if derivation is not None:
+            asyncio.get_running_loop().run_in_executor(None, derivation.close)
 
     async def _at(self, view: View) -> Derivation:
         """Return a derivation at `view`: the cached one if it can be updated, or else a new one."""
@@ -374,6 +410,7 @@ class Impacts:
         if kept is not None and keys is not None:
             await asyncio.to_thread(functools.partial(kept.catch_up, view, keys))
             return kept
+        self._drop()
         self._derivation = Derivation(view, self._config)
         return self._derivation
 

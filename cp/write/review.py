@@ -100,12 +100,15 @@ class Review:
         ended: The recently observed calls between services that would fail after the write.
         unchecked: The reasons why the prediction is incomplete, such as a time limit.
         drains: The listener drains that the write causes, which close open connections.
+        unverified: Why calls may break that are not in `ended`, if the write takes something away. These reasons are
+            also in `unchecked`. Unlike the others, they may be gone at the next attempt.
     """
 
     results: list[Result]
     ended: list[Json] = field(default_factory=list)
     unchecked: list[str] = field(default_factory=list)
     drains: Sequence[Drain] = ()
+    unverified: list[str] = field(default_factory=list)
 
     @property
     def concerns_calls(self) -> bool:
@@ -117,6 +120,8 @@ class Review:
         body: Json = {"endedCalls": self.ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(self.ended)}
         if self.drains:
             body["drains"] = msgspec.to_builtins(self.drains)
+        if self.unverified:
+            body["unverifiedReason"] = "; ".join(self.unverified)
         return body | ({"endedCallsReason": "; ".join(self.unchecked)} if self.unchecked else {})
 
     def warnings_document(self) -> Json:

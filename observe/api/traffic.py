@@ -6,6 +6,7 @@ Users see the calls of the meshes whose Dataplanes they may read: those of this 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from datetime import datetime
 from functools import cache, partial
 
@@ -186,8 +187,9 @@ async def get_plaintext(request: web.Request, context: Context) -> Plaintext:
 
 
 def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:
-    paths = Derivation(view, context.config).paths([mesh])
-    suggestion = SUGGESTIONS[what](summary, Reachability(view, paths, context.zone), mesh)
+    with contextlib.closing(Derivation(view, context.config)) as derivation:
+        state = Reachability(view, derivation.paths([mesh]), context.zone)
+        suggestion = SUGGESTIONS[what](summary, state, mesh)
     if control_plane_of(context.config, view).federated:
         # A zone that has joined Global rejects documents without this label.
         for document in suggestion.items:

@@ -1,8 +1,8 @@
 """Warn about the consequences of a write: ineffective policies, calls that would fail, and drains (ADR 98).
 
-A dry run and a real write use the same code. `raftmesh plan` waits for a complete result. A real write is checked after
-its commit, within limits of time and size, so no check can delay it for long or make it fail. Its response says which
-checks were skipped.
+A dry run and a real write use the same code, which covers every proxy that the change can reach. Commands check before
+they write, and ask if the result is incomplete. A real write is checked after its commit, within a time limit, so no
+check can delay it for long or make it fail. Its response says which checks were skipped.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from cp.limits import (
     CHECK_BURST,
     CHECK_COST_PER_S,
     CHECK_DERIVATIONS_MAX,
+    CHECK_LARGE_PROXIES,
     CHECK_PAUSE_S,
-    CHECK_PROXIES_MAX,
     CHECK_S,
     CHECK_WORK_MAX,
 )
@@ -37,15 +37,15 @@ from mesh.analysis.runner import Budget, resource_warnings
 from mesh.resource import ResourceKey
 from mesh.view import Change, View
 from observe.diagnosis.worker import Worker
-from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement, announce_drains
-from observe.drains.links import all_links, closed_links
-from observe.drains.proxies import is_likely_to_drain, online_dataplanes, online_zone_proxies
+from observe.drains.announcements import ANNOUNCEMENTS_MAX
+from observe.drains.links import all_links
+from observe.drains.proxies import is_likely_to_drain, online_dataplanes
 from observe.traffic.coverage import gaps
 from observe.traffic.edges import Query
-from observe.traffic.ended_calls import LINK, call_document, ended_calls, proxies_to_examine
+from observe.traffic.effects import Effects, only_allows
+from observe.traffic.ended_calls import LINK, call_document
 from observe.traffic.limits import CALLS_DEFAULT_S
-from observe.traffic.plaintext.needs import rejected_callers, rejection_document
-from observe.traffic.reachability import Reachability
+from observe.traffic.plaintext.needs import rejection_document
 from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
 from observe.zones.ended_calls import ended_in_zones
@@ -58,13 +58,11 @@ _HELD = "proxies that are held after a restore do not get this change yet; see `
 _BUSY = f"this replica is busy with other writes; {_PLAN}"
 
 
-class _Checks:
-    """Rate-limits a worker's checks of committed writes, and computes the proxy configurations that they need."""
+class _RateLimit:
+    """Rate-limits a worker's checks of committed writes."""
 
-    def __init__(self, worker: Worker) -> None:
-        self._impacts = Impacts(worker.live, worker.config)
+    def __init__(self) -> None:
         self._left, self._counted_at = CHECK_BURST, time.monotonic()
-        self.derivations = 0
 
     def admit(self) -> bool:
         """Take a token from the bucket for one check, and return whether one was available.
@@ -89,21 +87,6 @@ class _Checks:
         self._left -= duration_s * CHECK_COST_PER_S if is_large else 0
         self._counted_at = time.monotonic()
 
-    async def impact(self, view: View, changes: Sequence[Change], proxies: Sequence[ResourceKey]) -> Impact:
-        """Compute how the changes affect the configuration of these proxies, and the destinations they can reach.
-
-        The computation continues if the caller is cancelled, so that the next check finds its results cached.
-        """
-
-        async def derive() -> Impact:
-            self.derivations += 1
-            try:
-                return await self._impacts.of(view, changes, with_paths=True, only=proxies)
-            finally:
-                self.derivations -= 1
-
-        return await asyncio.shield(derive())
-
 
 async def review_plan(
     sees: Sees, worker: Worker, plan: Plan, limit_s: float | None, *, with_proxies: bool
@@ -118,30 +101,17 @@ async def review_plan(
     context = context_of_plan(plan, is_dry_run=True)
     review = Review(with_warnings(plan.results, context, Needs.VIEW))
     await _match_policies(sees, plan, context, review, Budget())
-    if not with_proxies and limit_s:
-        await _within(limit_s, review, _add_calls(sees, worker, review, plan, limit_s, is_asked=True))
-    if not with_proxies or not (changes := effective_changes(plan)):
-        return review, None
-    if worker.config.mode == "global":
-        if plan.base.count("Dataplane") and any(may_change_listeners(key.kind) for key, _ in changes):
-            seen, meshes = await _seen(sees, worker, plan.base, changes)
-            review.ended, review.drains, review.unchecked = await ended_in_zones(
-                worker.services.get(ZoneQueries), seen, plan.base, changes, meshes
-            )
-            if any(may_end_calls(key.kind) for key, _ in changes):
-                review.unchecked += await asyncio.to_thread(lambda: list(gaps(seen, plan.base, meshes, "")))
-        return review, None
-    seen, meshes = await _seen(sees, worker, plan.base, changes)
-    impacts = worker.services.get_or_create(Impacts, worker.live, worker.config)
-    has_traffic = bool(seen.edges) or any(online_dataplanes(plan.base, meshes))
-    impact = await impacts.of(plan.base, changes, with_paths=has_traffic)
-    review.ended, review.drains = await asyncio.to_thread(
-        _effects, worker, seen, impact, plan.base, changes, meshes
-    )
-    if any(proxy.op != "add" for proxy in impact.proxies):
-        zone = zone_name(worker.config, plan.base)
-        review.unchecked = await asyncio.to_thread(lambda: list(gaps(seen, plan.base, meshes, zone)))
-    return review, impact
+    if with_proxies:
+        if not (changes := effective_changes(plan)):
+            return review, None
+        return review, await _Check(sees, worker, review, plan.base, changes, None).of_plan()
+    if limit_s:
+        is_complete = await _within(
+            limit_s, review, _add_calls(sees, worker, review, plan, limit_s, is_asked=True)
+        )
+        if not is_complete and not only_allows(plan.base, effective_changes(plan)):
+            review.unverified.append(review.unchecked[-1])
+    return review, None
 
 
 async def review_write(
@@ -165,7 +135,7 @@ async def review_write(
     kinds = {result.key.kind for result in review.results} - (set() if asked_s else {"Dataplane"})
     if asked_s == 0 or not any(select(Needs.PROXIES, kind=kind) or may_end_calls(kind) for kind in kinds):
         return review
-    checks = worker.services.get_or_create(_Checks, worker)
+    checks = worker.services.get_or_create(_RateLimit)
     started = time.monotonic()
     limit_s = asked_s or CHECK_S
 
@@ -176,25 +146,28 @@ async def review_write(
     proxies = plan.view.count("Dataplane")
     if asked_s:
         await _within(limit_s, review, check())
-    elif checks.admit():
+    elif _impacts(worker).requests < CHECK_DERIVATIONS_MAX and checks.admit():
         await _within(limit_s, review, check())
         checks.charge(
-            time.monotonic() - started, is_large=proxies > CHECK_PROXIES_MAX or bool(review.unchecked)
+            time.monotonic() - started, is_large=proxies > CHECK_LARGE_PROXIES or bool(review.unchecked)
         )
     elif proxies:
         review.unchecked.append(_BUSY)
     return review
 
 
-async def _within(limit_s: float, review: Review, check: Awaitable[None]) -> None:
+async def _within(limit_s: float, review: Review, check: Awaitable[None]) -> bool:
+    """Run a check, and return whether it has finished. Otherwise, the reason is added to the review."""
     try:
         async with asyncio.timeout(limit_s):
             await check
+        return True
     except TimeoutError:
         review.unchecked.append(f"the check did not finish within {limit_s:g} s; {_PLAN}")
     except Exception:  # the write is committed, or can be
         log.exception("checking the consequences of a write failed")
         review.unchecked.append("the check failed; see the control plane's log")
+    return False
 
 
 # --- policies without effect -----------------------------------------------------------------------
@@ -240,7 +213,7 @@ def _with_matching_warnings(
 async def _add_calls(
     sees: Sees, worker: Worker, review: Review, plan: Plan, limit_s: float, *, is_asked: bool
 ) -> None:
-    """Add to `review` the calls that a write breaks and the listeners that it drains, for a sample of the proxies.
+    """Add to `review` the calls that a write breaks and the listeners that it drains.
 
     Args:
         is_asked: Whether the client requested the check explicitly, which makes it cover more kinds of changes.
@@ -253,38 +226,109 @@ async def _add_calls(
         return
     changes = effective_changes(plan)
     checks_calls, checks_drains = _needed_checks(worker, view, (key for key, _ in changes), is_asked=is_asked)
-    if not checks_calls and not checks_drains:
-        return
-    if worker.config.mode == "global":
-        seen, meshes = await _seen(sees, worker, view, changes, min(limit_s / 2, ZONE_TIMEOUT_S))
-        # A write to a mesh with a zone of Kuma would always have a warning.
-        review.unchecked += seen.warnings if is_asked and checks_calls else ()
-        if not seen.edges and not checks_drains:
-            return
-        review.ended, review.drains, unchecked = await ended_in_zones(
-            worker.services.get(ZoneQueries), seen, view, changes, meshes, limit_s / 2
+    if checks_calls or checks_drains:
+        check = _Check(sees, worker, review, view, changes, limit_s)
+        await check.of_write(checks_calls=checks_calls, checks_drains=checks_drains, is_asked=is_asked)
+
+
+class _Check:
+    """Compares one change with the observed traffic, and adds the result to a review.
+
+    Args:
+        limit_s: The time after which the caller gives up; None if it waits.
+    """
+
+    def __init__(
+        self,
+        sees: Sees,
+        worker: Worker,
+        review: Review,
+        view: View,
+        changes: Sequence[Change],
+        limit_s: float | None,
+    ) -> None:
+        self._worker = worker
+        self._review = review
+        self._view = view
+        self._changes = changes
+        self._limit_s = limit_s
+        self._meshes = set(filter(sees, meshes_of(view, (key for key, _ in changes))))
+        self._zone = "" if worker.config.mode == "global" else zone_name(worker.config, view)
+        self._seen: Summary | None = None
+
+    async def of_plan(self) -> Impact | None:
+        """Check a plan, with all reasons why calls may be unknown. Returns its impact, except on Global."""
+        kinds = {key.kind for key, _ in self._changes}
+        impact = None
+        if self._zone:
+            impact = await self._in_zone()
+        elif self._view.count("Dataplane") and any(map(may_change_listeners, kinds)):
+            await self._on_global()
+        if self._seen is not None and any(map(may_end_calls, kinds)):
+            found = gaps(self._seen, self._view, self._meshes, self._zone)
+            self._review.unchecked += await asyncio.to_thread(list, found)
+        return impact
+
+    async def of_write(self, *, checks_calls: bool, checks_drains: bool, is_asked: bool) -> None:
+        """Check a write. Only what went wrong during the check is reported, not how long traffic was observed."""
+        review = self._review
+        # A series of writes to a mesh without traffic need not be derived.
+        is_needed = is_asked or checks_drains or bool((await self._traffic()).edges)
+        if is_needed and self._zone:
+            await self._in_zone()
+            is_held = any(key.mesh in self._meshes for key, _ in held_proxies(self._view))
+            review.unchecked += [_HELD] if is_held and (review.ended or review.drains) else []
+        elif is_needed:
+            await self._on_global()
+            if not checks_calls and not review.drains:
+                review.unchecked.clear()
+        # On Global, each write to a mesh with a zone of Kuma would have a warning.
+        if self._seen is not None and checks_calls and (self._zone or is_asked):
+            review.unchecked += self._seen.warnings
+
+    async def _traffic(self) -> Summary:
+        """Return the recent traffic of the changed meshes that the user may see."""
+        if self._seen is None:
+            traffic = self._worker.services.get(Traffic)
+            within_s = self._limit_s and min(self._limit_s / 2, ZONE_TIMEOUT_S)
+            seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0), within_s)
+            seen.keep_meshes(self._meshes.__contains__)
+            self._seen = seen
+        return self._seen
+
+    async def _in_zone(self) -> Impact:
+        impact = await _impacts(self._worker).of(self._view, self._changes, with_paths=True)
+        if impact.paths is not None:
+            effects = Effects(self._view, self._changes, impact, self._zone)
+            if await asyncio.to_thread(effects.needs_traffic):
+                await asyncio.to_thread(self._compare, effects, await self._traffic())
+        return impact
+
+    def _compare(self, effects: Effects, seen: Summary) -> None:
+        zone = self._zone
+        ended = [rejection_document(caller, zone) for caller in effects.rejected(seen)]
+        ended += [call_document(*call, seen.now, zone) for call in effects.ended(seen)]
+        ended += [call_document(edge, seen.edges[edge], LINK, seen.now, zone) for edge in effects.links(seen)]
+        self._review.ended = ended
+        self._review.drains = effects.drains(seen, self._meshes)
+        is_missing = seen.warnings and not self._worker.services.get(Traffic).unavailable
+        if is_missing and effects.takes_away():
+            self._review.unverified += seen.warnings
+
+    async def _on_global(self) -> None:
+        zones = self._worker.services.get(ZoneQueries)
+        within_s = self._limit_s and self._limit_s / 2
+        found = await ended_in_zones(
+            zones, await self._traffic(), self._view, self._changes, self._meshes, within_s
         )
-        review.unchecked += unchecked if checks_calls or review.drains else ()
-        return
-    seen, meshes = await _seen(sees, worker, view, changes, min(limit_s, CHECK_S) / 2)
-    review.unchecked += seen.warnings if checks_calls else ()
-    checks = worker.services.get_or_create(_Checks, worker)
-    if not seen.edges and not checks_drains:
-        return
-    if checks.derivations >= CHECK_DERIVATIONS_MAX:
-        review.unchecked.append(_BUSY)
-        return
-    proxies = await asyncio.to_thread(proxies_to_examine, view, meshes, changes, seen, CHECK_PROXIES_MAX)
-    impact = await checks.impact(view, changes, [*proxies, *online_zone_proxies(view)])
-    review.ended, review.drains = await asyncio.to_thread(
-        _effects, worker, seen, impact, view, changes, meshes
-    )
-    if (review.ended or review.drains) and any(key.mesh in meshes for key, _ in held_proxies(view)):
-        review.unchecked.append(_HELD)
-    total = sum(view.count("Dataplane", mesh) for mesh in meshes)
-    # Without this condition, every write of a policy to a large mesh would have a warning.
-    if total > len(proxies) and (checks_calls or review.drains):
-        review.unchecked.append(f"only {len(proxies)} of {total} proxies were examined; {_PLAN}")
+        self._review.ended = found.ended
+        self._review.drains = found.drains
+        self._review.unchecked += found.unchecked
+        self._review.unverified += found.unverified
+
+
+def _impacts(worker: Worker) -> Impacts:
+    return worker.services.get_or_create(Impacts, worker.live, worker.config)
 
 
 def _needed_checks(
@@ -302,26 +346,6 @@ def _needed_checks(
     return checks_calls, any(online_dataplanes(view, meshes_of(view, draining)))
 
 
-async def _seen(
-    sees: Sees,
-    worker: Worker,
-    view: View,
-    changes: Sequence[Change],
-    within_s: float | None = None,
-) -> tuple[Summary, set[str]]:
-    """Return the recent traffic and the names of the changed meshes, limited to meshes that the user may see.
-
-    Args:
-        within_s: How long to wait for the traffic reports of other workers or zones.
-    """
-    traffic = worker.services.get(Traffic)
-    seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0), within_s)
-    meshes = meshes_of(view, (key for key, _ in changes))
-    meshes = {mesh for mesh in meshes if sees(mesh)}
-    seen.keep_meshes(meshes.__contains__)
-    return seen, meshes
-
-
 async def describe_links(worker: Worker, view: View, mesh: str) -> list[str]:
     """Return the warnings about the open connections between instances of one workload, for a drain of a mesh."""
     traffic = worker.services.get(Traffic)
@@ -332,21 +356,3 @@ async def describe_links(worker: Worker, view: View, mesh: str) -> list[str]:
         call_document(edge, seen.edges[edge], LINK, seen.now, zone)["message"]
         for edge in edges[:ANNOUNCEMENTS_MAX]
     ]
-
-
-def _effects(
-    worker: Worker, seen: Summary, impact: Impact, view: View, changes: Sequence[Change], meshes: set[str]
-) -> tuple[list[Json], list[Announcement]]:
-    """Return the calls that would fail, and the drains in some meshes."""
-    zone = zone_name(worker.config, view)
-    changed = view.with_changes(view.index, changes)[0]
-    # This needs no derived proxies, so it also covers those outside a sample.
-    ended = [rejection_document(caller, zone) for caller in rejected_callers(seen, view, changed)]
-    if impact.paths is None:
-        return ended, []
-    before = Reachability(view, impact.paths[0], zone)
-    after = Reachability(changed, impact.paths[1], zone)
-    ended += ended_calls(seen, before, after, zone)
-    links = closed_links(before, *impact.resources, seen, zone)
-    ended += [call_document(edge, seen.edges[edge], LINK, seen.now, zone) for edge in links]
-    return ended, announce_drains(before, *impact.resources, seen, meshes, zone)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
 
 from cp.write.impact import node_metadata
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -44,13 +43,6 @@ def online_dataplanes(view: View, meshes: Iterable[str]) -> Iterator[Resource]:
         for insight in view.list("DataplaneInsight", mesh):
             if insight.spec.is_online and (dataplane := view.get("Dataplane", mesh, insight.name)):
                 yield dataplane
-
-
-def online_zone_proxies(view: View) -> Iterator[ResourceKey]:
-    """Yield one connected ZoneIngress and one ZoneEgress. The others have the same filter chains."""
-    for kind in _ZONE_PROXY_KINDS:
-        online = (proxy.key for proxy in view.list(kind) if is_online(view, proxy.key))
-        yield from islice(online, 1)
 
 
 def drain_time_s(view: View, proxy: ResourceKey) -> int:

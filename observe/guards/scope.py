@@ -41,7 +41,7 @@ def scope_of(
     Args:
         impact: The change's effect on proxy configurations; None if it is unknown.
     """
-    is_derived = impact is not None and not impact.left_out and impact.paths is not None
+    is_derived = impact is not None and impact.paths is not None
     calls: set[Call] = set()
     for key in keys:
         if not (is_derived and KINDS[key.kind].is_policy):

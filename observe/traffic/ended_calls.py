@@ -2,24 +2,9 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import chain, islice
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-import msgspec
-
-from mesh.analysis.status.population import shape_of
-from mesh.documents.json_form import plain
-from mesh.indexes import target_term
-from mesh.kinds.proxies.pods import workload_of_service
-from mesh.kinds.services.service_key import ServiceKey
-from mesh.proxies.identity import caller_name
-from mesh.proxies.selection import dataplanes_of
-from mesh.registry import POLICY_KINDS
-from mesh.resource import Resource, ResourceKey
-from mesh.view import Change, View
-from observe.drains.proxies import is_online, online_dataplanes
 from observe.traffic.coverage import period
 from observe.traffic.edges import Edge, Source, Target, Values, edge_document, timestamp
 from observe.traffic.reachability import Reachability
@@ -31,21 +16,11 @@ UNREACHABLE = "unreachable"
 LINK = "link"
 """The reason of a call between instances of one workload whose open connections would be closed."""
 LINK_REMEDY = "to avoid that, stop all instances but one first, and start them again one at a time"
-_WORDS_MAX = 1_000
-# So many proxies are examined for drains if neither the change nor a call names one.
-_SAMPLE_MAX = 10
 _CONSEQUENCES = {
     DENIED: "would be denied",
     NO_ENDPOINTS: "would find no endpoint",
     UNREACHABLE: "would have no outbound or route",
 }
-
-
-def ended_calls(
-    summary: Summary, before: Reachability, after: Reachability, zone: str
-) -> list[dict[str, Any]]:
-    """The calls that would fail for at least one proxy of the caller, as the API shows them; the busiest first."""
-    return [call_document(*call, summary.now, zone) for call in ending_calls(summary, before, after)]
 
 
 def ending_calls(
@@ -74,65 +49,15 @@ def call_document(
     return edge_document(edge, zone) | details | {"message": message}
 
 
-def proxies_to_examine(
-    view: View, meshes: Collection[str], changes: Sequence[Change], summary: Summary, count_max: int
-) -> list[ResourceKey]:
-    """Return the Dataplanes of some meshes, or a sample if there are too many.
-
-    The sample prefers both ends of the calls that the changes name, then those of the busiest calls. It has only one of
-    several equivalent instances.
-    """
-    if sum(view.count("Dataplane", mesh) for mesh in meshes) <= count_max:
-        return [proxy.key for mesh in sorted(meshes) for proxy in view.list("Dataplane", mesh)]
-    changed = [
-        resource
-        for key, new in changes[:count_max]
-        for resource in (view.get(*key), new)
-        if resource is not None
-    ]
-    named = {(resource.mesh, name) for resource in changed for name in _names_in(view, resource)}
-    ends = [
-        ([(source.mesh, source.name), (source.mesh, target.service.qualified_name)], values.rate)
-        for (source, target), values in summary.calls()
-    ]
-    ends.sort(key=lambda call: (-len(named.intersection(call[0])), -call[1]))
-    first = sorted(named) if len(named) <= count_max // 2 else []
-    chosen: dict[tuple[str, bytes], ResourceKey] = {}
-    for mesh, name in dict.fromkeys(chain(first, (end for pair, _ in ends for end in pair))):
-        for dataplane in islice(_instances(view, mesh, name), count_max):
-            shape = mesh, shape_of(view, dataplane)
-            # Only a connected instance shows whether connections are closed.
-            if shape not in chosen or not is_online(view, chosen[shape]):
-                chosen[shape] = dataplane.key
-        if len(chosen) >= count_max:
-            break
-    sample = (dataplane.key for dataplane in islice(online_dataplanes(view, meshes), _SAMPLE_MAX))
-    return list(chosen.values() or sample)[:count_max]
-
-
-def _names_in(view: View, resource: Resource) -> Iterator[str]:
-    """The names of the services that a resource may be about: all words of its spec, and those that it selects."""
-    yield resource.display_name
-    yield ServiceKey.from_resource(resource).qualified_name
-    for entry in getattr(resource.spec, "to", None) or ():
-        yield ServiceKey.from_reference(
-            resource.mesh, plain(entry.target_ref), resource.namespace
-        ).qualified_name
-    yield from re.findall(r"[\w.-]+", msgspec.json.encode(resource.spec).decode())[:_WORDS_MAX]
-    if resource.kind in POLICY_KINDS and (term := target_term(resource)):
-        keys = view.lookup("by_label", "Dataplane", resource.mesh, *term)
-        keys += view.lookup("dataplane_by_tag", resource.mesh, *term)
-        yield from (caller_name(dataplane) for key in keys[:_WORDS_MAX] if (dataplane := view.get(*key)))
-
-
-def _instances(view: View, mesh: str, name: str) -> Iterator[Resource]:
-    """Yield the Dataplanes that make calls under a name, or serve a MeshService of that name."""
-    keys = view.lookup("dataplane_by_service", mesh, name) or view.lookup(
-        "dataplane_by_workload", mesh, workload_of_service(name)
-    )
-    yield from filter(None, (view.get(*key) for key in (*keys, ("Dataplane", mesh, name))))
-    if not keys and (service := view.get("MeshService", mesh, name)) is not None:
-        yield from dataplanes_of(view, service)
+def may_end_any_call(before: Reachability, after: Reachability) -> bool:
+    """Return whether a change would break a call that is possible now, whether or not it has been observed."""
+    for source in before.callers:
+        pairs = _pairs(before, after, source)
+        clusters = {way.cluster for old, _ in pairs for path in old.paths.values() for way in path.upstreams}
+        for target in filter(None, {before.target(source.mesh, cluster) for cluster in clusters}):
+            if any(_reasons(before, after, source.mesh, pairs, target)):
+                return True
+    return False
 
 
 def _pairs(before: Reachability, after: Reachability, source: Source) -> list[tuple[Caller, Caller]]:

@@ -11,20 +11,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cp.limits import CHECK_DERIVATIONS_MAX, CHECK_PROXIES_MAX
+from cp.limits import CHECK_DERIVATIONS_MAX
 from cp.runtime import queries
 from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.write.impact import Impact, Impacts
-from cp.zones.queries.sending import ZoneQueries
+from cp.write.impact import Impacts
+from cp.zones.queries.sending import ZoneQueries, runs_kuma
 from kds.kuma.proxy_requests import CannotInspect
-from kds.kuma.zone.proxy_responses import TIMEOUT_S
 from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import Receiver
@@ -38,16 +37,16 @@ from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, Changes, View
-from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement, announce_drains
-from observe.drains.links import closed_links
-from observe.drains.proxies import online_dataplanes, online_zone_proxies
+from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement
+from observe.drains.proxies import online_dataplanes
 from observe.traffic.edges import Edge, Query, Source, Target
-from observe.traffic.ended_calls import LINK, call_document, ending_calls, proxies_to_examine
+from observe.traffic.effects import Effects, only_allows
+from observe.traffic.ended_calls import LINK, call_document
 from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.names import Names, source_of
-from observe.traffic.plaintext.needs import rejected_callers, rejection_document
+from observe.traffic.plaintext.needs import rejection_document
 from observe.traffic.reachability import Reachability
-from observe.traffic.service import Traffic
+from observe.traffic.service import DISABLED, Traffic
 from observe.traffic.summary import Summary
 from observe.zones.traffic_reports import ROWS_MAX
 from raftmesh_api.traffic import PlaintextCaller
@@ -58,6 +57,8 @@ from xds.model.inputs.dataplanes import dataplane_facts
 _CERTIFICATES_MAX = 10  # of one caller
 
 _Copies = list[tuple[ResourceKey, bytes | None]]
+# A plan waits this long for a zone, which may have to derive all its services.
+PLAN_TIMEOUT_S = 30.0
 _Call = tuple[Source, Target, Literal["denied", "no-endpoints", "unreachable"]]
 
 
@@ -68,7 +69,7 @@ class _Check(Struct):
         forward: The zone's copies after the change; None for one that is absent.
         back: Its copies before the change.
         received: The calls from other zones, each with the URIs in its caller's certificates.
-        is_quick: Whether to examine only a sample of the proxies, because a write is waiting.
+        is_quick: Always False. With True, a zone of release 0.5.0 would examine only a sample of its proxies.
     """
 
     meshes: list[str]
@@ -83,8 +84,9 @@ class _Result(Struct):
 
     Attributes:
         denied: The positions in `_Check.received` of the calls that would be denied.
-        left_out: The number of proxies that were not examined.
+        left_out: The number of proxies that a zone of release 0.5.0 has not examined.
         links: The calls between instances of one workload whose open connections would be closed.
+        unverified: Whether the change takes something away, and some of the zone's traffic is missing.
     """
 
     ended: Annotated[list[_Call], Meta(max_length=ROWS_MAX)] = []
@@ -93,6 +95,16 @@ class _Result(Struct):
     drains: Annotated[list[Announcement], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
     rejected: Annotated[list[PlaintextCaller], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
     links: Annotated[list[Edge], Meta(max_length=ROWS_MAX)] = []
+    unverified: bool = False
+
+
+class ZoneFindings(NamedTuple):
+    """The sum of all zones' checks, with the fields of a `Review`."""
+
+    ended: list[dict[str, Any]]
+    drains: list[Announcement]
+    unchecked: list[str]
+    unverified: list[str]
 
 
 ENDED_CALLS = queries.Query("ended-calls", _Check, _Result)
@@ -108,14 +120,11 @@ async def ended_in_zones(
     changes: Sequence[Change],
     meshes: Collection[str],
     within_s: float | None = None,
-) -> tuple[list[dict[str, Any]], list[Announcement], list[str]]:
+) -> ZoneFindings:
     """Have the zones check a change on Global.
 
     Args:
         seen: Global's traffic summary.
-
-    Returns:
-        The calls that would fail, as the API shows them; the drains; and the reasons why the check is incomplete.
     """
     calls = [(zone, edge, values) for zone, traffic in seen.zones.items() for edge, values in traffic.calls()]
     received = {zone: [call for call in calls if call[0] != zone == call[1][1].zone] for zone in seen.zones}
@@ -136,11 +145,11 @@ async def ended_in_zones(
                     )
                     for origin, (source, target), _ in received[zone]
                 ]
-                yield zone, _Check(own, forward, back, callers, within_s is not None)
+                yield zone, _Check(own, forward, back, callers, False)
 
     requests = dict(await asyncio.to_thread(list, checks()))
     known, unknown = await zones.ask_all(
-        ENDED_CALLS, requests, lambda _, result: result, within_s or TIMEOUT_S + 1
+        ENDED_CALLS, requests, lambda _, result: result, within_s or PLAN_TIMEOUT_S
     )
     reasons: dict[tuple[str, Edge], str] = {
         (zone, (source, target)): why
@@ -157,13 +166,27 @@ async def ended_in_zones(
         for zone, edge, values in sorted(calls, key=lambda call: (-call[2].rate, -call[2].last_seen))
         if (zone, edge) in reasons
     ]
-    unchecked = [f"zone {zone} has not checked its calls: {reason}" for zone, reason in unknown.items()]
-    unchecked += [
-        f"zone {zone} has not examined {response.left_out} of its proxies"
-        for zone, response in known.items()
-        if response.left_out > 0
+    failures = {zone: f"zone {zone} has not checked its calls: {reason}" for zone, reason in unknown.items()}
+    failures |= {
+        zone: f"zone {zone} has not examined {result.left_out} of its proxies"
+        for zone, result in known.items()
+        if result.left_out > 0
+    }
+    unverified = [
+        f"some traffic of zone {zone} is missing" for zone, result in known.items() if result.unverified
     ]
-    return [*_rejections_of(known, meshes), *ended], list(_drains_of(known, meshes)), unchecked
+    if not only_allows(view, changes):
+        missing = {
+            zone: f"the traffic of zone {zone} is unknown: {why}" for zone, why in seen.unknown_zones.items()
+        }
+        # Some zones never report traffic, so asking each time would only teach users to add --yes.
+        unverified += [
+            reason
+            for zone, reason in (missing | failures).items()
+            if not runs_kuma(view, zone) and not reason.endswith(DISABLED)
+        ]
+    drains = list(_drains_of(known, meshes))
+    return ZoneFindings([*_rejections_of(known, meshes), *ended], drains, list(failures.values()), unverified)
 
 
 def _rejections_of(results: Mapping[str, _Result], meshes: Collection[str]) -> Iterator[dict[str, Any]]:
@@ -230,7 +253,6 @@ class ZoneChecks:
         self._live = live
         self._traffic = traffic
         self._impacts = Impacts(live, config)
-        self._running = 0
 
     @property
     def _zone(self) -> str:
@@ -243,48 +265,30 @@ class ZoneChecks:
         is_applied = not (changes := _changes(view, check.forward))
         if is_applied and not (changes := _changes(view, check.back)):
             return _Result()
+        if self._impacts.requests >= CHECK_DERIVATIONS_MAX:
+            raise CannotInspect("it is busy with other checks")
+        impact = await self._impacts.of(view, changes, with_paths=True)
+        if impact.paths is None:
+            return _Result()
+        effects = Effects(view, changes, impact, self._zone, is_reversed=is_applied)
+        if not await asyncio.to_thread(effects.needs_traffic):
+            return _Result()
         seen = await self._traffic.summary(Query(self._traffic.clock() - CALLS_DEFAULT_S, window_s=0))
         seen.keep_meshes(check.meshes.__contains__)
-        only = None
-        if check.is_quick:
-            only = await asyncio.to_thread(
-                proxies_to_examine, view, check.meshes, changes, seen, CHECK_PROXIES_MAX
-            )
-        if self._running >= CHECK_DERIVATIONS_MAX:
-            raise CannotInspect("it is busy with other checks")
-        examined = None if only is None else [*only, *online_zone_proxies(view)]
-        impact = await asyncio.shield(self._impact(view, changes, examined))
-        result = _Result(left_out=impact.left_out)
-        if only is not None:
-            result.left_out = sum(view.count("Dataplane", mesh) for mesh in check.meshes) - len(only)
-        if impact.paths is not None:
-            views = view, view.with_changes(view.index, changes)[0]
-            states = [Reachability(*state, self._zone) for state in zip(views, impact.paths, strict=True)]
-            before, after = reversed(states) if is_applied else states
-            result.ended, result.denied = await asyncio.to_thread(self._compare, check, seen, before, after)
-            rejected = rejected_callers(seen, before.view, after.view)
-            result.rejected = await asyncio.to_thread(list, islice(rejected, ANNOUNCEMENTS_MAX))
-            old, new = reversed(impact.resources) if is_applied else impact.resources
-            result.drains = await asyncio.to_thread(
-                announce_drains, before, old, new, seen, check.meshes, self._zone
-            )
-            links = await asyncio.to_thread(closed_links, before, old, new, seen, self._zone)
-            result.links = links[:ROWS_MAX]
-        return result
+        return await asyncio.to_thread(self._result, check, seen, effects)
 
-    async def _impact(
-        self, view: View, changes: Sequence[Change], only: Sequence[ResourceKey] | None
-    ) -> Impact:
-        self._running += 1
-        try:
-            return await self._impacts.of(view, changes, with_paths=True, only=only)
-        finally:
-            self._running -= 1
+    def _result(self, check: _Check, seen: Summary, effects: Effects) -> _Result:
+        return _Result(
+            ended=[(*edge, reason) for edge, _, reason in islice(effects.ended(seen), ROWS_MAX)],  # type: ignore[misc]
+            denied=self._denied(check, effects.before, effects.after),
+            drains=effects.drains(seen, check.meshes),
+            rejected=list(islice(effects.rejected(seen), ANNOUNCEMENTS_MAX)),
+            links=effects.links(seen)[:ROWS_MAX],
+            unverified=bool(seen.warnings) and not self._traffic.unavailable and effects.takes_away(),
+        )
 
-    def _compare(
-        self, check: _Check, seen: Summary, before: Reachability, after: Reachability
-    ) -> tuple[list[Any], set[int]]:
-        ended = [(*edge, reason) for edge, _, reason in islice(ending_calls(seen, before, after), ROWS_MAX)]
+    def _denied(self, check: _Check, before: Reachability, after: Reachability) -> set[int]:
+        """Return the positions of the calls from other zones that would be denied."""
         names, servers = Names(before.view, self._zone), dict[Target, list[tuple[str, int]]]()
         for socket, server in before.paths.inbounds.items() if check.received else ():
             for target in names.served_by(required(before.view.get(*server.key)), socket[1]):
@@ -298,7 +302,7 @@ class ZoneChecks:
                 for uris in certificates
             )
         }
-        return ended, denied
+        return denied
 
 
 def _admits(paths: Paths, socket: tuple[str, int], uris: tuple[str, ...]) -> bool:

@@ -154,6 +154,13 @@ def _without_chains(listener: Any) -> Any:
     return rest
 
 
+def revokes_access(before: Encoded, after: Encoded) -> bool:
+    """Return whether some client may lose access through a change of a listener, or of a secret with CAs."""
+    if before.trust is not None and after.trust is not None:
+        return is_revoked(before.trust.admitted, after.trust.admitted)
+    return bool(_revoked_parts(before, after))
+
+
 def _revoked_parts(before: Encoded, after: Encoded) -> dict[str, bool]:
     """Return the parts of a listener that take access away, each with whether a runner can tell from whom."""
     if before.split is None or after.split is None:

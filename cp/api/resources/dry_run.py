@@ -115,13 +115,10 @@ def _result(
 
 def _impact(requester: Requester, impact: Impact) -> Json:
     proxies = [change for change in impact.proxies if requester.in_scope(change.key)]
-    body: Json = {
+    return {
         "proxies": [_proxy(proxy) for proxy in proxies[:DRY_RUN_PROXIES_MAX]],
         "proxiesTotal": len(proxies),
     }
-    if impact.left_out:
-        body["proxiesReason"] = f"{impact.left_out} more proxies were not checked"
-    return body
 
 
 def _proxy(change: ProxyChange) -> Json:

@@ -46,6 +46,12 @@ class Responses(NamedTuple, Generic[T]):
     unknown: dict[str, str]
 
 
+def runs_kuma(view: View, zone: str) -> bool:
+    """Return whether the cluster that last connected under a zone's name was not one of raftmesh."""
+    claimed = holder_of(view, zone)
+    return not (claimed.log or claimed.key_hash)
+
+
 class ZoneQueries:
     """Sends queries from one worker of Global to zones."""
 
@@ -97,8 +103,7 @@ class ZoneQueries:
         insight = ZONE_INSIGHT.get(view, "", zone)
         if insight is None or holder(insight.spec) is None:
             return OFFLINE
-        claimed = holder_of(view, zone)
-        if not (claimed.log or claimed.key_hash):
+        if runs_kuma(view, zone):
             return RUNS_KUMA
         self._paused_until = {key: until for key, until in self._paused_until.items() if until > now}
         return _too_slow(TIMEOUT_S) if (zone, topic) in self._paused_until else ""

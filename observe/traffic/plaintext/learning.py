@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from typing import NamedTuple
 
 from cp.runtime.provenance import ACTOR, request_id
@@ -63,11 +64,12 @@ def new_records(view: View, config: Config, calls: Iterable[HostCall], now: floa
     if not wanted or not Feature.DIRECT_ACCESS.is_enabled(view):
         return []
     proxies = {proxy.key for found, _ in wanted for proxy in (found.host, *found.servers)}
-    paths = Derivation(view, config).paths_of(sorted(proxies))
-    # A grant covers all hosts of a workload and all ports of a service.
-    withheld = {
-        (caller_of(found.host), found.call.service) for found, _ in wanted if _would_break(paths, found)
-    }
+    with closing(Derivation(view, config)) as derivation:
+        paths = derivation.paths_of(sorted(proxies))
+        # A grant covers all hosts of a workload and all ports of a service.
+        withheld = {
+            (caller_of(found.host), found.call.service) for found, _ in wanted if _would_break(paths, found)
+        }
     changed: dict[Caller, dict[str, DirectGrant]] = {}
     for found, grant in wanted:
         caller = caller_of(found.host)

@@ -12,6 +12,9 @@ which Envoy resources of which proxies would change.
 
 from __future__ import annotations
 
+import contextlib
+import threading
+import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -22,7 +25,7 @@ from mesh.documents.field_diff import of_document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import describe_key
-from raftmesh.cli.output import pluralize, print_coloured, show
+from raftmesh.cli.output import Progress, pluralize, print_coloured, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.documents import (
     file_option,
@@ -72,7 +75,7 @@ def plan(
         Put(document, as_kubectl="apiVersion" in document) for _, document in writable
     ]
     operations += deletions(client, given, writable, labels)
-    with locate_errors(operations):
+    with locate_errors(operations), checking():
         planned = client.plan(operations)
     if output == "text":
         print_plan(planned, {resource.key: document for resource, document in writable})
@@ -117,6 +120,26 @@ def effect_lines(planned: Plan) -> Iterator[str]:
     yield from (f"warning: {warning}" for warning in ended_call_warnings(planned))
     if planned.ended_calls_reason:
         yield f"not all calls were checked: {planned.ended_calls_reason}"
+
+
+@contextlib.contextmanager
+def checking() -> Iterator[None]:
+    """Show on a terminal that the control plane checks a change, and for how long it has done so."""
+    is_done = threading.Event()
+    began = time.monotonic()
+    with Progress() as progress:
+
+        def show_progress() -> None:
+            while not is_done.wait(1):
+                progress.show(f"checking the effect on proxies and calls: {time.monotonic() - began:.0f} s")
+
+        thread = threading.Thread(target=show_progress, daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_done.set()
+            thread.join()
 
 
 def ended_call_warnings(planned: Plan) -> Iterator[str]:

@@ -25,7 +25,7 @@ from raftmesh.cli.parameters import (
     reason_option,
 )
 from raftmesh.cli.resources.history import commit_heading, commits_by_users, undone_index
-from raftmesh.cli.resources.plan import print_plan
+from raftmesh.cli.resources.plan import checking, print_plan
 from raftmesh.cli.resources.prune import requirements_of, selector_option
 from raftmesh.cli.resources.writing.confirmation import confirm_plan
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
@@ -213,7 +213,8 @@ def _restore(
             f"this would bring back a change that guard {guard_ids[0]} has reverted; "
             f"if you mean to, run `raftmesh undo {query['undo']} --yes`"
         )
-    planned = client.plan(operations)
+    with checking():
+        planned = client.plan(operations)
     with narration(output):
         print_plan(planned)
         for warning in proposal.warnings:

@@ -25,7 +25,7 @@ from raftmesh.cli.parameters import PATH, output_option, pass_flags, reason_opti
 from raftmesh.cli.resources.apply import in_batches_option
 from raftmesh.cli.resources.documents import Input, duplicates, read_input, var_option, variables
 from raftmesh.cli.resources.locations import locate_errors
-from raftmesh.cli.resources.plan import CHANGES, print_plan
+from raftmesh.cli.resources.plan import CHANGES, checking, print_plan
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
@@ -201,7 +201,7 @@ def _declared(given: Input, name: str) -> Declared:
 
 def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared: Declared) -> Plan:
     """Print and return what a transaction changes, without the digests."""
-    with locate_errors(operations := list(transaction.values())):
+    with locate_errors(operations := list(transaction.values())), checking():
         planned = client.plan(operations)
     results = [
         msgspec.structs.replace(

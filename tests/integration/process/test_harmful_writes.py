@@ -39,10 +39,14 @@ BACKEND = {"kind": "MeshService", "name": "backend"}
 class World:
     """ports: by which `web` calls backend as a MeshService (`service`), and by its tag (`tag`)."""
 
-    address: str
+    cluster: Cluster
     http: aiohttp.ClientSession
     ports: dict[str, int]
     folder: Path
+
+    @property
+    def address(self) -> str:
+        return self.cluster.replicas[0].api
 
     async def call(self, way: str, path: str = "/") -> int:
         try:
@@ -63,6 +67,9 @@ class World:
 
     async def has(self, document: Json) -> bool:
         return (await self.request("GET", path_of(document)))[0] == 200
+
+    async def is_writable(self) -> bool:
+        return (await self.request("PUT", path_of(permission("web")), permission("web")))[0] == 200
 
     async def put(self, document: Json) -> str:
         """Write a resource as kumactl does, and return the warnings."""
@@ -116,10 +123,12 @@ async def application(request: web.BaseRequest) -> web.Response:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
-    free = iter(free_ports(14))
-    cluster = Cluster(tmp_path, ["n1"], free)
-    (replica,), ports = cluster.replicas, {name: next(free) for name in ("service", "tag", "backend", "web")}
+async def world(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[World]:
+    """A mesh on one replica, or on those that the fixture's parameter names."""
+    names = getattr(request, "param", ["n1"])
+    free = iter(free_ports(14 * len(names)))
+    cluster = Cluster(tmp_path, names, free)
+    replica, ports = cluster.replicas[0], {name: next(free) for name in ("service", "tag", "backend", "web")}
     outbounds: list[Json] = [
         {"port": ports["service"], "backendRef": BACKEND | {"port": ports["backend"]}},
         {"port": ports["tag"], "tags": {"kuma.io/service": "backend"}},
@@ -127,9 +136,10 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
     async with contextlib.AsyncExitStack() as stack:
         served = (await stack.enter_async_context(RawTestServer(application))).port
         api = await stack.enter_async_context(Api())
-        made = World(replica.api, await stack.enter_async_context(aiohttp.ClientSession()), ports, tmp_path)
-        stack.push_async_callback(replica.process.kill)
-        await replica.process.start()
+        made = World(cluster, await stack.enter_async_context(aiohttp.ClientSession()), ports, tmp_path)
+        for member in cluster.replicas:
+            stack.push_async_callback(member.process.kill)
+            await member.process.start()
         await ready(api, cluster.replicas)
         await made.put(mesh(mtls=MTLS, meshServices={"mode": "Exclusive"}))
         await made.put(permission("web"))
@@ -234,3 +244,30 @@ async def test_each_warning_is_true(world: World) -> None:
     await a_timeout_that_is_overridden(world)
     await a_typo_in_a_permission(world)
     await a_mesh_without_mesh_services(world)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("world", [["n1", "n2", "n3"]], indirect=True, ids=["three replicas"])
+async def test_taking_access_away_needs_consent_while_a_replica_is_down(world: World) -> None:
+    def unused(client: str) -> str:
+        return world.file(permission(client) | {"name": "unused"})
+
+    deletion = "delete", "meshtrafficpermission", "unused"
+    await both_calls_are_seen(world)
+    assert (await world.cli("apply", "-f", unused("job")))[0] == 0
+    status, shown = await world.cli(*deletion)
+    assert status == 0 and "checked" not in shown
+
+    await world.cluster.replicas[2].process.kill()
+    await eventually(world.is_writable, "the others have a leader", STEP_S)
+    assert (await world.cli("apply", "-f", unused("job")))[0] == 0, "a repair must get through"
+    for command in (deletion, ("apply", "-f", unused("cron")), ("undo",)):
+        status, refused = await world.cli(*command)
+        assert status == 6 and "replica n3 did not respond" in refused and "--yes" in refused, refused
+    assert "spiffe://default/job" in str(
+        await world.request("GET", path_of(permission("") | {"name": "unused"}))
+    )
+    # Kuma's clients know no --yes.
+    await world.put(permission("cron") | {"name": "unused"})
+    assert (await world.cli(*deletion, "--yes"))[0] == 0
+    await world.statuses_become(service=200, tag=200)

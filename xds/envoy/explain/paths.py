@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from mesh.resource import Resource
 from xds import proto
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
@@ -107,6 +108,23 @@ class Paths:
                 paths = paths | {GATEWAY: Path("", tuple(own.values()))}
             uris = tuple(uri for identity in plan.identities for uri in identity.uris)
             self.callers[key] = Caller(uris, facts.redirected(client.redirect).transparent is not None, paths)
+
+    def add_twins(self, derived: Resource, twins: Iterable[Resource]) -> None:
+        """Add Dataplanes whose configuration equals that of a derived one, except for their address."""
+        if derived.key not in self.callers:
+            return
+        own = derived.spec.networking
+        for twin in twins:
+            self.callers[twin.key] = self.callers[derived.key]
+            for inbound in own.inbound:
+                server = self.inbounds.get((own.reached_at(inbound), inbound.port))
+                if server is not None:
+                    socket = twin.spec.networking.reached_at(inbound), inbound.port
+                    self.inbounds[socket] = Server(twin.key, server.inbound)
+
+    def has_changed(self, before: Paths) -> bool:
+        """Return whether any call may take another way, or meet other policies at its server."""
+        return self.inbounds != before.inbounds or self.callers != before.callers
 
     def has_endpoints(self, upstream: Upstream) -> bool:
         return upstream.assignment is None or bool(self._sockets(upstream.assignment))

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.builders import MTLS, dataplane, mesh, mesh_service
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
 from observe.diagnosis import consequences
 from observe.traffic.service import Traffic
 from tests.support.cp.worker import Api, ApiFactory
@@ -61,21 +61,47 @@ async def test_deleting_a_dataplane_warns_of_broken_calls_only_with_the_check_pa
     assert (await calling.delete(path)).json == {}
 
 
-async def test_a_capped_impact_check_still_finds_denied_calls_and_says_how_many_proxies_it_examined(
+class Silent:
+    """Replicas that never respond."""
+
+    async def query_workers(self, query: bytes) -> Any:
+        await asyncio.Event().wait()
+
+
+async def dry_run(api: Api, document: Json, check: str) -> Json:
+    response = await api.call("POST", f"/transactions?dryRun=true&proxies=false&check={check}", [document])
+    assert response.status == 200, response.text
+    return dict(response.json)
+
+
+async def test_a_complete_check_says_nothing_about_itself(calling: Api) -> None:
+    planned = await dry_run(calling, allowing("job"), "30s")
+    assert planned["endedCallsTotal"] == 1
+    assert not planned.keys() & {"endedCallsReason", "unverifiedReason"}
+
+
+async def test_a_check_that_times_out_leaves_a_change_unverified_unless_it_only_allows(calling: Api) -> None:
+    assert "did not finish" in (await dry_run(calling, allowing("web"), "1ns"))["unverifiedReason"]
+    assert "unverifiedReason" not in await dry_run(calling, allowing("web", "job", "next"), "1ns")
+
+
+async def test_missing_traffic_leaves_a_change_unverified_only_if_it_takes_something_away(
     calling: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(consequences, "CHECK_PROXIES_MAX", 3)
-    ended, unchecked = (await calling.put(PERMISSION, allowing("job"))).json["warnings"]
-    assert DENIED in ended and "of 5 proxies were examined" in unchecked
+    monkeypatch.setattr(calling.worker.services.get(Traffic), "_workers", Silent())
+    narrowed = await dry_run(calling, allowing("web"), "30s")
+    assert (narrowed["endedCallsTotal"], narrowed["unverifiedReason"]) == (
+        0,
+        "not all replicas responded in time",
+    )
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "9s"}}]
+    for harmless in (allowing("web", "job", "next"), policy("MeshTimeout", "slow", to=to)):
+        assert "unverifiedReason" not in await dry_run(calling, harmless, "30s")
 
 
 async def test_impact_check_warns_of_an_unresponsive_replica_and_still_reports_denied_calls(
     calling: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    class Silent:
-        async def query_workers(self, query: bytes) -> Any:
-            await asyncio.Event().wait()
-
     monkeypatch.setattr(calling.worker.services.get(Traffic), "_workers", Silent())
     monkeypatch.setattr(consequences, "CHECK_S", 0.02)
     ended, unchecked = (await calling.put(f"{PERMISSION}?check=30s", allowing("job"))).json["warnings"]

@@ -12,7 +12,7 @@ from mesh.resource import ResourceKey
 from mesh.view import Change
 from observe.traffic.counting.collector import Collector
 from observe.traffic.edges import Query, encode_part
-from observe.traffic.ended_calls import ended_calls
+from observe.traffic.ended_calls import ending_calls
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary, summarise
 from tests.support.xds.envoy.worlds import Json, view_of
@@ -105,5 +105,5 @@ class Zone:
         assert paths is not None, "no proxy changes"
         after, _ = self.view.with_changes(2, changes)
         old, new = Reachability(self.view, paths[0], "default"), Reachability(after, paths[1], "default")
-        found = ended_calls(self.summary(), old, new, "default")
-        return {f"{each['source']['name']} {each['destination']['name']} {each['reason']}" for each in found}
+        found = ending_calls(self.summary(), old, new)
+        return {f"{source.name} {target.name} {reason}" for (source, target), _, reason in found}

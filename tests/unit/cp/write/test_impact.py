@@ -85,11 +85,6 @@ def test_impact_reflects_commits_after_catching_up() -> None:
     assert short(derivation.impact([(key, None)], {"default"}).proxies) == {"web": OF_A_TIMEOUT}
 
 
-def test_impact_analysis_reports_how_many_proxies_it_skipped_beyond_its_limit() -> None:
-    view = view_of([mesh(), *(dataplane(f"d{n}", 80, address=f"10.0.0.{n}") for n in range(3))])
-    assert Derivation(view, Config(), proxies_max=2).impact([put(timeout(1))], {"default"}).left_out == 1
-
-
 def test_a_global_scoped_resource_affects_all_meshes() -> None:
     view = view_of(WORLD)
     assert meshes_of(view, [ResourceKey("HostnameGenerator", "", "h")]) == {"default", "other"}

@@ -13,7 +13,7 @@ from cp.write.impact import Derivation, Impact
 from mesh.resource import ResourceKey
 from observe.drains.announcements import Announcement, announce_drains
 from observe.drains.links import all_links, closed_links
-from observe.drains.proxies import is_likely_to_drain, online_zone_proxies
+from observe.drains.proxies import is_likely_to_drain
 from observe.guards.scope import longest_drain_s
 from observe.traffic.ended_calls import LINK, call_document
 from tests.support.observe.traffic.zone import DB, HTTP, Zone, allowing, load, routed
@@ -107,7 +107,7 @@ def test_a_timeout_change_is_likely_to_drain_listeners_only_if_filters_are_inlin
     assert is_likely_to_drain(Zone().view, timeout._replace(kind="MeshJWT"))
 
 
-def test_drain_prediction_for_a_route_change_samples_one_connected_zone_ingress() -> None:
+def test_a_route_change_is_likely_to_drain_if_a_zone_ingress_is_connected() -> None:
     ingresses = [
         {"type": "ZoneIngress", "name": name, "networking": {"address": "10.0.0.9", "port": 10001}}
         for name in "abc"
@@ -116,7 +116,6 @@ def test_drain_prediction_for_a_route_change_samples_one_connected_zone_ingress(
     insights = [{"type": "ZoneIngressInsight", "name": name, "subscriptions": subscriptions} for name in "bc"]
     view = Zone(*ingresses, *insights).view
     assert is_likely_to_drain(view, ResourceKey("MeshTCPRoute", "default", "split"))
-    assert [proxy.name for proxy in online_zone_proxies(view)] == ["b"]
 
 
 @pytest.mark.parametrize(("reported", "expected"), [("5", 5), ("soon", 30), ("86400", 600)])

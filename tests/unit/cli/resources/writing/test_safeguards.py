@@ -107,10 +107,12 @@ def test_every_client_write_method_accepts_the_auto_rollback_guard_parameters() 
     assert all({"guard_s", "undo_security"} <= set(method.parameters) for method in writing)
 
 
-def test_a_noninteractive_write_needs_the_yes_flag_only_if_it_would_break_observed_calls() -> None:
-    harmful = Plan(1, (), ended_calls_total=1)
+@pytest.mark.parametrize(
+    "harmful", [Plan(1, (), ended_calls_total=1), Plan(1, (), unverified_reason="replica n3 did not respond")]
+)
+def test_a_noninteractive_write_needs_the_yes_flag_only_if_it_may_break_observed_calls(harmful: Plan) -> None:
     for confirm in (confirm_ended_calls, confirm_plan):
         with pytest.raises(HarmfulWrite, match="--yes"):
             confirm(harmful, False)
         confirm(harmful, True)
-        confirm(Plan(1, (), ended_calls_reason="the check did not finish"), False)
+        confirm(Plan(1, (), ended_calls_reason="zone west runs Kuma"), False)

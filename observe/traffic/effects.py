@@ -1,0 +1,112 @@
+"""The effects of a change on the calls and the open connections of one zone. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from functools import cached_property
+from typing import TypeVar
+
+from cp.write.impact import Impact
+from mesh.resource import Resource, is_binding
+from mesh.view import Change, View
+from observe.drains.announcements import Announcement, announce_drains, predicted_drains
+from observe.drains.links import closed_links
+from observe.traffic.edges import Edge, Values
+from observe.traffic.ended_calls import ending_calls, may_end_any_call
+from observe.traffic.plaintext.needs import rejected_callers
+from observe.traffic.reachability import Reachability
+from observe.traffic.summary import Summary
+from raftmesh_api.traffic import PlaintextCaller
+from xds.ecds.drains import revokes_access
+
+T = TypeVar("T")
+
+_PERMISSION = "MeshTrafficPermission"
+
+
+class Effects:
+    """Compares the derived configurations before and after a change with the observed traffic.
+
+    Args:
+        view: The state from which `impact` was derived. It must have paths.
+        is_reversed: Whether `changes` undo the change, because it has already been applied.
+    """
+
+    def __init__(
+        self, view: View, changes: Sequence[Change], impact: Impact, zone: str, *, is_reversed: bool = False
+    ) -> None:
+        assert impact.paths is not None
+
+        def in_order(now: T, changed: T) -> tuple[T, T]:
+            return (changed, now) if is_reversed else (now, changed)
+
+        self._views = in_order(view, view.with_changes(view.index, changes)[0])
+        self._paths = in_order(*impact.paths)
+        self._resources = in_order(*impact.resources)
+        self._zone = zone
+
+    @cached_property
+    def before(self) -> Reachability:
+        return Reachability(self._views[0], self._paths[0], self._zone)
+
+    @cached_property
+    def after(self) -> Reachability:
+        return Reachability(self._views[1], self._paths[1], self._zone)
+
+    def needs_traffic(self) -> bool:
+        """Return whether any call or connection can be affected. Collecting the traffic costs as much as the mesh."""
+        return self._paths[1].has_changed(self._paths[0]) or self._drains_or_denies()
+
+    def takes_away(self) -> bool:
+        """Return whether the change would break any call or connection, including those that were not observed."""
+        return self._drains_or_denies() or may_end_any_call(self.before, self.after)
+
+    def ended(self, seen: Summary) -> Iterator[tuple[Edge, Values, str]]:
+        """Yield the observed calls that would fail, each with its reason."""
+        return ending_calls(seen, self.before, self.after)
+
+    def rejected(self, seen: Summary) -> Iterator[PlaintextCaller]:
+        """Yield the plaintext callers that would be rejected."""
+        return rejected_callers(seen, *self._views)
+
+    def links(self, seen: Summary) -> list[Edge]:
+        """Return the calls between instances of one workload whose open connections would be closed."""
+        return closed_links(self.before, *self._resources, seen, self._zone)
+
+    def drains(self, seen: Summary, meshes: Collection[str]) -> list[Announcement]:
+        """Return the warnings about open connections in some meshes."""
+        return announce_drains(self.before, *self._resources, seen, meshes, self._zone)
+
+    def _drains_or_denies(self) -> bool:
+        before, after = self._resources
+        for proxy, resources in before.items():
+            for name, old in resources.items():
+                new = after.get(proxy, {}).get(name)
+                if old is not None and new is not None and revokes_access(old, new):
+                    return True
+        return any(predicted_drains(self._views[0], before, after))
+
+
+def only_allows(view: View, changes: Sequence[Change]) -> bool:
+    """Return whether changes do no more than allow further callers, which is safe without any check."""
+    for key, new in changes:
+        if key.kind != _PERMISSION or new is None or is_binding(new.labels):
+            return False
+        # Beside permissions by tags, a caller must be allowed by both forms.
+        if new.spec.from_ or any(other.spec.from_ for other in view.list(_PERMISSION, key.mesh)):
+            return False
+        old = view.get(*key)
+        if old is not None and (old.spec.target_ref, old.labels) != (new.spec.target_ref, new.labels):
+            return False
+        if not _matches(old, "allow") <= _matches(new, "allow") or _matches(new, "deny") - _matches(
+            old, "deny"
+        ):
+            return False
+        if not _matches(old, "allow_with_shadow_deny") <= _matches(new, "allow_with_shadow_deny"):
+            return False
+    return True
+
+
+def _matches(permission: Resource | None, action: str) -> set[str]:
+    rules = permission.spec.rules if permission is not None else ()
+    return {repr(match) for rule in rules for match in getattr(rule.default, action) or ()}

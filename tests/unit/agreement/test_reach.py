@@ -1,0 +1,163 @@
+"""In random meshes, the check of a change finds the same as a derivation of every proxy."""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+import pytest
+
+from chaos.builders import policy
+from cp.runtime.settings.schema import Config
+from cp.write import impact as impact_module
+from cp.write.impact import Derivation, Impact, meshes_of
+from mesh.registry import KINDS
+from mesh.resource import DISPLAY_NAME, Resource
+from mesh.view import Change, View
+from observe.traffic.edges import Target, Values
+from observe.traffic.effects import Effects
+from observe.traffic.names import source_of
+from observe.traffic.reachability import Reachability
+from observe.traffic.summary import Summary
+from tests.agreement.check import complete_world
+from tests.agreement.fleet import settled
+from tests.support.peers import documents
+from tests.support.xds.envoy import worlds
+
+CHANGED_KINDS = ("Dataplane", "MeshService", "MeshExternalService", "MeshIdentity", "MeshTrust")
+
+
+def with_twins(view: View) -> View:
+    """Add two equal instances of each Dataplane, with their insights."""
+    added: list[Resource] = []
+    for number, dataplane in enumerate(view.list("Dataplane")):
+        insight = view.get("DataplaneInsight", dataplane.mesh, dataplane.name)
+        for copy in (1, 2) if insight is not None else ():
+            name = f"{dataplane.name}-twin-{copy}"
+            networking = msgspec.structs.replace(dataplane.spec.networking, address=f"10.99.{copy}.{number}")
+            labels = {key: name if key == DISPLAY_NAME else value for key, value in dataplane.labels.items()}
+            spec = msgspec.structs.replace(dataplane.spec, networking=networking)
+            added.append(dataclasses.replace(dataplane, name=name, labels=labels, spec=spec))
+            added.append(dataclasses.replace(insight, name=name))  # type: ignore[arg-type]
+    return view.with_changes(view.index, [(resource.key, resource) for resource in added])[0]
+
+
+def findings(view: View, changes: Sequence[Change], config: Config, seen: Summary) -> tuple[Any, ...]:
+    zone = config.multizone.zone.name
+    found: Impact = Derivation(view, config).impact(
+        changes, meshes_of(view, (key for key, _ in changes)), True
+    )
+    if found.paths is None:
+        return found.proxies, [], [], False
+    effects = Effects(view, changes, found, zone)
+    ended = sorted((edge, reason) for edge, _, reason in effects.ended(seen))
+    assert effects.needs_traffic() or not ended
+    assert effects.takes_away() or not ended
+    drains = sorted(
+        {(drain.mesh, drain.reason) for drain in effects.drains(seen, meshes_of(view, dict(changes)))}
+    )
+    return found.proxies, ended, drains, effects.takes_away()
+
+
+def all_calls(view: View, config: Config) -> Summary:
+    """Return traffic in which every proxy has called each of its destinations."""
+    meshes = [mesh.name for mesh in view.list("Mesh")]
+    state = Reachability(view, Derivation(view, config).paths(meshes), config.multizone.zone.name)
+    seen = Summary(0, 1)
+    for key, caller in state.paths.callers.items():
+        source = source_of(view.get(*key))  # type: ignore[arg-type]
+        for upstream in (upstream for path in caller.paths.values() for upstream in path.upstreams):
+            target: Target | None = state.target(key[1], upstream.cluster)
+            if source is not None and target is not None:
+                seen.edges[source, target] = Values(0, 1)
+    return seen
+
+
+def random_changes(view: View, chance: random.Random) -> Iterator[tuple[View, list[Change]]]:
+    """Yield the deletion of some resources, and their creation."""
+    candidates = [found for found in view if KINDS[found.kind].is_policy or found.kind in CHANGED_KINDS]
+    policies = [found for found in candidates if KINDS[found.kind].is_policy]
+    for group in (
+        *([found] for found in chance.sample(policies, min(5, len(policies)))),
+        chance.sample(candidates, 2),
+    ):
+        deletions: list[Change] = [(found.key, None) for found in group]
+        yield view, deletions
+        yield view.with_changes(view.index, deletions)[0], [(found.key, found) for found in group]
+
+
+def assert_complete(view: View, changes: Sequence[Change], config: Config) -> bool:
+    """Compare the check with one that derives every proxy. Returns whether the change breaks a call."""
+    seen = all_calls(view, config)
+    checked = findings(view, changes, config, seen)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(
+            impact_module, "reached_dataplanes", lambda view, _, __, mesh: view.list("Dataplane", mesh)
+        )
+        patch.setattr(impact_module, "twins_among", lambda found, *_: {proxy.key: () for proxy in found})
+        assert checked == findings(view, changes, config, seen), [key for key, _ in changes]
+    return bool(checked[1])
+
+
+@pytest.mark.slow
+def test_the_check_equals_a_full_derivation_in_random_meshes(pytestconfig: pytest.Config) -> None:
+    first = pytestconfig.option.seed
+    for seed in range(first, first + 2 * pytestconfig.option.effort):
+        zone, view = next(iter(settled(complete_world(seed)).items()))
+        config = msgspec.convert({"multizone": {"zone": {"name": zone}}}, Config)
+        for before, changes in random_changes(with_twins(view), random.Random(seed)):
+            assert_complete(before, changes, config)
+
+
+SERVICES = 30
+
+
+def large_mesh(*more: documents.Json) -> View:
+    proxies = SERVICES * documents.INSTANCES
+    services = [
+        {
+            "type": "MeshService",
+            "mesh": documents.MESH,
+            "name": f"s{number}",
+            "spec": {
+                "selector": {"dataplaneTags": {"kuma.io/service": f"s{number}"}},
+                "ports": [{"port": documents.PORT, "appProtocol": "http"}],
+            },
+        }
+        for number in range(SERVICES)
+    ]
+    dataplanes = [documents.dataplane(number, proxies) for number in range(proxies)]
+    return worlds.view_of([*documents.settings()[:1], *services, *dataplanes, *more])
+
+
+def permission(number: int) -> documents.Json:
+    """Return the permission for all callers of one service."""
+    everybody = {"allow": [{"spiffeID": {"type": "Prefix", "value": f"spiffe://{documents.MESH}/"}}]}
+    selector = {"kind": "MeshSubset", "tags": {"kuma.io/service": f"s{number}"}}
+    found = policy("MeshTrafficPermission", f"s{number}", targetRef=selector, rules=[{"default": everybody}])
+    return found | {"mesh": documents.MESH}
+
+
+@pytest.mark.slow
+def test_one_forgotten_permission_is_found_among_many_services() -> None:
+    view = large_mesh(
+        documents.settings()[1], *(permission(number) for number in range(SERVICES) if number != 17)
+    )
+    (allow_all,) = (found for found in view.list("MeshTrafficPermission") if found.spec.from_)
+    _, ended, *_ = findings(view, [(allow_all.key, None)], Config(), all_calls(view, Config()))
+    assert [(edge[1].name, reason) for edge, reason in ended] == [("s17", "denied")] * documents.UPSTREAMS
+
+
+@pytest.mark.slow
+def test_a_change_for_one_service_derives_only_its_callers_and_itself() -> None:
+    view = large_mesh(*map(permission, range(SERVICES)))
+    (route,) = worlds.view_of([documents.route(0, 0).document])
+    denial = view.list("MeshTrafficPermission")[0].key, None
+    for change in ((route.key, route), denial):
+        derivation = Derivation(view, Config())
+        paths = derivation.impact([change], [documents.MESH], True).paths
+        assert paths is not None and len(paths[0].callers) == (documents.UPSTREAMS + 1) * documents.INSTANCES
+        assert assert_complete(view, [change], Config()) == (change is denial)
