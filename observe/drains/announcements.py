@@ -25,7 +25,7 @@ from observe.traffic.names import Names, inbound_at, source_of
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
 from raftmesh_api.transactions import Drain as DrainWarning
-from xds.ecds.drains import Drain, DrainReason, predict_drain, predict_trust_drain
+from xds.ecds.drains import Drain, DrainReason, predict_drain, predict_trust_drain, revokes_access
 from xds.ecds.stream import discovery_features
 from xds.types import LISTENER, SECRET
 
@@ -97,6 +97,14 @@ def predicted_drains(view: View, before: Resources, after: Resources) -> Iterato
                 predictions[change] = _PREDICTORS[type_url](old, new, features)
             if (drain := predictions[change]) is not None:
                 yield proxy, drain
+
+
+def denying_proxies(before: Resources, after: Resources) -> Iterator[ResourceKey]:
+    """Yield each proxy at which some client may lose access, whether or not that causes a drain."""
+    for proxy, resources in before.items():
+        changes = ((old, after.get(proxy, {}).get(name)) for name, old in resources.items())
+        if any(old is not None and new is not None and revokes_access(old, new) for old, new in changes):
+            yield proxy
 
 
 def announce_drains(

@@ -18,12 +18,13 @@ from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.matching.destination import resolve
 from mesh.policy.metadata import Meta
 from mesh.proxies.identity import services_of
+from mesh.proxies.reauthorization import LOG_INTERVAL_S
 from mesh.records.guards import Call
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from observe.drains.announcements import predicted_drains
-from observe.drains.proxies import drain_time_s, is_likely_to_drain, online_dataplanes
+from observe.drains.announcements import denying_proxies, predicted_drains
+from observe.drains.proxies import drain_time_s, is_likely_to_drain, is_online, online_dataplanes
 from observe.guards.limits import CALLS_MAX
 from observe.traffic.names import Names, source_of
 from xds.envoy.explain.paths import Path, Paths, Socket
@@ -54,7 +55,7 @@ def scope_of(
 
 
 def longest_drain_s(view: View, keys: Sequence[ResourceKey], impact: Impact | None) -> int | None:
-    """Return how long after a change its drains close connections; None if it causes none.
+    """Return how long after a change its drains and denials close connections; None if it causes neither.
 
     Args:
         impact: None if it is unknown, as on Global. Then the kinds of the resources decide.
@@ -62,9 +63,15 @@ def longest_drain_s(view: View, keys: Sequence[ResourceKey], impact: Impact | No
     if impact is None:
         meshes = meshes_of(view, (key for key in keys if is_likely_to_drain(view, key)))
         proxies = {dataplane.key for dataplane in online_dataplanes(view, meshes)}
-    else:
-        proxies = {proxy for proxy, _ in predicted_drains(view, *impact.resources)}
-    return max((drain_time_s(view, proxy) for proxy in proxies), default=None)
+        return max((drain_time_s(view, proxy) for proxy in proxies), default=None)
+    times_s = [drain_time_s(view, proxy) for proxy, _ in predicted_drains(view, *impact.resources)]
+    # A runner needs some seconds to find the denied connections, and may have to drain their port.
+    times_s += (
+        max(drain_time_s(view, proxy), 2 * LOG_INTERVAL_S)
+        for proxy in denying_proxies(*impact.resources)
+        if is_online(view, proxy)
+    )
+    return max(times_s, default=None)
 
 
 def is_within(scope: frozenset[Call], call: Call) -> bool:

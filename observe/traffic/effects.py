@@ -9,7 +9,7 @@ from typing import TypeVar
 from cp.write.impact import Impact
 from mesh.resource import Resource, is_binding
 from mesh.view import Change, View
-from observe.drains.announcements import Announcement, announce_drains, predicted_drains
+from observe.drains.announcements import Announcement, announce_drains, denying_proxies, predicted_drains
 from observe.drains.links import closed_links
 from observe.traffic.edges import Edge, Values
 from observe.traffic.ended_calls import ending_calls, may_end_any_call
@@ -17,7 +17,6 @@ from observe.traffic.plaintext.needs import rejected_callers
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
 from raftmesh_api.traffic import PlaintextCaller
-from xds.ecds.drains import revokes_access
 
 T = TypeVar("T")
 
@@ -78,13 +77,8 @@ class Effects:
         return announce_drains(self.before, *self._resources, seen, meshes, self._zone)
 
     def _drains_or_denies(self) -> bool:
-        before, after = self._resources
-        for proxy, resources in before.items():
-            for name, old in resources.items():
-                new = after.get(proxy, {}).get(name)
-                if old is not None and new is not None and revokes_access(old, new):
-                    return True
-        return any(predicted_drains(self._views[0], before, after))
+        resources = self._resources
+        return any(denying_proxies(*resources)) or any(predicted_drains(self._views[0], *resources))
 
 
 def only_allows(view: View, changes: Sequence[Change]) -> bool:

@@ -88,7 +88,7 @@ async def test_a_dry_run_is_yaml_with_the_plan_in_comments(api: Api, cli: Cli, t
         '# create MeshTimeout "b" in mesh "default"',
     ]
     assert 'it is overridden by MeshTimeout "a"' in comments[3]
-    assert comments[-3:-1] == ["# 1 proxy would change:", "#     default/web: ~ Cluster web"]
+    assert comments[-2:] == ["# 1 proxy would change:", "#     default/web: ~ Cluster web"]
     assert await names(api) == ["a"]
 
 

@@ -80,6 +80,14 @@ async def test_a_complete_check_says_nothing_about_itself(calling: Api) -> None:
     assert not planned.keys() & {"endedCallsReason", "unverifiedReason"}
 
 
+async def test_a_plan_says_for_how_long_traffic_was_observed_and_needs_no_consent_for_it(
+    calling: Api,
+) -> None:
+    planned = (await calling.call("POST", "/transactions?dryRun=true", [allowing("web")])).json
+    assert "of the last 7d" in planned["endedCallsReason"]
+    assert "unverifiedReason" not in planned
+
+
 async def test_a_check_that_times_out_leaves_a_change_unverified_unless_it_only_allows(calling: Api) -> None:
     assert "did not finish" in (await dry_run(calling, allowing("web"), "1ns"))["unverifiedReason"]
     assert "unverifiedReason" not in await dry_run(calling, allowing("web", "job", "next"), "1ns")

@@ -20,6 +20,7 @@ from chaos import traffic_reports
 from chaos.builders import MTLS, secret
 from chaos.waiting import eventually
 from dp.ports import free_ports
+from mesh.proxies.reauthorization import LOG_INTERVAL_S
 from raftmesh.cli.doctor.proxies import of_proxy
 from raftmesh.cli.inspection.top import lines_of
 from raftmesh.client.client import Client
@@ -372,14 +373,14 @@ async def test_a_guard_counts_drained_connections_and_does_not_undo_the_change(
 
 
 @pytest.mark.slow
-async def test_a_change_that_drains_listeners_is_guarded_for_the_drain_time_plus_three_reports(
+async def test_a_denial_is_guarded_until_its_connections_are_closed_plus_three_reports(
     idle_shop: Shop,
 ) -> None:
     spec = {"rules": [{"default": {"deny": [WEB]}}]}
     denial = {"type": "MeshTrafficPermission", "mesh": "default", "name": "guarded", "spec": spec}
     written = await idle_shop.call("POST", "/guards?duration=3s", [denial])
     await idle_shop.call("DELETE", "/meshes/default/meshtrafficpermissions/guarded")
-    assert written["guard"]["durationSeconds"] == idle_shop.drain_time_s + 3
+    assert written["guard"]["durationSeconds"] == max(idle_shop.drain_time_s, 2 * LOG_INTERVAL_S) + 3
 
 
 @pytest.mark.slow

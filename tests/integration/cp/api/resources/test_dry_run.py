@@ -44,7 +44,6 @@ async def test_dry_run_reports_changed_fields_and_affected_proxies_without_writi
         "proxiesTotal": 1,
         "endedCalls": [],
         "endedCallsTotal": 0,
-        "endedCallsReason": "no proxy has reported traffic in the last 7d",
     }
     kept = await api.get(T1)
     assert kept.headers["ETag"] == written.headers["ETag"]
