@@ -18,7 +18,10 @@ CERTAINTY_S: Final = 10.0
 PATIENCE_S: Final = 30.0
 # Data that a server sends this long after the last request belongs to a stream or a subscription.
 STREAM_MS: Final = 3000
+# Envoy keeps a client of a stopped application for about a second, in case the application starts (ADR 248).
+LASTING_S: Final = 3.0
 _POLL_S: Final = 0.004
+_LASTING_POLL_S: Final = 0.1
 _PEERS_SHOWN: Final = 10
 
 
@@ -70,6 +73,16 @@ def describe_links(connections: Iterable[Socket], peers: Mapping[str, str]) -> s
     addresses = (str(found.peer.address) for found in connections if found.state == ESTABLISHED)
     counts = Counter(peers[address] for address in addresses if address in peers)
     return ", ".join(f"{count} with {name}" for name, count in sorted(counts.items())[:_PEERS_SHOWN])
+
+
+def lasting(connections: Iterable[Socket]) -> list[Socket]:
+    """Return the connections that are still open after LASTING_S; at once if all have ended. Raises OSError."""
+    deadline = time.monotonic() + LASTING_S
+    remaining = list(connections)
+    while remaining and time.monotonic() < deadline:
+        time.sleep(_LASTING_POLL_S)
+        remaining = [connection for connection in remaining if sockets.refresh(connection)]
+    return remaining
 
 
 def plaintext_clients(

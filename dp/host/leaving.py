@@ -8,7 +8,7 @@ from pathlib import Path
 
 from dp.errors import RunnerError
 from dp.host import deregistration, reconciler, sockets, status, units
-from dp.host.connections import close_when_idle, describe_links
+from dp.host.connections import close_when_idle, describe_links, lasting
 from dp.host.service import WORK_DIR, systemctl_path
 from dp.instance import drain_socket
 from dp.transparent_proxy.programs import call
@@ -31,9 +31,10 @@ def leaving_obstacle(work_dir: Path = WORK_DIR) -> str:
         )
     proxy_uid = work_dir.stat().st_uid
     with contextlib.suppress(OSError):  # `leave_mesh` reports it
-        if links := describe_links(
-            (found for found in sockets.list_sockets() if found.uid == proxy_uid), peers
-        ):
+        proxied = [found for found in sockets.list_sockets() if found.uid == proxy_uid]
+        # The other members keep calling one that has just been stopped. Those attempts are no links.
+        connections = lasting(found for found in proxied if str(found.peer.address) in peers)
+        if links := describe_links(connections, peers):
             return (
                 f"the proxy has connections with other instances of its service ({links}), and closing them can split "
                 "a cluster; stop the application, remove the proxy, and start the application again, one host at a time"

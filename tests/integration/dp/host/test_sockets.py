@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dp.host.connections import close_when_idle
+from dp.host.connections import close_when_idle, lasting
 from dp.host.sockets import ESTABLISHED, list_sockets
 
 QUERY_S = 0.3
@@ -45,3 +45,17 @@ def test_a_busy_connection_is_reset_only_when_no_request_is_in_flight(requests: 
         closing.result()
         with pytest.raises(ConnectionResetError):
             client.recv(1)
+
+
+def test_a_connection_that_ends_soon_is_not_lasting(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dp.host.connections.LASTING_S", 0.3)
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as link,
+        socket.create_connection(listener.getsockname()) as attempt,
+    ):
+        listed = [one for one in list_sockets() if one.peer.port == listener.getsockname()[1]]
+        listed = [one for one in listed if one.state == ESTABLISHED]
+        assert len(listed) == 2
+        attempt.close()
+        assert [one.local.port for one in lasting(listed)] == [link.getsockname()[1]]
