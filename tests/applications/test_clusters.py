@@ -16,6 +16,7 @@ from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MeshHarness
 from chaos.waiting import REACTION_S, eventually
+from tests.applications.cluster_guide import ROWS, Row
 from tests.applications.deployment import Deployment
 from tests.applications.installed_hosts import install_host, until_prints
 from tests.applications.model import Path
@@ -28,7 +29,6 @@ pytestmark = [
 ]
 
 LATE_PORT = 7000
-PORTS = (4222, 6222, 2181, 2888, 3888, LATE_PORT)
 JAVA = ("java", "-Xmx64m", "-XX:TieredStopAtLevel=1", "-cp", "/usr/share/java/zookeeper.jar")
 # Debian's settings.
 ZOOKEEPER = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nclientPort=2181\nadmin.enableServer=false\n"
@@ -40,19 +40,27 @@ async def absent_resolver(shared_harness: MeshHarness) -> None:
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module", params=[Path.DIRECT, Path.TRANSPARENT])
-async def members(
+async def deployment(
     request: pytest.FixtureRequest, shared_harness: MeshHarness
-) -> AsyncIterator[list[Machine]]:
-    """Three instances of one service."""
-    deployment = Deployment(shared_harness, request.param, [])
-    deployment.follows_readme = True
-    await deployment.start()
-    arguments = "member " + " ".join(f"--port {port}/tcp" for port in PORTS)
-    machines = [await install_host(deployment, f"member-{number}", arguments) for number in range(3)]
-    if request.param is not Path.DIRECT:
+) -> AsyncIterator[Deployment]:
+    started = Deployment(shared_harness, request.param, [])
+    started.follows_readme = True
+    await started.start()
+    yield started
+    await started.close()
+
+
+async def install_hosts(deployment: Deployment, row: Row, count: int = 3) -> tuple[list[Machine], Machine]:
+    """Return the members of a cluster and a client, which have the arguments of a row."""
+    members = [
+        await install_host(deployment, f"{row.service}-{number}", row.member_arguments)
+        for number in range(count)
+    ]
+    name = f"{row.service}-client"
+    client = await install_host(deployment, name, f"{name} --port 80 {row.client_flags}")
+    if deployment.path is not Path.DIRECT:
         await deployment.until_applied()
-    yield machines
-    await deployment.close()
+    return members, client
 
 
 async def read_for_a_moment(connection: socket.socket) -> bytes:
@@ -61,7 +69,8 @@ async def read_for_a_moment(connection: socket.socket) -> bytes:
     return b""
 
 
-async def test_nats_servers_find_each_other_through_the_first(members: list[Machine]) -> None:
+async def test_nats_servers_find_each_other_through_the_first(deployment: Deployment) -> None:
+    members, client = await install_hosts(deployment, ROWS["NATS"])
     first, second, third = members
     options = (
         "--cluster_name=test",
@@ -72,8 +81,8 @@ async def test_nats_servers_find_each_other_through_the_first(members: list[Mach
         await member.spawn("nats", "nats-server", *options)
         await until_prints(member, ":4222", "ss", "-ltn")
     with (
-        await second.connect("127.0.0.1", 4222) as subscriber,
-        await third.connect("127.0.0.1", 4222) as publisher,
+        await client.connect(second.address, 4222) as subscriber,
+        await client.connect(third.address, 4222) as publisher,
     ):
         subscriber.send(b"CONNECT {}\r\nSUB news 1\r\n")
         publisher.send(b"CONNECT {}\r\n")
@@ -85,9 +94,11 @@ async def test_nats_servers_find_each_other_through_the_first(members: list[Mach
         await eventually(is_delivered, "a message from the third server reaches the second", REACTION_S)
 
 
-async def test_a_member_reaches_a_peer_that_listens_a_moment_later(members: list[Machine]) -> None:
+async def test_a_member_reaches_a_peer_that_listens_a_moment_later(deployment: Deployment) -> None:
     """A ZooKeeper follower repeats a refused connection to the new leader, but gives up if one is closed."""
-    follower, leader, _ = members
+    (follower, leader), _ = await install_hosts(
+        deployment, Row("late", f"--port {LATE_PORT}/tcp", ""), count=2
+    )
     with leader.new_socket() as listening:
         listening.bind(("0.0.0.0", LATE_PORT))
         connection = None
@@ -118,7 +129,8 @@ async def elected_leader(members: list[Machine]) -> Machine:
     return await eventually(leader, "ZooKeeper has a leader", poll_s=0.2)
 
 
-async def test_zookeeper_outlives_its_leaders(members: list[Machine]) -> None:
+async def test_zookeeper_outlives_its_leaders(deployment: Deployment) -> None:
+    members, client = await install_hosts(deployment, ROWS["ZooKeeper"])
     servers = "".join(f"server.{member.number}={member.address}:2888:3888\n" for member in members)
     for member in members:
         (member.directory / "myid").write_text(str(member.number))
@@ -127,9 +139,10 @@ async def test_zookeeper_outlives_its_leaders(members: list[Machine]) -> None:
         await member.spawn(
             "zookeeper", *JAVA, "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(config)
         )
-    client = (*JAVA, "org.apache.zookeeper.ZooKeeperMain", "-server", members[1].address)
+    addresses = ",".join(member.address for member in members)
+    shell = (*JAVA, "org.apache.zookeeper.ZooKeeperMain", "-server", addresses)
     await elected_leader(members)
-    await members[0].run(*client, "create", "/key", "replicated")
+    await client.run(*shell, "create", "/key", "replicated")
     for _ in range(5):
         former = await elected_leader(members)
         await former.applications["zookeeper"].kill()
@@ -138,4 +151,4 @@ async def test_zookeeper_outlives_its_leaders(members: list[Machine]) -> None:
         print(f"a new leader serves after {time.monotonic() - killed_s:.1f} s")
         await former.applications["zookeeper"].start()
     await elected_leader(members)
-    assert "replicated" in await members[2].run(*client, "get", "/key")
+    assert "replicated" in await client.run(*shell, "get", "/key")

@@ -23,6 +23,7 @@ from chaos.harness.mesh import MeshHarness
 from chaos.harness.systemd import SystemdMachine
 from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S
+from tests.applications.cluster_guide import ROWS
 from tests.applications.installed_hosts import until_prints
 from tests.applications.model import Path
 from tests.applications.servers import CACHE, START_S
@@ -180,9 +181,9 @@ async def kafka(request: pytest.FixtureRequest, shared_harness: MeshHarness) -> 
         cluster = await shared_harness.cluster(size=1)
         await cluster.raftmesh("mesh", "init", "--allow-all")
     add = partial(add_host, shared_harness, cluster)
-    arguments = "kafka --port 9092/kafka --port kafka-controller=9093/tcp"
-    brokers = [await add(f"kafka-{number}", arguments) for number in range(3)]
-    client = await add("shop-1", "shop --port 80 --direct-access kafka")
+    row = ROWS["Kafka"]
+    brokers = [await add(f"kafka-{number}", row.member_arguments) for number in range(3)]
+    client = await add("shop-1", f"shop --port 80 {row.client_flags}")
     deployed = Kafka(brokers, client)
     await deployed.start()
     yield deployed

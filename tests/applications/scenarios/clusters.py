@@ -7,17 +7,22 @@ from typing import Any
 from chaos.harness.machines import Machine
 from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call
+from tests.applications.cluster_guide import ROWS, Row
 from tests.applications.installed_hosts import INSTALLED, hostname, install_host, until_prints
 from tests.applications.model import Difference, Observation, Path, scenario
 from tests.applications.servers import REDIS
 
 
-async def _install_members(call: Call, count: int, arguments: str, **inbound_fields: Any) -> list[Machine]:
-    service = arguments.split()[0]
+async def _install_members(call: Call, count: int, row: Row, **inbound_fields: Any) -> list[Machine]:
     return [
-        await install_host(call.deployment, f"{service}-{number}", arguments, **inbound_fields)
+        await install_host(call.deployment, f"{row.service}-{number}", row.member_arguments, **inbound_fields)
         for number in range(count)
     ]
+
+
+async def _install_client(call: Call, row: Row) -> Machine:
+    name = f"{row.service}-client"
+    return await install_host(call.deployment, name, f"{name} --port 80 {row.client_flags}")
 
 
 async def _start_redis(machine: Machine, *options: str) -> None:
@@ -27,8 +32,10 @@ async def _start_redis(machine: Machine, *options: str) -> None:
 
 @scenario(saw="replicated", paths=INSTALLED)
 async def etcd_cluster(call: Call) -> str:
-    """Two etcd members, which are not marked as ready yet, form a cluster."""
-    members = await _install_members(call, 2, "kv --port 2379/grpc --port kv-peer=2380/tcp", state="NotReady")
+    """Two etcd members, which are not marked as ready yet, form a cluster, and a client calls each by its address."""
+    row = ROWS["etcd"].renamed("kv")
+    members = await _install_members(call, 2, row, state="NotReady")
+    client = await _install_client(call, row)
     peers = ",".join(f"{member.name}=http://{member.address}:2380" for member in members)
     for member in members:
         await member.spawn(
@@ -42,20 +49,17 @@ async def etcd_cluster(call: Call) -> str:
             "--listen-peer-urls=http://0.0.0.0:2380",
             "--listen-client-urls=http://0.0.0.0:2379",
         )
-    first, second = members
-    await until_prints(
-        first, "OK", "etcdctl", f"--endpoints={second.address}:2379", "put", "key", "replicated"
-    )
-    return await until_prints(first, "replicated", "etcdctl", "get", "key", "--print-value-only")
+    first, second = (f"--endpoints={member.address}:2379" for member in members)
+    await until_prints(client, "OK", "etcdctl", second, "put", "key", "replicated")
+    return await until_prints(client, "replicated", "etcdctl", first, "get", "key", "--print-value-only")
 
 
 @scenario(saw="a b c", paths={Path.ON_DEMAND})
 async def redis_cluster(call: Call) -> str:
     """Three Redis servers form a cluster, and a client follows their redirections."""
-    members = await _install_members(call, 3, "shard --protocol tcp --port 6379 --port 16379")
-    client = await install_host(
-        call.deployment, "shard-client", "shard-client --port 80 --direct-access shard"
-    )
+    row = ROWS["Redis Cluster"].renamed("shard")
+    members = await _install_members(call, 3, row)
+    client = await _install_client(call, row)
     for member in members:
         await _start_redis(member, "--cluster-enabled", "yes")
         await until_prints(client, "PONG", "redis-cli", "-h", member.address, "PING")
@@ -73,11 +77,9 @@ async def redis_cluster(call: Call) -> str:
 @scenario(saw="before, after", paths={Path.TRANSPARENT})
 async def redis_sentinel_failover(call: Call) -> str:
     """The Redis primary dies, Sentinel promotes the replica, and a client writes to it."""
-    arguments = "cache --protocol tcp --port 6379 --port sentinel=26379"
-    primary, replica = await _install_members(call, 2, arguments)
-    client = await install_host(
-        call.deployment, "cache-client", "cache-client --port 80 --direct-access cache"
-    )
+    row = ROWS["Redis with Sentinel"].renamed("cache")
+    primary, replica = await _install_members(call, 2, row)
+    client = await _install_client(call, row)
     await _start_redis(primary)
     await _start_redis(replica, "--replicaof", primary.address, "6379")
     await until_prints(client, "OK", "redis-cli", "-h", primary.address, "SET", "key", "before")
