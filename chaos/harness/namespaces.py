@@ -20,7 +20,7 @@ import ctypes
 import itertools
 import json
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from types import TracebackType
 
 from chaos.commands import CommandFailed, run
@@ -136,6 +136,16 @@ class Network:
     async def unplug(self, number: int, *, undo: bool = False) -> None:
         """Drop all that a namespace sends, as if its machine had lost power. `heal` does not undo it."""
         await self._rule(number, "-D" if undo else "-A", "OUTPUT", "-o", DEVICE, "-j", "DROP")
+
+    @contextlib.asynccontextmanager
+    async def pulled_cable(self, number: int) -> AsyncIterator[None]:
+        """In the block, a namespace's device has no carrier, so no packet passes in either direction."""
+        port = ("ip", "-n", f"{self.tag}-hub", "link", "set", f"v{number}")
+        await run(*port, "down")
+        try:
+            yield
+        finally:
+            await run(*port, "up")
 
     async def lose(self, share: float) -> None:
         """Drop each packet between replicas with probability `share`."""

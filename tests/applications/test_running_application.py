@@ -3,31 +3,33 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import ipaddress
 import json
-import os
 import re
 import socket
-import sys
-import time
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from chaos.commands import CommandFailed, missing, run
-from chaos.harness.clusters import START_S, Cluster
-from chaos.harness.machines import Machine
+from chaos.commands import CommandFailed, missing
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.namespaces import DEVICE
 from chaos.harness.systemd import SystemdMachine
 from chaos.waiting import eventually
+from tests.applications.running_site import (
+    DATA,
+    DATABASE,
+    ETH_P_ALL,
+    Site,
+    await_state,
+    boot_site,
+    join_service,
+    log,
+)
 from tests.applications.servers import install
-from tests.support.howto.pages import Step, matches, steps
 from tests.support.paths import ROOT
 from tests.support.runners.systemd_site import UNITS
 
@@ -38,11 +40,6 @@ pytestmark = [
     pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
 ]
 
-PAGE = ROOT / "docs/start/running-application.md"
-DATA = "confidential-order"
-DATABASE = "host=db.example.com user=postgres sslmode=disable connect_timeout=10"
-QUERY = f"""psql '{DATABASE}' -Atc "select '{DATA}'" """
-ETH_P_ALL = 3
 POSTGRESQL = """
 version=$(ls /usr/lib/postgresql | tail -1)
 pg_createcluster -o listen_addresses='*' -o fsync=off $version main -- --no-sync
@@ -50,161 +47,10 @@ echo host all all all trust >> /etc/postgresql/$version/main/pg_hba.conf
 systemctl start postgresql@$version-main
 systemd-run --unit cache redis-server --bind 127.0.0.1 --save ''
 """
-NGINX = """
-daemon off;
-events {}
-http {
-  access_log off;
-  upstream api { server api.example.com:3000; keepalive 4; }
-  server {
-    listen 80;
-    location / { proxy_pass http://api; proxy_http_version 1.1; proxy_set_header Connection ""; }
-  }
-}
-"""
 PROGRAMS = {
     "api": f"/usr/bin/python3 /opt/orders.py '{DATABASE}'",
     "web": "/usr/sbin/nginx -e stderr -c /opt/nginx.conf",
 }
-FINGERPRINT = f"""
-find /opt /etc/hosts /etc/postgresql {UNITS}/application.service -type f 2>/dev/null | sort | xargs sha256sum
-systemctl show --property InvocationID application 'postgresql@*'
-"""
-
-
-@dataclass
-class Site:
-    """The application's hosts, a browser, and the operator's directory."""
-
-    cluster: Cluster
-    hosts: dict[str, SystemdMachine]
-    browser: Machine
-    directory: Path
-    served: int = 0
-    failures: list[str] = field(default_factory=list)
-
-    async def operate(self, script: str) -> str:
-        environ = {
-            "RAFTMESH_CP_ADDRESS": self.cluster.replicas[0].url,
-            "RAFTMESH_CP_TOKEN": self.cluster.token,
-            "PATH": f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}",
-        }
-        return await run("sh", "-ec", f"cd {self.directory}\n{script}", environ=environ, timeout_s=START_S)
-
-    async def follow(self, section: str, order: Sequence[str] = ()) -> None:
-        """Run the blocks of the page's section whose title begins so; those for hosts in the given order."""
-        blocks = list(steps(PAGE.read_text().split(f"\n## {section}")[1].split("\n## ")[0]))
-        for block in blocks:
-            if block.shown is not None:
-                await self._await_output(block)
-            elif not block.script.startswith("# on "):
-                log(block.script, await self.operate(f"exec 2>&1\n{block.script}"))
-        for name in order:
-            (script,) = [
-                block.script for block in blocks if re.match(f"# on ({name}|each host)\n", block.script)
-            ]
-            host = self.hosts[name]
-            host.write(f"/root/{name}.join", (self.directory / f"{name}.join").read_text())
-            log(name, script, await host.shell(f"cd /root; chmod 600 *.join; exec 2>&1\n{script}"))
-            await self.run_job()
-
-    async def _await_output(self, block: Step) -> None:
-        async def is_shown() -> bool:
-            output = await self.operate(block.script)
-            log(output)
-            return matches(block.shown or "", output)
-
-        await eventually(is_shown, f"the page shows the output of {block.script}", 90, poll_s=5)
-
-    async def run_job(self) -> None:
-        assert await self.hosts["jobs"].shell(QUERY) == DATA
-
-    async def _request(self) -> bytes:
-        connection = await self.browser.connect(self.hosts["web"].address, 80)
-        reader, writer = await asyncio.open_connection(sock=connection)
-        # Like curl, it closes first, and so leaves no socket in TIME-WAIT on the server.
-        with contextlib.closing(writer):
-            writer.write(b"GET / HTTP/1.1\r\nHost: shop.example.com\r\n\r\n")
-            head = await reader.readuntil(b"\r\n\r\n")
-            return head + await reader.read(1000)
-
-    @contextlib.asynccontextmanager
-    async def browsing(self) -> AsyncIterator[None]:
-        """Send requests during the block, and assert that none has failed."""
-
-        async def browse() -> None:
-            while True:
-                try:
-                    response = await asyncio.wait_for(self._request(), 10)
-                except (OSError, EOFError) as error:
-                    response = repr(error).encode()
-                if response.endswith(DATA.encode()):
-                    self.served += 1
-                else:
-                    self.failures.append(f"{time.strftime('%X')} {response[:200]!r}")
-                await asyncio.sleep(0.2)
-
-        task = asyncio.create_task(browse())
-        try:
-            yield
-        finally:
-            task.cancel()
-            log(f"{self.served} requests were served, and {len(self.failures)} failed", *self.failures[:20])
-            for host in self.hosts.values():
-                (host.directory / "journal").write_text(
-                    await host.shell("journalctl -o short-precise", check=False)
-                )
-        assert not self.failures
-
-    async def readable_hosts(self) -> set[str]:
-        """Return the inner hosts at whose network interface the data can be read, during requests and a job."""
-        readable = set()
-
-        async def capture(name: str, wire: socket.socket) -> None:
-            with wire:
-                while DATA.encode() not in await asyncio.get_running_loop().sock_recv(wire, 65536):
-                    pass
-            readable.add(name)
-
-        captures = []
-        for name in ("api", "db", "jobs"):
-            wire = self.hosts[name].new_socket(socket.SOCK_RAW, socket.AF_PACKET)
-            wire.bind((DEVICE, ETH_P_ALL))
-            captures.append(asyncio.create_task(capture(name, wire)))
-        await self.run_job()
-        wanted = self.served + 10
-        await eventually(lambda: self.served >= wanted, "requests are served")
-        for task in captures:
-            task.cancel()
-        return readable
-
-    async def reconnections(self) -> int:
-        return (await self.hosts["api"].shell("journalctl --unit application")).count("reconnecting")
-
-    async def fingerprints(self) -> list[str]:
-        """Return the hashes of the application's files, and the IDs of its processes."""
-        return [await host.shell(FINGERPRINT) for host in self.hosts.values()]
-
-
-def log(*texts: str) -> None:
-    print(time.strftime("%X"), *texts, sep="\n", flush=True)
-
-
-async def boot_site(harness: MeshHarness, directory: Path, host_names: Sequence[str]) -> Site:
-    cluster = await harness.cluster(size=1, start=False)
-    # Join tokens carry the CA in this file.
-    cluster.ca_path.with_name("ca.crt").write_text(cluster.ca_path.read_text())
-    await cluster.start()
-    await cluster.raftmesh("mesh", "init", "--allow-all")
-    hosts = {name: await harness.machine(SystemdMachine, name) for name in host_names}
-    names = "".join(f"{host.address} {name}.example.com\n" for name, host in hosts.items())
-    for name, host in hosts.items():
-        host.create_disk()
-        host.write("/etc/hosts", f"127.0.0.1 localhost {name}\n{names}")
-        host.write("/opt/nginx.conf", NGINX)
-        host.write("/opt/orders.py", (ROOT / "tests/applications/programs/orders.py").read_text())
-        await host.boot()
-    return Site(cluster, hosts, await harness.machine(Machine, "browser"), directory)
 
 
 async def start_site(harness: MeshHarness, directory: Path) -> Site:
@@ -390,15 +236,6 @@ async def join(site: Site, name: str, ports: str = "", *services: str) -> str:
     return command
 
 
-async def await_state(site: Site, pattern: str) -> None:
-    async def is_shown() -> bool:
-        output = await site.operate("raftmesh mesh tls")
-        log(output)
-        return bool(re.search(pattern, output))
-
-    await eventually(is_shown, f"`mesh tls` shows {pattern}", 90, poll_s=4)
-
-
 async def redis_clients(site: Site, command: str) -> set[str]:
     """Return the IDs of the connections whose last command was this one."""
     return set(
@@ -576,13 +413,6 @@ def has_plaintext(wire: socket.socket) -> bool:
     except BlockingIOError:
         return False
     return True
-
-
-async def join_service(site: Site, name: str, service: str, flags: str = "") -> None:
-    host = site.hosts[name]
-    host.write("/root/join", await site.operate(f"raftmesh generate join-token --service {service}"))
-    command = f"raftmesh dp install {service} {flags} --join-token-file /root/join"
-    log(await host.shell(f"chmod 600 /root/join; {command} 2>&1"))
 
 
 async def test_a_floating_address_gets_mtls_follows_a_failover_and_cannot_be_taken(
