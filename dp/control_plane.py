@@ -61,6 +61,7 @@ RENEWAL_FEATURE = "feature-token-renewal"
 DNS_FEATURE = "feature-embedded-dns"
 RTO_MAX_FEATURE = "feature-tcp-rto-max"
 _TCP_RTO_MAX_MS = 44
+_HTTP_PROTOCOLS = ("http", "http2", "grpc")
 OPA_FEATURE = "feature-opa-agent"
 NAMES_ON_DEMAND_FEATURE = "feature-names-on-demand"
 # The address of the control planes is that of a load balancer, such as a Service of Kubernetes.
@@ -201,12 +202,27 @@ def _host_features(options: Options) -> Iterator[str]:
     """Yield the features that depend on the host's reconciler and kernel."""
     if options.redirection is not None and host_status.path().exists():
         yield PORT_PROBES_FEATURE
-    if can_cap_rto():
+    # With the cap, a network outage of half a minute would close the links of a cluster that outlasts it (ADR 300).
+    if can_cap_rto() and not _may_have_links(options.resource):
         yield RTO_MAX_FEATURE
     if pidfd.can_copy_descriptors():
         yield reauthorization.CLOSING_FEATURE
     if hasattr(socket, "TCP_QUICKACK"):
         yield PROMPT_HELLO_FEATURE
+
+
+def _may_have_links(resource: Mapping[str, Any] | None) -> bool:
+    """Return whether a Dataplane has a TCP port at which it also calls the other instances of its service."""
+    # The resource has not been validated yet. The control plane will name its faults.
+    with contextlib.suppress(AttributeError, KeyError, TypeError):
+        networking = (resource or {})["networking"]
+        called = networking["transparentProxying"]["directAccessServices"]
+        for inbound in networking["inbound"]:
+            tags = inbound.get("tags", {})
+            protocol = inbound.get("protocol") or tags.get("kuma.io/protocol")
+            if protocol not in _HTTP_PROTOCOLS and ("*" in called or tags.get("kuma.io/service") in called):
+                return True
+    return False
 
 
 def redirection_of(options: Options) -> dict[str, Any]:

@@ -41,8 +41,8 @@ CLIENTS = ("app", "jobs")
 DRAIN_S = DEFAULT_DRAIN_TIME_S + 5
 # Also longer than the wait for a runner's denial, and than an old Envoy may be without a control plane.
 LATE_CUT_S = 65
-# Galera and Sentinel give a member up within this time. RabbitMQ does not, so its links must survive it.
-CABLE_S = 20
+# Galera and Sentinel give a member up within this time, and a proxy a dead peer. RabbitMQ waits for at least 45 s.
+CABLE_S = 35
 WRITES_IN_A_ROW = 5
 TLS_VERSION = {
     "type": "MeshTLS",

@@ -16,6 +16,7 @@ from aiohttp import web
 from chaos.virtual_time import run
 from dp.control_plane import (
     BOOTSTRAP_BYTES_MAX,
+    RTO_MAX_FEATURE,
     Bootstrap,
     bootstrap_request,
     fetch_bootstrap,
@@ -203,6 +204,29 @@ def test_bootstrap_request_omits_the_dataplane_and_ca_if_none_is_configured() ->
     request = bootstrap_request(Options(cp_addresses=("https://a:1",), name="n", mesh="m"), "a", "1.40.0")
     assert "dataplaneResource" not in request
     assert "caCert" not in request
+
+
+@pytest.mark.parametrize(
+    ("protocol", "called", "is_capped"),
+    [
+        ("tcp", ["db"], False),
+        ("kafka", ["*"], False),
+        ("http", ["db"], True),
+        ("tcp", ["cache"], True),
+        ("tcp", 7, True),
+    ],
+    ids=str,
+)
+def test_a_possible_member_of_a_cluster_does_not_ask_to_cap_retransmissions(
+    monkeypatch: pytest.MonkeyPatch, protocol: str, called: object, is_capped: bool
+) -> None:
+    monkeypatch.setattr("dp.control_plane.can_cap_rto", lambda: True)
+    networking = {
+        "inbound": [{"port": 4567, "tags": {"kuma.io/service": "db", "kuma.io/protocol": protocol}}],
+        "transparentProxying": {"directAccessServices": called},
+    }
+    made = Options(cp_addresses=("https://a:1",), name="n", mesh="m", resource={"networking": networking})
+    assert (RTO_MAX_FEATURE in bootstrap_request(made, "a", "1.40.0")["features"]) == is_capped
 
 
 def test_bootstrap_request_has_the_configured_or_a_free_admin_port_and_none_if_set_to_zero() -> None:

@@ -310,7 +310,7 @@ class Client:
 
     @property
     def caps_rto(self) -> bool:
-        """Whether its kernel can cap the TCP retransmission timeout of a socket (TCP_RTO_MAX_MS, Linux 6.15)."""
+        """Whether its runner asks to cap the TCP retransmission timeout (TCP_RTO_MAX_MS, Linux 6.15; ADR 300)."""
         return "feature-tcp-rto-max" in self.features
 
     @property
