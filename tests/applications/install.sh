@@ -30,4 +30,6 @@ DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$
 # Nor are they to start at the next boot.
 for package in "${missing[@]}"; do
     rm -f /etc/systemd/system/multi-user.target.wants/{"$package","${package%-server}"}.service
+    # RabbitMQ brings Erlang's port mapper.
+    [[ $package != rabbitmq-server ]] || rm -f /etc/systemd/system/*.wants/epmd.{service,socket}
 done

@@ -21,6 +21,7 @@ from chaos.commands import CommandFailed, missing
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.systemd import SystemdMachine
 from chaos.waiting import eventually
+from dp.control_plane import can_cap_rto
 from dp.envoy.process import bundled_envoy
 from tests.applications.cluster_guide import shows_refusal_of_strict
 from tests.applications.clustered_programs import PACKAGES, Galera, Program, RabbitMQ, Redis
@@ -41,8 +42,10 @@ CLIENTS = ("app", "jobs")
 DRAIN_S = DEFAULT_DRAIN_TIME_S + 5
 # Also longer than the wait for a runner's denial, and than an old Envoy may be without a control plane.
 LATE_CUT_S = 65
-# Galera and Sentinel give a member up within this time, and a proxy a dead peer. RabbitMQ waits for at least 45 s.
-CABLE_S = 35
+# Galera and Sentinel give a member up within this time, and so would a proxy that caps retransmissions (ADR 300).
+# RabbitMQ waits for a minute. TCP by itself retransmits after 26 s and then after 52 s, which is too close to that.
+CABLE_S = 35 if can_cap_rto() else 20
+RETRANSMIT_SOONER = ("sysctl", "--ignore", "net.ipv4.tcp_rto_max_ms=10000")
 WRITES_IN_A_ROW = 5
 TLS_VERSION = {
     "type": "MeshTLS",
@@ -311,6 +314,7 @@ async def operating(harness: MeshHarness, directory: Path, kind: type[Program]) 
     names = "".join(f"{host.address} {name}\n" for name, host in site.hosts.items())
     for host in site.hosts.values():
         host.write("/etc/hosts", f"127.0.0.1 localhost\n{names}")
+        await host.run(*RETRANSMIT_SOONER)
     operator = Operator(site, kind([site.hosts[name] for name in MEMBERS]))
     try:
         await operator.start()

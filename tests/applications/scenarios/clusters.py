@@ -99,7 +99,7 @@ async def redis_sentinel_failover(call: Call) -> str:
         await until_prints(member, other.address, *sentinel, "SENTINELS", "main")
 
     await primary.applications["redis"].kill()
-    ask = ("redis-cli", "-h", hostname(call.deployment, "sentinel", replica), "-p", "26379", "SENTINEL")
+    ask = ("redis-cli", "-h", replica.address, "-p", "26379", "SENTINEL")
     await until_prints(client, replica.address, *ask, "GET-MASTER-ADDR-BY-NAME", "main")
     await client.run("redis-cli", "-h", replica.address, "APPEND", "key", ", after")
     return (await client.run("redis-cli", "-h", replica.address, "GET", "key")).strip()
