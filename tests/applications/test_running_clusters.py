@@ -45,7 +45,7 @@ LATE_CUT_S = 65
 # Galera and Sentinel give a member up within this time, and so would a proxy that caps retransmissions (ADR 300).
 # RabbitMQ waits for a minute. TCP by itself retransmits after 26 s and then after 52 s, which is too close to that.
 CABLE_S = 35 if can_cap_rto() else 20
-RETRANSMIT_SOONER = ("sysctl", "--ignore", "net.ipv4.tcp_rto_max_ms=10000")
+RETRANSMISSION_S = 10
 WRITES_IN_A_ROW = 5
 TLS_VERSION = {
     "type": "MeshTLS",
@@ -173,7 +173,8 @@ class Operator:
         assert len(links) >= 6, "each of three links has two ends"
         yield
         assert not await self._disturbances(step)
-        assert not links - await self._links()
+        closed = links - await self._links()
+        assert not closed
 
     @contextlib.asynccontextmanager
     async def _as_without_mesh(self, fault: str, absent: SystemdMachine) -> AsyncIterator[None]:
@@ -215,13 +216,13 @@ class Operator:
 
     async def pull_cable(self) -> None:
         member = (await self.program.by_role())[0]
-        async with (
-            self._as_without_mesh("a pulled cable", member),
-            member.network.pulled_cable(member.number),
-        ):
-            await asyncio.sleep(CABLE_S)
-            if 0 in self.program.dispensable_roles:
-                await self._until_served()
+        async with self._as_without_mesh("a pulled cable", member):
+            async with member.network.pulled_cable(member.number):
+                await asyncio.sleep(CABLE_S)
+                if 0 in self.program.dispensable_roles:
+                    await self._until_served()
+            # A connection that one end has given up looks like a link until the other end retransmits.
+            await asyncio.sleep(RETRANSMISSION_S + 2)
 
     # --- the steps of the pages -------------------------------------------------------------------
 
@@ -314,7 +315,7 @@ async def operating(harness: MeshHarness, directory: Path, kind: type[Program]) 
     names = "".join(f"{host.address} {name}\n" for name, host in site.hosts.items())
     for host in site.hosts.values():
         host.write("/etc/hosts", f"127.0.0.1 localhost\n{names}")
-        await host.run(*RETRANSMIT_SOONER)
+        await host.run("sysctl", "--ignore", f"net.ipv4.tcp_rto_max_ms={RETRANSMISSION_S * 1000}")
     operator = Operator(site, kind([site.hosts[name] for name in MEMBERS]))
     try:
         await operator.start()
