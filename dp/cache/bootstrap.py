@@ -18,11 +18,16 @@ RETRY_S_MAX: Final = 3
 _RETRIES: Final = {"retryBackOff": {"baseInterval": "0.1s", "maxInterval": f"{RETRY_S_MAX}s"}}
 # A stream that bypasses the runner ends after this time, so that Envoy finds a runner that is back.
 BYPASS_S: Final = 8
+# The kernel also accepts connections for a runner that hangs, so the check waits for its SETTINGS frame of HTTP/2.
 _IS_RUNNER_THERE: Final = {
-    "tcpHealthCheck": {},
-    **dict.fromkeys(("interval", "noTrafficInterval", "timeout"), "2s"),
+    "tcpHealthCheck": {"receive": [{"text": "040000000000"}]},
+    "reuseConnection": False,
+    "timeout": "10s",
+    **dict.fromkeys(("interval", "noTrafficInterval"), "2s"),
     **dict.fromkeys(("healthyThreshold", "unhealthyThreshold"), 1),
 }
+# A failed health check closes no stream of HTTP/2. The timeout is longer, so the next stream bypasses the runner.
+_RUNNER_PINGS: Final = {"interval": "10s", "timeout": "15s"}
 _AGGREGATE: Final = "type.googleapis.com/envoy.extensions.clusters.aggregate.v3.ClusterConfig"
 _HTTP: Final = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
@@ -82,9 +87,9 @@ def point_at_relay(
     """Return the bootstrap with streams to a Unix socket.
 
     Args:
-        outlives_runner: Whether Envoy connects directly to the control planes while nothing listens on the socket; they
-            would remove the proxy otherwise. That needs a cluster for them, and no runtime from xDS, which Envoy awaits
-            before it uses an aggregate cluster.
+        outlives_runner: Whether Envoy connects directly to the control planes while nothing responds on the socket.
+            They would remove the proxy otherwise. That needs a cluster for them, and no runtime from xDS, which Envoy
+            awaits before it uses an aggregate cluster.
     """
     edited = copy.deepcopy(dict(bootstrap))
     ads, static = edited["dynamicResources"]["adsConfig"], edited["staticResources"]
@@ -104,6 +109,8 @@ def point_at_relay(
     if direct and outlives_runner and not has_runtime:
         service = ads["grpcServices"][0] | {"envoyGrpc": {"clusterName": EITHER, "retryPolicy": _RETRIES}}
         clusters[CLUSTER]["healthChecks"] = [_IS_RUNNER_THERE]
+        to_runner = clusters[CLUSTER]["typedExtensionProtocolOptions"][_HTTP]["explicitHttpConfig"]
+        to_runner["http2ProtocolOptions"] = {"connectionKeepalive": _RUNNER_PINGS}
         http = clusters[direct]["typedExtensionProtocolOptions"][_HTTP]
         http["commonHttpProtocolOptions"] = {"maxStreamDuration": f"{BYPASS_S}s"}
         both = {"@type": _AGGREGATE, "clusters": [CLUSTER, direct]}

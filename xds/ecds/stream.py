@@ -12,12 +12,14 @@ A secret with CAs is such a resource for the chains that verify their clients by
 
 If the proxy's runner can single out the denied clients (mesh/proxies/reauthorization.py), the generation stays, and
 the version is HASH~GENERATION~DENIAL~ACCESS until the runner has closed their connections. If it reports that it
-cannot, or reports nothing in time, the generation changes after all.
+cannot, or reports nothing in time, the generation changes after all. The version of the listener with the request is
+HASH.REQUEST.SECONDS, so that the wait continues on the next stream.
 """
 
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -49,6 +51,9 @@ AUTHORIZING = (FILTER, ROUTE, SECRET)
 
 _MARK = "~"
 _GENERATION_CHARS = 16
+_REQUEST_VERSION = re.compile(r"[^.]*\.([^.]+)\.([0-9]{1,3})")
+# While its runner is away, an Envoy has a series of short streams (dp/cache/bootstrap.py).
+_WAIT_STEP_S = 1
 _NOTHING: Mapping[str, Encoded] = {}
 
 
@@ -147,6 +152,8 @@ class FilterDiscovery:
         self._sent_denials: dict[str, _Denial] = {}
         self._denials: dict[str, _Denial] = {}
         self._request_id = ""
+        # For the requests that the proxy has from an earlier stream: the seconds that their result was awaited.
+        self._waited_s: dict[str, int] = {}
         # None: the wait for the current request begins with the next event.
         self._result_due_at: float | None = math.inf
 
@@ -171,6 +178,14 @@ class FilterDiscovery:
         for name, split in list(self._splits.items()):
             if split.access:
                 self._update_listener(name)
+
+    def present_listeners(self, versions: Mapping[str, str]) -> None:
+        """Record the versions of the listeners that the proxy has from an earlier stream."""
+        if found := _REQUEST_VERSION.match(versions.get(reauthorization.LISTENER, "")):
+            self._waited_s[found[1]] = int(found[2])
+            if found[1] == self._request_id:
+                self._result_due_at = None
+                self._update_request()
 
     def sent(self, resources: Iterable[Encoded]) -> None:
         """Record that the current versions of these resources were sent, so connections may begin under them."""
@@ -234,10 +249,19 @@ class FilterDiscovery:
 
     def tick(self, now: float) -> None:
         """Drain the chains with denials if the runner's result is overdue."""
+        request, timeout_s = self._request_id, reauthorization.RESULT_TIMEOUT_S
+        # Only a wait that has lost a stream is counted in steps, because each step is a response.
+        is_resumed = request in self._waited_s
         if self._result_due_at is None:
-            self._result_due_at = now + reauthorization.RESULT_TIMEOUT_S
-        elif now >= self._result_due_at:
-            self.reauthorized(self._request_id, {denial.chain for denial in self._denials.values()})
+            self._result_due_at = now + (_WAIT_STEP_S if is_resumed else timeout_s)
+        elif now < self._result_due_at:
+            return
+        elif is_resumed and self._waited_s[request] + _WAIT_STEP_S < timeout_s:
+            self._waited_s[request] += _WAIT_STEP_S
+            self._result_due_at = now + _WAIT_STEP_S
+            self._update_request()
+        else:
+            self.reauthorized(request, {denial.chain for denial in self._denials.values()})
 
     def deadline(self) -> float:
         """Return the time at which to call `tick`; infinity if no result is awaited."""
@@ -391,6 +415,8 @@ class FilterDiscovery:
 
     def _update_request(self) -> None:
         if not self._denials:
+            # The same denial may occur again later, and then has its full time.
+            self._waited_s.pop(self._request_id, None)
             self._request_id, self._result_due_at = "", math.inf
             self._serve(LISTENER, reauthorization.LISTENER, None)
             return
@@ -401,7 +427,9 @@ class FilterDiscovery:
         rules: dict[str, Condition] = {}
         for _, denial in denials:
             rules[denial.chain] = all_of([rules.get(denial.chain, ALWAYS), denial.rule])
-        self._serve(LISTENER, reauthorization.LISTENER, request_listener({"id": request_id, "rules": rules}))
+        listener = request_listener({"id": request_id, "rules": rules})
+        version = f"{listener.version}.{request_id}.{self._waited_s.get(request_id, 0)}"
+        self._serve(LISTENER, reauthorization.LISTENER, with_version(LISTENER, listener, version))
 
     # --- trusted CAs -----------------------------------------------------------------------------
 

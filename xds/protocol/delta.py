@@ -19,7 +19,7 @@ from xds.protocol.effects import Effect
 from xds.protocol.lingering import LingeringClusters
 from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import ResponseContent, Subscription
-from xds.types import CLUSTER
+from xds.types import CLUSTER, LISTENER
 
 
 class DeltaSession(Session):
@@ -87,6 +87,9 @@ class DeltaSession(Session):
                 self._discovery.present(subscription.type_url, subscription.has)
                 self._note_split_changes()
             self._discovery.unsubscribed(dropped)
+        elif self._discovery is not None and subscription.type_url == LISTENER and first:
+            self._discovery.present_listeners(subscription.has)
+            self._note_split_changes()
 
     def _without_on_demand_requests(self, names: Sequence[str]) -> list[str]:
         """Record the on-demand requests among the subscribed names, and return the other names.

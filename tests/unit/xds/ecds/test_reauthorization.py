@@ -10,6 +10,7 @@ import pytest
 from chaos.builders import policy
 from chaos.fake_envoy import FakeEnvoy
 from chaos.harness.mesh import permission
+from dp.cache.bootstrap import BYPASS_S
 from mesh.naming import ca_secret_name
 from mesh.proxies import reauthorization
 from mesh.proxies.reauthorization import RESULT_TIMEOUT_S, Request, violated_rules
@@ -84,8 +85,12 @@ class Proxy:
         return self.wait(0)
 
     def wait(self, seconds: float) -> set[str]:
-        self.now += seconds
-        return self.deliver(self.session.tick(self.now))
+        until, replaced = self.now + seconds, self.deliver(self.session.tick(self.now))
+        while (deadline := self.session.deadline()) <= until:
+            self.now = max(self.now, deadline)
+            replaced |= self.deliver(self.session.tick(self.now))
+        self.now = until
+        return replaced
 
     def deliver(self, effects: list[Effect]) -> set[str]:
         self.envoy.received.clear()
@@ -153,10 +158,19 @@ def test_the_ports_are_drained_without_a_result(after_reconnect: tuple[str, ...]
     proxy.change(by_tags("a"))
     if after_reconnect:
         assert proxy.reconnect(by_tags(*after_reconnect)) == set()
-    assert proxy.session.deadline() == RESULT_TIMEOUT_S
     assert proxy.wait(RESULT_TIMEOUT_S - 1) == set()
     assert proxy.wait(1) == INBOUNDS
     assert not proxy.has_request
+
+
+def test_the_wait_for_a_result_adds_up_over_the_short_streams_of_an_envoy_without_its_runner() -> None:
+    proxy = Proxy(by_tags("a", "b"))
+    proxy.change(by_tags("a"))
+    while not (drained := proxy.wait(BYPASS_S)):
+        assert proxy.now < RESULT_TIMEOUT_S + 2 * BYPASS_S
+        assert proxy.reconnect(by_tags("a")) == set()
+    assert drained == INBOUNDS
+    assert proxy.now >= RESULT_TIMEOUT_S
 
 
 def test_a_denial_is_not_lost_if_the_stream_ends_before_the_runner_is_asked() -> None:
