@@ -86,7 +86,7 @@ class Proxy:
 
     def wait(self, seconds: float) -> set[str]:
         until, replaced = self.now + seconds, self.deliver(self.session.tick(self.now))
-        while (deadline := self.session.deadline()) <= until:
+        while (deadline := self.session.deadline()) is not None and deadline <= until:
             self.now = max(self.now, deadline)
             replaced |= self.deliver(self.session.tick(self.now))
         self.now = until
