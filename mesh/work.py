@@ -44,6 +44,7 @@ class Meter:
 
 
 _CURRENT: ContextVar[Meter | None] = ContextVar("meter", default=None)
+_WAIT: ContextVar[Callable[[], None] | None] = ContextVar("wait", default=None)
 
 
 def spend(units: int) -> None:
@@ -57,8 +58,24 @@ def run_metered(meter: Meter, function: Callable[..., R], *args: Any) -> R:
 
     The watchdog may interrupt the function at any point, so it must not change state that outlives it.
     """
+    pause_point()
     token = _CURRENT.set(meter)
     try:
         return function(*args)
     finally:
         _CURRENT.reset(token)
+
+
+def pause_point() -> None:
+    """Mark a place at which a computation in the background may wait for more urgent work. No result depends on it."""
+    if (wait := _WAIT.get()) is not None:
+        wait()
+
+
+def run_pausable(wait: Callable[[], None], function: Callable[..., R], *args: Any) -> R:
+    """Call a function, and `wait` at each of its pause points. Each metered function begins with one."""
+    token = _WAIT.set(wait)
+    try:
+        return function(*args)
+    finally:
+        _WAIT.reset(token)

@@ -14,7 +14,6 @@ equal instances. It is kept for some time, and updated with later commits.
 from __future__ import annotations
 
 import asyncio
-import functools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
@@ -22,6 +21,7 @@ from typing import Any, Literal, NamedTuple
 from cp.limits import IMPACT_IDLE_S
 from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
+from cp.runtime.view.background import in_background
 from cp.runtime.view.live import LiveView
 from cp.write.plan import Plan
 from cp.write.reach import Twins, reached_dataplanes, twins_among
@@ -31,7 +31,9 @@ from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.quarantine.substitutes import effective
 from mesh.registry import KINDS, ROUTE_KINDS, policies_with
 from mesh.resource import Resource, ResourceKey
+from mesh.tasks.memory import release_free_memory
 from mesh.view import Change, View
+from mesh.work import pause_point
 from raftstore.errors import Compacted
 from raftstore.types import DeleteScope, Key
 from xds.config_source import NodeInfo
@@ -104,6 +106,7 @@ class _Followed:
     deltas: list[Delta] = field(default_factory=list)
 
     def notify(self, deltas: Sequence[Delta]) -> None:
+        pause_point()
         self.deltas += deltas
 
     def take(self) -> dict[Name, Encoded | None]:
@@ -185,6 +188,7 @@ class Derivation:
         self._follow({})
         vars(self._source.engine).clear()
         vars(self._source).clear()
+        release_free_memory()
 
     def _select(self, after: View, changes: Sequence[Change], meshes: Iterable[str]) -> Twins:
         """Return the proxies to derive for a change."""
@@ -201,6 +205,7 @@ class Derivation:
 
     def _with_twins(self, change: ProxyChange) -> Iterator[ProxyChange]:
         """Yield the change of a derived proxy, and the same for each equal instance."""
+        pause_point()
         yield change
         derived = self.view.get(*change.key)
         for twin in self._twins[change.key]:
@@ -389,7 +394,7 @@ class Impacts:
                 try:
                     derivation = await self._at(effective(view))
                     meshes = meshes_of(view, (key for key, _ in changes))
-                    return await asyncio.to_thread(derivation.impact, changes, meshes, with_paths)
+                    return await in_background(self._live, derivation.impact, changes, meshes, with_paths)
                 except BaseException:
                     self._derivation = None  # it may be halfway between two views
                     raise
@@ -408,7 +413,7 @@ class Impacts:
         kept = self._derivation
         keys = self._written_since(kept.view, view) if kept is not None else None
         if kept is not None and keys is not None:
-            await asyncio.to_thread(functools.partial(kept.catch_up, view, keys))
+            await in_background(self._live, kept.catch_up, view, keys)
             return kept
         self._drop()
         self._derivation = Derivation(view, self._config)

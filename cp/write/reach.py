@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import msgspec
@@ -25,6 +25,7 @@ from mesh.proxies.selection import dataplanes_of, is_redirected, is_selected
 from mesh.registry import KINDS, ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource, ResourceKey
 from mesh.view import Change, View
+from mesh.work import pause_point
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.node_metadata import client_of
 
@@ -73,7 +74,7 @@ class _Names:
         self._views = before, after
         self._mesh = mesh
         self._population = Population(before, mesh)
-        self._stem_of = cache(self._stem_of_stored)
+        self._stem_of = cache(partial(_stem_of_stored, before, mesh))
 
     def concerned_by(self, policy: Resource, selected: set[ResourceKey]) -> set[str]:
         """Return the services whose instances and callers a policy affects. Adds the proxies that it selects."""
@@ -199,10 +200,11 @@ class _Names:
                 if service is not None and is_selected(service, dataplane):
                     yield _stem(service.display_name)
 
-    def _stem_of_stored(self, kind: str, name: str) -> str:
-        """Return the stem of a name in a reference, which may be the stored name of another zone's service."""
-        service = self._view.get("MeshService" if kind == "MeshServiceSubset" else kind, self._mesh, name)
-        return _stem(name if service is None else service.display_name)
+
+def _stem_of_stored(view: View, mesh: str, kind: str, name: str) -> str:
+    """Return the stem of a name in a reference, which may be the stored name of another zone's service."""
+    service = view.get("MeshService" if kind == "MeshServiceSubset" else kind, mesh, name)
+    return _stem(name if service is None else service.display_name)
 
 
 def _stem(name: str) -> str:
@@ -234,6 +236,7 @@ def twins_among(
     has_named_identities = cache(lambda mesh: any(_names_proxies(view, mesh) for view in views))
     by_fingerprint: dict[object, list[Resource]] = {}
     for dataplane in dataplanes:
+        pause_point()
         is_named = any(
             view.lookup("by_selected", dataplane.mesh, DISPLAY_NAME, name)
             for view in views

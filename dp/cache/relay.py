@@ -31,11 +31,11 @@ from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import parse_bootstrap
 from dp.envoy.launcher import Launcher
 from dp.http.client import Failed
-from dp.memory import share_one_arena
 from dp.options import Options
 from dp.reports import RUN_ID
 from dp.rpc import UNAVAILABLE, Channel, Method, RpcError, Stream, serve_grpc, tcp, tls
 from mesh.tasks.concurrency import race
+from mesh.tasks.memory import share_one_arena
 
 log = logging.getLogger("raftmesh.dp")
 

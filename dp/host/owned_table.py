@@ -11,10 +11,10 @@ import secrets
 import threading
 from collections.abc import Mapping, Sequence
 
-from dp.memory import release_free_memory
 from dp.transparent_proxy.model import Family, Table
 from dp.transparent_proxy.nftables import ruleset
 from dp.transparent_proxy.programs import CannotInstall, call, find
+from mesh.tasks.memory import release_free_memory
 
 # The library has global state.
 _LOCK = threading.Lock()

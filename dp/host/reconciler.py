@@ -42,7 +42,6 @@ from dp.host.owned_table import OwnedTable
 from dp.host.refuser import Refuser
 from dp.host.status import JOINING, LEAVING
 from dp.http.client import Address, Failed, request
-from dp.memory import share_one_arena
 from dp.transparent_proxy import installation, record, routes
 from dp.transparent_proxy.checks import Listening, is_proxy_listening, list_listening
 from dp.transparent_proxy.installation import FAMILIES, user_id
@@ -51,6 +50,7 @@ from dp.transparent_proxy.rules import Host, Protection, Rules, declared_ports
 from dp.transparent_proxy.settings import PORT_MAX, Retry, Settings, merge_settings, read_file
 from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
 from mesh.formats.yaml_loader import YamlError, load
+from mesh.tasks.memory import share_one_arena
 
 log = logging.getLogger("raftmesh.dp")
 

@@ -1,4 +1,4 @@
-"""Provides exponential back-off, token buckets and helpers that run asyncio tasks concurrently.
+"""Provides exponential back-off, token buckets, concurrent asyncio tasks, and the release of free memory.
 
 They are in `mesh` so that cp, kds, xds and dp can all import them.
 """

@@ -24,6 +24,7 @@ from cp.limits import (
 )
 from cp.restore.reconnections import held_proxies
 from cp.runtime.settings.federation import zone_name
+from cp.runtime.view.background import in_background
 from cp.write.analysis import add_warnings, context_of_plan, with_warnings
 from cp.write.impact import Impact, Impacts, effective_changes, may_change_listeners, may_end_calls, meshes_of
 from cp.write.operations import Result
@@ -100,7 +101,7 @@ async def review_plan(
     """
     context = context_of_plan(plan, is_dry_run=True)
     review = Review(with_warnings(plan.results, context, Needs.VIEW))
-    await _match_policies(sees, plan, context, review, Budget())
+    await _match_policies(sees, worker, plan, context, review, Budget())
     if with_proxies:
         if not (changes := effective_changes(plan)):
             return review, None
@@ -140,7 +141,7 @@ async def review_write(
     limit_s = asked_s or CHECK_S
 
     async def check() -> None:
-        await _match_policies(sees, plan, context, review, Budget(CHECK_WORK_MAX))
+        await _match_policies(sees, worker, plan, context, review, Budget(CHECK_WORK_MAX))
         await _add_calls(sees, worker, review, plan, limit_s, is_asked=asked_s is not None)
 
     proxies = plan.view.count("Dataplane")
@@ -174,7 +175,7 @@ async def _within(limit_s: float, review: Review, check: Awaitable[None]) -> boo
 
 
 async def _match_policies(
-    sees: Sees, plan: Plan, context: AnalysisContext, review: Review, budget: Budget
+    sees: Sees, worker: Worker, plan: Plan, context: AnalysisContext, review: Review, budget: Budget
 ) -> None:
     """Add the warnings of the analyzers that match the written policies against proxies."""
     written = (result.key for result in review.results if result.resource is not None)
@@ -185,7 +186,7 @@ async def _match_policies(
         return
     results = _with_matching_warnings(review.results, meshes, context, budget)
     is_quick = len(review.results) == 1 and not plan.view.count("Dataplane")
-    review.results = list(results) if is_quick else await asyncio.to_thread(list, results)
+    review.results = list(results) if is_quick else await in_background(worker.live, list, results)
 
 
 def _with_matching_warnings(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cache
+from functools import cache, partial
 
 from mesh.view import View
 from observe.traffic.edges import Source, Target
@@ -26,8 +26,8 @@ class Reachability:
             dataplane = view.get(*key)
             if dataplane is not None and (source := source_of(dataplane)) is not None:
                 self.callers.setdefault(source, {})[dataplane.name] = caller
-        self._names = Names(view, zone)
-        self.target = cache(self._target)
+        # A cached method would be a reference cycle, which keeps all paths until a full garbage collection.
+        self.target = cache(partial(_target, Names(view, zone)))
         self._by_target: dict[int, dict[Target | None, list[tuple[Socket, Path, Upstream]]]] = {}
 
     def paths_to(self, mesh: str, caller: Caller, target: Target) -> Iterator[tuple[Socket, Path, Upstream]]:
@@ -41,7 +41,8 @@ class Reachability:
                     paths.setdefault(self.target(mesh, upstream.cluster), []).append((socket, path, upstream))
         return iter(paths.get(target, ()))
 
-    def _target(self, mesh: str, cluster: str) -> Target | None:
-        """The destination of a cluster, as callers address it."""
-        target = self._names.target(mesh, cluster)
-        return None if target is None else target.addressed()
+
+def _target(names: Names, mesh: str, cluster: str) -> Target | None:
+    """Return the destination of a cluster, as callers address it."""
+    target = names.target(mesh, cluster)
+    return None if target is None else target.addressed()

@@ -1,4 +1,4 @@
-"""Keeps glibc from holding on to freed memory in the processes that run on every host. See mallopt(3)."""
+"""Keeps glibc from holding on to freed memory in long-running processes. See mallopt(3)."""
 
 from __future__ import annotations
 
