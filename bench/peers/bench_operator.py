@@ -3,6 +3,9 @@
 The operator replaces `allow-all` with the suggested permissions, gives each service a route and a timeout, and then
 plans and applies single changes. RAFTMESH_BENCH_PROXIES chooses other sizes, such as 500,5000, and
 RAFTMESH_BENCH_RUNS another number of runs.
+
+Most of a run is waiting. So all runs have their replicas at the same time: they take each step in turns, and share the
+waits. RAFTMESH_BENCH_MEMORY=no leaves out the steps that follow the commands, and with them the longest waits.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import os
 import statistics
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import yaml
@@ -62,9 +65,15 @@ def run(report: Report) -> None:
     runs = int(os.environ.get("RAFTMESH_BENCH_RUNS") or (1 if report.quick else RUNS))
     sources = {OURS: Path.cwd()} if report.against is None else {FORMER: report.against, OURS: Path.cwd()}
     found: dict[tuple[int, str], Samples] = {}
-    for _, proxies, side in itertools.product(range(runs), all_sizes, sources):
-        for row, values in _measured(proxies, sources[side], quick=report.quick).items():
-            found.setdefault((proxies, side), {}).setdefault(row, []).extend(values)
+    with contextlib.ExitStack() as stack:
+        operators = [
+            _Operator(stack, proxies, side, sources[side], quick=report.quick)
+            for _, proxies, side in itertools.product(range(runs), all_sizes, sources)
+        ]
+        asyncio.run(_take_turns(operators, quick=report.quick))
+    for operator in operators:
+        for row, values in operator.samples.items():
+            found.setdefault((operator.proxies, operator.side), {}).setdefault(row, []).extend(values)
     medians = {
         key: {row: statistics.median(values) for row, values in samples.items()}
         for key, samples in found.items()
@@ -84,20 +93,58 @@ def _print(report: Report, proxies: int, ours: Medians, former: Medians) -> None
         if former.get(row):
             _judge(report, f"{proxies} proxies: {row[0]}, of {FORMER}'s", ours[row] / former[row], ratio_max)
     for (row, base), ratio_max in OF_OWN.items():
-        _judge(report, f"{proxies} proxies: {row[0]}, of the {base[0]}", ours[row] / ours[base], ratio_max)
+        if row in ours:
+            title = f"{proxies} proxies: {row[0]}, of the {base[0]}"
+            _judge(report, title, ours[row] / ours[base], ratio_max)
 
 
 def _judge(report: Report, title: str, ratio: float, ratio_max: float) -> None:
     report.note(f"{verdict(ratio <= ratio_max)}: {title}: {digits(ratio)} x, at most {ratio_max:g} x")
 
 
-def _measured(proxies: int, source: Path, *, quick: bool) -> Samples:
-    with scratch_directory() as scratch:
-        home = Path(scratch)
-        with a_durable_zone(home / "used", source=source) as plane:
-            samples = asyncio.run(_Operator(plane, proxies, source, home, quick=quick).work())
-        with a_durable_zone(home / "new", source=source) as plane:
-            return samples | asyncio.run(_Operator(plane, proxies, source, home, quick=quick).start_anew())
+async def _take_turns(operators: Sequence[_Operator], *, quick: bool) -> None:
+    pause_s, rest_s = (0.0, 0.0) if quick else (PAUSE_S, REST_S)
+    with contextlib.ExitStack() as fleets:
+        for operator in operators:
+            fleets.enter_context(contextlib.closing(operator.race.fleet))
+            await operator.race.connect()
+        await asyncio.gather(*(operator.race.rest_with_reports() for operator in operators))
+        for operator in operators:
+            await operator.restrict_and_route()
+        await asyncio.sleep(pause_s)
+        for operator in operators:
+            await operator.plan_one()
+        await asyncio.sleep(pause_s)
+        for operator in operators:
+            await operator.apply_one()
+        if os.environ.get("RAFTMESH_BENCH_MEMORY") == "no":
+            return
+
+        # The remaining targets compare our build with itself.
+        ours = [operator for operator in operators if operator.side == OURS]
+        await asyncio.gather(_note_memory(operators, USED, rest_s), _start_anew(ours, fleets))
+        for operator in ours:
+            await operator.plan_further()
+        await _note_memory(ours, USED_MORE, pause_s)
+        for operator in ours:
+            await operator.change_endpoints()
+
+
+async def _note_memory(operators: Iterable[_Operator], row: tuple[str, str], after_s: float) -> None:
+    await asyncio.sleep(after_s)
+    for operator in operators:
+        operator.samples[row] = [operator.plane.memory_mb()]
+
+
+async def _start_anew(operators: Iterable[_Operator], fleets: contextlib.ExitStack) -> None:
+    async def rest(operator: _Operator, race: Race) -> None:
+        await race.rest_with_reports()
+        operator.samples[FRESH] = race.samples["memory", "MB"]
+        race.fleet.close()
+
+    async with asyncio.TaskGroup() as resting:
+        for operator in operators:
+            resting.create_task(rest(operator, await operator.connect_new_replica(fleets)))
 
 
 def route_and_timeout(service: int, turn: int = 0) -> list[Json]:
@@ -113,91 +160,83 @@ class _Operator:
     """Runs the command line of one build against a replica of that build.
 
     Args:
-        home: The folder for the operator's files.
+        stack: Stops the replicas, and deletes their files.
+        side: OURS or FORMER.
+        source: The checkout of the build.
     """
 
-    def __init__(self, plane: ControlPlane, proxies: int, source: Path, home: Path, *, quick: bool) -> None:
-        self._plane = plane
-        self._proxies = proxies
+    def __init__(
+        self, stack: contextlib.ExitStack, proxies: int, side: str, source: Path, *, quick: bool
+    ) -> None:
+        self._stack = stack
         self._source = source
-        self._home = home
-        self._race = Race(plane, proxies, 1, quick=quick, mesh=MeshVariant.README)
-        self._pause_s = 0.0 if quick else PAUSE_S
-        self._rest_s = 0.0 if quick else REST_S
-        self._plans = 1 if quick else FURTHER_PLANS
-        self._permissions = home / "permissions.yaml"
-        self._samples: Samples = {}
+        self._quick = quick
+        self._home = Path(stack.enter_context(scratch_directory()))
+        self._permissions = self._home / "permissions.yaml"
+        self.proxies = proxies
+        self.side = side
+        self.plane, self.race = self._start_replica("used")
+        self.samples: Samples = {}
 
-    async def work(self) -> Samples:
-        """Measure all rows but FRESH."""
-        with contextlib.closing(self._race.fleet):
-            await self._race.connect()
-            await self._race.rest_with_reports()
-            await self._restrict_and_route()
-            await self._change_one_service()
-            self._samples[USED] = [await self._memory_after(self._rest_s)]
-            for turn in range(self._plans):
-                await self._command(
-                    "plan", "-f", self._file("further", route_and_timeout(turn % 2, 2 + turn))
-                )
-            self._samples[USED_MORE] = [await self._memory_after(self._pause_s)]
-            await self._change_endpoints()
-        return self._samples
+    def _start_replica(self, name: str) -> tuple[ControlPlane, Race]:
+        plane = self._stack.enter_context(a_durable_zone(self._home / name, source=self._source))
+        return plane, Race(plane, self.proxies, 1, quick=self._quick, mesh=MeshVariant.README)
 
-    async def start_anew(self) -> Samples:
-        """Measure a replica that has the policies which `work` has left, before its proxies connect."""
-        with contextlib.closing(self._race.fleet):
-            await self._race.register()
-            # Without proxies, nothing is derived for these.
-            for path in (self._permissions, *sorted((self._home / "policies").glob("*.yaml"))):
-                policies = list(yaml.safe_load_all(path.read_text()))
-                await asyncio.to_thread(self._plane.call, "POST", "/transactions?check=0s", policies)
-            self._plane.call("DELETE", f"/meshes/{MESH}/meshtrafficpermissions/allow-all?check=0s")
-            await self._race.connect_proxies()
-            await self._race.rest_with_reports()
-            return {FRESH: [self._plane.memory_mb()]}
+    async def connect_new_replica(self, fleets: contextlib.ExitStack) -> Race:
+        """Start another replica, give it the policies that the commands have left, and then connect its proxies."""
+        plane, race = await asyncio.to_thread(self._start_replica, "new")
+        fleets.enter_context(contextlib.closing(race.fleet))
+        await race.register()
+        # Without proxies, nothing is derived for these.
+        for path in (self._permissions, *sorted((self._home / "policies").glob("*.yaml"))):
+            policies = list(yaml.safe_load_all(path.read_text()))
+            await asyncio.to_thread(plane.call, "POST", "/transactions?check=0s", policies)
+        plane.call("DELETE", f"/meshes/{MESH}/meshtrafficpermissions/allow-all?check=0s")
+        await race.connect_proxies()
+        return race
 
-    async def _restrict_and_route(self) -> None:
+    async def restrict_and_route(self) -> None:
         self._permissions.write_text(await self._command("suggest", "permissions", "-m", MESH, row=SUGGEST))
         await self._command("plan", "-f", self._permissions, row=PLAN_ALL)
         await self._command("apply", "-f", self._permissions, row=("apply of all permissions, CPU", "ms"))
         deletion = "delete", "meshtrafficpermission", "allow-all", "-m", MESH
         await self._command(*deletion, row=("deletion of allow-all, CPU", "ms"))
-        services = range(self._proxies // INSTANCES)
+        services = range(self.proxies // INSTANCES)
         folder = self._file("policies/all", itertools.chain(*map(route_and_timeout, services))).parent
         await self._command(
             "sync", folder, "--in-batches", row=("sync of all routes and timeouts, CPU", "ms")
         )
 
-    async def _change_one_service(self) -> None:
-        change = [policy | {"name": "one"} for policy in route_and_timeout(0, 1)]
-        path = self._file("one", change)
-        await asyncio.sleep(self._pause_s)
-        await self._command("plan", "-f", path, row=PLAN_ONE)
-        await asyncio.sleep(self._pause_s)
-        await self._command("apply", "-f", path, row=APPLY_ONE)
+    async def plan_one(self) -> None:
+        await self._command("plan", "-f", self._change_of_one_service(), row=PLAN_ONE)
+
+    async def apply_one(self) -> None:
+        await self._command("apply", "-f", self._change_of_one_service(), row=APPLY_ONE)
         await self._command("undo", "--yes", row=("undo of it, CPU", "ms"))
 
-    async def _change_endpoints(self) -> None:
-        race, turns = self._race, itertools.count()
+    def _change_of_one_service(self) -> Path:
+        return self._file("one", [policy | {"name": "one"} for policy in route_and_timeout(0, 1)])
+
+    async def plan_further(self) -> None:
+        for turn in range(1 if self._quick else FURTHER_PLANS):
+            await self._command("plan", "-f", self._file("further", route_and_timeout(turn % 2, 2 + turn)))
+
+    async def change_endpoints(self) -> None:
+        race, turns = self.race, itertools.count()
         for _ in range(ENDPOINT_CHANGES):
-            await race.measure("endpoint changed", documents.endpoint(next(turns), self._proxies))
-        self._samples[ENDPOINT] = race.samples[ENDPOINT]
+            await race.measure("endpoint changed", documents.endpoint(next(turns), self.proxies))
+        self.samples[ENDPOINT] = race.samples[ENDPOINT]
         for turn in range(ENDPOINT_CHANGES):
-            path = self._file("mesh-wide", [documents.timeout(turn, self._proxies).document])
-            before_s = self._plane.cpu_s()
+            path = self._file("mesh-wide", [documents.timeout(turn, self.proxies).document])
+            before_s = self.plane.cpu_s()
             planning = asyncio.create_task(self._command("plan", "-f", path))
             # The command line takes a moment to start.
-            await race.until(lambda: planning.done() or self._plane.cpu_s() - before_s > 0.1)  # noqa: B023
+            await race.until(lambda: planning.done() or self.plane.cpu_s() - before_s > 0.1)  # noqa: B023
             await race.measure(
-                "endpoint changed during a plan", documents.endpoint(next(turns), self._proxies)
+                "endpoint changed during a plan", documents.endpoint(next(turns), self.proxies)
             )
             await planning
-        self._samples[ENDPOINT_IN_PLAN] = race.samples[ENDPOINT_IN_PLAN]
-
-    async def _memory_after(self, rest_s: float) -> float:
-        await asyncio.sleep(rest_s)
-        return self._plane.memory_mb()
+        self.samples[ENDPOINT_IN_PLAN] = race.samples[ENDPOINT_IN_PLAN]
 
     def _file(self, name: str, policies: Iterable[Json]) -> Path:
         path = self._home / f"{name}.yaml"
@@ -208,8 +247,8 @@ class _Operator:
     async def _command(self, *arguments: str | Path, row: tuple[str, str] | None = None) -> str:
         """Run a command, and return its output. With a row, note the replica's CPU time until it is quiet again."""
         program = sys.executable, "-m", cli_module(self._source)
-        address = "--no-config", "--cp-address", self._plane.api
-        before_s = self._plane.cpu_s()
+        address = "--no-config", "--cp-address", self.plane.api
+        before_s = self.plane.cpu_s()
         done = await asyncio.to_thread(
             subprocess.run,
             [*program, *map(str, arguments), *address],
@@ -221,6 +260,6 @@ class _Operator:
         # Status 2 means that a plan has changes.
         assert done.returncode in (0, 2) and "Usage:" not in done.stderr, done.stderr
         if row is not None:
-            await self._race.quiet()
-            self._samples[row] = [(self._plane.cpu_s() - before_s) * 1e3]
+            await self.race.quiet()
+            self.samples[row] = [(self.plane.cpu_s() - before_s) * 1e3]
         return done.stdout

@@ -16,7 +16,7 @@ class Target(NamedTuple):
     """The limit for one row.
 
     Attributes:
-        ratio_max: The highest acceptable ratio to release 0.4.0.
+        ratio_max: The highest acceptable ratio to release 0.5.0.
         grows: Whether the work concerns all proxies, and not the same number in each size.
     """
 
@@ -49,7 +49,7 @@ def verdict(is_met: bool) -> str:
 def judge(report: Report, proxies: int, mesh: MeshVariant, *, ours: Medians, former: Medians) -> set[str]:
     """Note each target as met or missed, and return the phases that need a profile."""
     report.note(
-        f"the targets for the {mesh} mesh, which assume 1000 proxies and that the other build is 0.4.0:"
+        f"the targets for the {mesh} mesh, which assume 1000 proxies and that the other build is 0.5.0:"
     )
     phases = set()
     for target in TARGETS:

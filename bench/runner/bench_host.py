@@ -29,8 +29,8 @@ INTERVALS = 5
 INTERVAL_S = 60.0
 SETTLE_S = 15.0
 CPU, MEMORY = "CPU of all units", "their memory (PSS)"
-TARGETS = {CPU: 0.25, MEMORY: 0.8}
-"""The highest acceptable ratios to release 0.4.0."""
+TARGETS = {CPU: 1.05, MEMORY: 1.05}
+"""The highest acceptable ratios to release 0.5.0."""
 
 
 def run(report: Report) -> None:
@@ -77,7 +77,7 @@ async def _compare(report: Report, ours: SystemdMachine, theirs: SystemdMachine)
         report.figure(name, value, unit, base, "the other build's")
         if name in TARGETS and not report.quick:
             verdict = "met" if value <= TARGETS[name] * base else "MISSED"
-            report.note(f"target for {name}, at most {TARGETS[name]} x of the other build's: {verdict}")
+            report.note(f"target for {name}, at most {TARGETS[name]} x of release 0.5.0: {verdict}")
 
 
 async def _run_isolated(directory: str, length: str, former: str) -> None:
