@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal, NamedTuple
 
 from cp.limits import IMPACT_IDLE_S
@@ -26,7 +26,9 @@ from cp.runtime.view.live import LiveView
 from cp.write.plan import Plan
 from cp.write.reach import Twins, reached_dataplanes, twins_among
 from mesh.analysis.analyzers.service_modes import doomed_services
-from mesh.proxies.identity import zone_of_proxy
+from mesh.formats.go_templates import TemplateError
+from mesh.kinds.security.meshidentity import MeshIdentityStatus
+from mesh.proxies.identity import is_in_use, trust_domain, zone_of_proxy
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.quarantine.substitutes import effective
 from mesh.registry import KINDS, ROUTE_KINDS, policies_with
@@ -58,6 +60,8 @@ _OF_PATHS = frozenset(
         "MeshTrust",
     )
 ).union(policies_with(lambda kind: kind.is_route or kind.decides_paths))
+# The kinds from which a proxy's SPIFFE ID is made.
+_OF_IDENTITIES = ("MeshIdentity", "Dataplane")
 
 
 class ResourceChange(NamedTuple):
@@ -87,7 +91,7 @@ class Impact(NamedTuple):
     Attributes:
         proxies: The affected proxies, sorted by key.
         paths: The paths that calls can take before and after the change. It is None unless they were requested and some
-            proxy changes.
+            proxy or its identity may change.
         resources: The changed Envoy resources, as they are before and after the change. Of several equal
             instances, only one is included.
     """
@@ -152,6 +156,7 @@ class Derivation:
             with_paths: Whether to include the paths of the calls that the change can affect, before and after it.
         """
         base = self.view
+        changes = [(key, new and _once_ready(new, self._zone)) for key, new in changes]
         back = [(key, base.get(*key)) for key, _ in changes]
         after, _ = base.with_changes(base.index, changes)
         self._follow(self._select(after, changes, meshes))
@@ -159,7 +164,9 @@ class Derivation:
         self._move(after, changes)
         forward = self._take_all()
         added = self._added(after, changes)
-        paths = self._paths() if with_paths and forward else None
+        # Certificates are not derived here, so a caller can get another identity without a changed Envoy resource.
+        may_rename = any(key.kind in _OF_IDENTITIES for key, _ in changes)
+        paths = self._paths() if with_paths and (forward or may_rename) else None
         self._move(base, back)
         backward = self._take_all()
         differences = [twin for change in _compared(forward, backward) for twin in self._with_twins(change)]
@@ -264,6 +271,16 @@ class Derivation:
     def _take_all(self) -> Resources:
         changed = ((key, followed.take()) for key, followed in self._followed.items())
         return {key: names for key, names in changed if names}
+
+
+def _once_ready(resource: Resource, zone: str) -> Resource:
+    """Return a new MeshIdentity as it will be moments later, when its proxies switch to it; others as they are."""
+    if resource.kind != "MeshIdentity" or resource.spec.provider is None or is_in_use(resource):
+        return resource
+    try:
+        return replace(resource, status=MeshIdentityStatus(trust_domain=trust_domain(resource, zone)))
+    except TemplateError:
+        return resource  # it will not become ready
 
 
 def node_metadata(view: View, proxy: ResourceKey) -> Mapping[str, Any]:
