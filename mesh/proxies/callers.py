@@ -74,7 +74,7 @@ def local_caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list
             # A certificate of Mesh.mtls has one ID for each service of its proxy.
             names = services_of(proxy)
             ids.update(service_id(mesh, name) for name in ([service] if service in names else names))
-    return sorted(ids or _future_ids(reader, mesh, service, zone))
+    return sorted(ids or future_ids(reader, mesh, service, zone))
 
 
 def indistinguishable_callers(
@@ -118,7 +118,7 @@ def indistinguishable_servers(reader: Reader, mesh: str, service: str) -> list[s
     return sorted(names - {service})
 
 
-def _future_ids(reader: Reader, mesh: str, service: str, zone: str) -> set[str]:
+def future_ids(reader: Reader, mesh: str, service: str, zone: str) -> set[str]:
     """Return the SPIFFE IDs that a local service without proxies will get. Raises UnknownService."""
     ids = set()
     for identity in MESH_IDENTITY.list(reader, mesh):

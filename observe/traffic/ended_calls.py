@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import cached_property
 from typing import Any
 
+from mesh.kinds.base import required
+from mesh.proxies.callers import UnknownService, future_ids
 from observe.traffic.coverage import period
 from observe.traffic.edges import Edge, Source, Target, Values, edge_document, timestamp
+from observe.traffic.names import Names, source_of
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
-from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Upstream
+from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Paths, Socket, Upstream
 from xds.envoy.resources.redirection.direct_access import address_in
 
 UNREACHABLE = "unreachable"
@@ -28,11 +32,59 @@ def ending_calls(
 ) -> Iterator[tuple[Edge, Values, str]]:
     """Yield the edge, statistics and failure reason of each call that a change would break, the busiest first."""
     pairs = {source: _pairs(before, after, source) for source in before.callers}
+    denials = Denials(before, after)
     for edge, values in sorted(summary.calls(), key=lambda call: (-call[1].rate, -call[1].last_seen)):
         source, target = edge
         reasons = _reasons(before, after, source.mesh, pairs.get(source, ()), target.addressed())
         if reason := next(filter(None, reasons), ""):
             yield edge, values, reason
+        elif source not in pairs and denials.affect_stopped(source, target.addressed()):
+            yield edge, values, DENIED
+
+
+class Denials:
+    """Tells which clients lose access through a change, for callers whose own configuration is not derived."""
+
+    def __init__(self, before: Reachability, after: Reachability) -> None:
+        self._before = before
+        self._after = after
+
+    def affect(self, target: Target, uris: tuple[str, ...]) -> bool:
+        """Return whether an instance of a destination would no longer admit a certificate with these URIs."""
+        return any(
+            _admits(self._before.paths, socket, uris) and not _admits(self._after.paths, socket, uris)
+            for socket in self._changed_inbounds.get(target, ())
+        )
+
+    def affect_stopped(self, source: Source, target: Target) -> bool:
+        """Return whether a caller without a Dataplane, such as a job between its runs, would be denied."""
+        if target not in self._changed_inbounds or source in self._running:
+            return False
+        try:
+            ids = future_ids(self._before.view, source.mesh, source.name, self._before.zone)
+        except UnknownService:
+            return False  # its ID depends on more than its name
+        return self.affect(target, tuple(sorted(ids)))
+
+    @cached_property
+    def _running(self) -> set[Source | None]:
+        return set(map(source_of, self._before.view.list("Dataplane")))
+
+    @cached_property
+    def _changed_inbounds(self) -> dict[Target, list[Socket]]:
+        view = self._before.view
+        names = Names(view, self._before.zone)
+        sockets: dict[Target, list[Socket]] = {}
+        for socket, server in self._before.paths.inbounds.items():
+            if server != self._after.paths.inbounds.get(socket):
+                for target in names.served_by(required(view.get(*server.key)), socket[1]):
+                    sockets.setdefault(target, []).append(socket)
+        return sockets
+
+
+def _admits(paths: Paths, socket: Socket, uris: tuple[str, ...]) -> bool:
+    server = paths.inbounds.get(socket)
+    return server is None or paths.admits(server.inbound, Caller(uris, False, {}), Upstream("", "", None))
 
 
 def call_document(

@@ -21,6 +21,7 @@ class Reachability:
     def __init__(self, view: View, paths: Paths, zone: str) -> None:
         self.view = view
         self.paths = paths
+        self.zone = zone
         self.callers: dict[Source, dict[str, Caller]] = {}
         for key, caller in paths.callers.items():
             dataplane = view.get(*key)

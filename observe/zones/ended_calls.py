@@ -31,7 +31,6 @@ from kds.rules.sent import changed_copies
 from mesh.analysis.analyzers.service_modes import doomed_services
 from mesh.documents.codec import decode_value, encode_value
 from mesh.errors import BadRequest
-from mesh.kinds.base import required
 from mesh.proxies.identity import identities_selecting, valid_id
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
@@ -41,16 +40,15 @@ from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement
 from observe.drains.proxies import online_dataplanes
 from observe.traffic.edges import Edge, Query, Source, Target
 from observe.traffic.effects import Effects, only_allows
-from observe.traffic.ended_calls import LINK, call_document
+from observe.traffic.ended_calls import LINK, Denials, call_document
 from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.names import Names, source_of
 from observe.traffic.plaintext.needs import rejection_document
-from observe.traffic.reachability import Reachability
 from observe.traffic.service import DISABLED, Traffic
 from observe.traffic.summary import Summary
 from observe.zones.traffic_reports import ROWS_MAX
 from raftmesh_api.traffic import PlaintextCaller
-from xds.envoy.explain.paths import DENIED, Caller, Paths, Upstream
+from xds.envoy.explain.paths import DENIED
 from xds.model.identity.provider import Identity
 from xds.model.inputs.dataplanes import dataplane_facts
 
@@ -280,34 +278,21 @@ class ZoneChecks:
     def _result(self, check: _Check, seen: Summary, effects: Effects) -> _Result:
         return _Result(
             ended=[(*edge, reason) for edge, _, reason in islice(effects.ended(seen), ROWS_MAX)],  # type: ignore[misc]
-            denied=self._denied(check, effects.before, effects.after),
+            denied=_denied(check, Denials(effects.before, effects.after)),
             drains=effects.drains(seen, check.meshes),
             rejected=list(islice(effects.rejected(seen), ANNOUNCEMENTS_MAX)),
             links=effects.links(seen)[:ROWS_MAX],
             unverified=bool(seen.warnings) and not self._traffic.unavailable and effects.takes_away(),
         )
 
-    def _denied(self, check: _Check, before: Reachability, after: Reachability) -> set[int]:
-        """Return the positions of the calls from other zones that would be denied."""
-        names, servers = Names(before.view, self._zone), dict[Target, list[tuple[str, int]]]()
-        for socket, server in before.paths.inbounds.items() if check.received else ():
-            for target in names.served_by(required(before.view.get(*server.key)), socket[1]):
-                servers.setdefault(target, []).append(socket)
-        denied = {
-            position
-            for position, (target, certificates) in enumerate(check.received)
-            if any(
-                _admits(before.paths, socket, uris) and not _admits(after.paths, socket, uris)
-                for socket in servers.get(target, ())
-                for uris in certificates
-            )
-        }
-        return denied
 
-
-def _admits(paths: Paths, socket: tuple[str, int], uris: tuple[str, ...]) -> bool:
-    server = paths.inbounds.get(socket)
-    return server is None or paths.admits(server.inbound, Caller(uris, False, {}), Upstream("", "", None))
+def _denied(check: _Check, denials: Denials) -> set[int]:
+    """Return the positions of the calls from other zones that would be denied."""
+    return {
+        position
+        for position, (target, certificates) in enumerate(check.received)
+        if any(denials.affect(target, uris) for uris in certificates)
+    }
 
 
 def _changes(view: View, copies: _Copies) -> list[Change]:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from chaos.builders import TRANSPARENT, dataplane, mesh, policy
+from mesh.resource import ResourceKey
 from tests.support.observe.traffic.zone import (
     API,
     DB,
@@ -74,3 +75,10 @@ def test_already_denied_calls_are_not_predicted_to_break() -> None:
 def test_enabling_mtls_is_predicted_to_break_calls_without_a_traffic_permission() -> None:
     zone = busy(mesh(meshServices={"mode": "Exclusive"}), allowing("web"))
     assert zone.ended_by(DOCUMENTS[0]) == {"job db denied"}
+
+
+@pytest.mark.parametrize(("allowed", "ended"), [(["web"], {"job db denied"}), (["web", "job", "api"], set())])
+def test_the_calls_of_a_job_are_checked_between_its_runs(allowed: list[str], ended: set[str]) -> None:
+    zone = busy()
+    zone.view, _ = zone.view.with_changes(2, [(ResourceKey("Dataplane", "default", "job"), None)])
+    assert zone.ended_by(allowing(*allowed)) == ended
