@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
+from http import HTTPStatus
 
 import click
 import msgspec
@@ -14,7 +15,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.errors import CommandError
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import (
     complete_more,
     complete_references,
@@ -189,8 +190,15 @@ class _Deleter:
             return ()
         headers = reason_headers(self.reason) | ({"If-Match": f'"{version}"'} if version else {})
         planned = Plan(0, ())
-        with contextlib.suppress(ApiError):  # the deletion reports it, as it does to kumactl
+        try:
             planned = check_write(self.client, [Delete(kind.name, mesh, name)], {}, yes=self.safeguards.yes)
+        except ApiError as error:
+            # The deletion reports a refusal, as it does to kumactl. But it may succeed where only its check has failed.
+            has_failed = error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+            if (has_failed or error.status == HTTPStatus.TOO_MANY_REQUESTS) and not self.safeguards.yes:
+                raise HarmfulWrite(
+                    f"this deletion could not be checked, so it was not written: {error}. Retry later, or add --yes"
+                ) from None
         path, params = path_of(kind, mesh, name), {"check": "0s"} if planned.results else {}
         if self.client.call("DELETE", path, params=params, headers=headers, missing_ok=True).status == 404:
             return ()
