@@ -43,7 +43,7 @@ from observe.drains.links import all_links
 from observe.drains.proxies import is_likely_to_drain, online_dataplanes
 from observe.traffic.coverage import gaps
 from observe.traffic.edges import Query
-from observe.traffic.effects import Effects, only_allows
+from observe.traffic.effects import Effects, is_harmless
 from observe.traffic.ended_calls import LINK, call_document
 from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.plaintext.needs import rejection_document
@@ -110,7 +110,7 @@ async def review_plan(
         is_complete = await _within(
             limit_s, review, _add_calls(sees, worker, review, plan, limit_s, is_asked=True)
         )
-        if not is_complete and not only_allows(plan.base, effective_changes(plan)):
+        if not is_complete and not is_harmless(plan.base, effective_changes(plan)):
             review.unverified.append(review.unchecked[-1])
     return review, None
 

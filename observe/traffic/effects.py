@@ -6,11 +6,12 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 from typing import TypeVar
 
-from cp.write.impact import Impact
-from mesh.resource import Resource, is_binding
+from cp.write.impact import Impact, may_end_calls
+from mesh.resource import Resource, ResourceKey, is_binding
 from mesh.view import Change, View
 from observe.drains.announcements import Announcement, announce_drains, denying_proxies, predicted_drains
 from observe.drains.links import closed_links
+from observe.drains.proxies import is_likely_to_drain
 from observe.traffic.edges import Edge, Values
 from observe.traffic.ended_calls import ending_calls, may_end_any_call
 from observe.traffic.plaintext.needs import rejected_callers
@@ -81,24 +82,31 @@ class Effects:
         return any(denying_proxies(*resources)) or any(predicted_drains(self._views[0], *resources))
 
 
-def only_allows(view: View, changes: Sequence[Change]) -> bool:
-    """Return whether changes do no more than allow further callers, which is safe without any check."""
+def is_harmless(view: View, changes: Sequence[Change]) -> bool:
+    """Return whether changes are known to take nothing away, without deriving any configuration."""
     for key, new in changes:
-        if key.kind != _PERMISSION or new is None or is_binding(new.labels):
-            return False
-        # Beside permissions by tags, a caller must be allowed by both forms.
-        if new.spec.from_ or any(other.spec.from_ for other in view.list(_PERMISSION, key.mesh)):
-            return False
-        old = view.get(*key)
-        if old is not None and (old.spec.target_ref, old.labels) != (new.spec.target_ref, new.labels):
-            return False
-        if not _matches(old, "allow") <= _matches(new, "allow") or _matches(new, "deny") - _matches(
-            old, "deny"
-        ):
-            return False
-        if not _matches(old, "allow_with_shadow_deny") <= _matches(new, "allow_with_shadow_deny"):
+        if key.kind == _PERMISSION:
+            if not _only_allows(view, key, new):
+                return False
+        elif may_end_calls(key.kind) or is_likely_to_drain(view, key):
             return False
     return True
+
+
+def _only_allows(view: View, key: ResourceKey, new: Resource | None) -> bool:
+    """Return whether writing or deleting a permission does no more than allow further callers."""
+    old = view.get(*key)
+    # Beside permissions by tags, a caller must be allowed by both forms.
+    if any(other.spec.from_ for other in view.list(_PERMISSION, key.mesh)):
+        return False
+    if new is not None and (new.spec.from_ or is_binding(new.labels)):
+        return False
+    if old and new and (old.spec.target_ref, old.labels) != (new.spec.target_ref, new.labels):
+        return False
+    keeps_allowed = all(
+        _matches(old, action) <= _matches(new, action) for action in ("allow", "allow_with_shadow_deny")
+    )
+    return keeps_allowed and _matches(new, "deny") <= _matches(old, "deny")
 
 
 def _matches(permission: Resource | None, action: str) -> set[str]:

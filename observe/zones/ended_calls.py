@@ -39,7 +39,7 @@ from mesh.view import Change, Changes, View
 from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement
 from observe.drains.proxies import online_dataplanes
 from observe.traffic.edges import Edge, Query, Source, Target
-from observe.traffic.effects import Effects, only_allows
+from observe.traffic.effects import Effects, is_harmless
 from observe.traffic.ended_calls import LINK, Denials, call_document
 from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.names import Names, source_of
@@ -68,6 +68,7 @@ class _Check(Struct):
         back: Its copies before the change.
         received: The calls from other zones, each with the URIs in its caller's certificates.
         is_quick: Always False. With True, a zone of release 0.5.0 would examine only a sample of its proxies.
+        is_partial: Whether another zone has reported only some of its traffic, so that `received` may lack calls.
     """
 
     meshes: list[str]
@@ -75,6 +76,7 @@ class _Check(Struct):
     back: _Copies
     received: list[tuple[Target, list[tuple[str, ...]]]]
     is_quick: bool
+    is_partial: bool = False
 
 
 class _Result(Struct):
@@ -84,7 +86,7 @@ class _Result(Struct):
         denied: The positions in `_Check.received` of the calls that would be denied.
         left_out: The number of proxies that a zone of release 0.5.0 has not examined.
         links: The calls between instances of one workload whose open connections would be closed.
-        unverified: Whether the change takes something away, and some of the zone's traffic is missing.
+        unverified: Whether the change takes something away, and some of the calls from or to the zone may be missing.
     """
 
     ended: Annotated[list[_Call], Meta(max_length=ROWS_MAX)] = []
@@ -126,6 +128,8 @@ async def ended_in_zones(
     """
     calls = [(zone, edge, values) for zone, traffic in seen.zones.items() for edge, values in traffic.calls()]
     received = {zone: [call for call in calls if call[0] != zone == call[1][1].zone] for zone in seen.zones}
+    relevant = {zone for zone in (*seen.zones, *seen.unknown_zones) if _has_proxies(view, zone, meshes)}
+    partial = {zone for zone, summary in seen.zones.items() if summary.warnings} & relevant
 
     def checks() -> Iterator[tuple[str, _Check]]:
         (after, differing), certificates = view.with_changes(view.index, changes), _certificates(view, meshes)
@@ -143,7 +147,7 @@ async def ended_in_zones(
                     )
                     for origin, (source, target), _ in received[zone]
                 ]
-                yield zone, _Check(own, forward, back, callers, False)
+                yield zone, _Check(own, forward, back, callers, False, bool(partial - {zone}))
 
     requests = dict(await asyncio.to_thread(list, checks()))
     known, unknown = await zones.ask_all(
@@ -170,10 +174,11 @@ async def ended_in_zones(
         for zone, result in known.items()
         if result.left_out > 0
     }
+    doubtful = {zone for zone, result in known.items() if result.unverified}
     unverified = [
-        f"some traffic of zone {zone} is missing" for zone, result in known.items() if result.unverified
+        f"some traffic of zone {zone} is missing" for zone in sorted(doubtful and (partial or doubtful))
     ]
-    if not only_allows(view, changes):
+    if not is_harmless(view, changes):
         missing = {
             zone: f"the traffic of zone {zone} is unknown: {why}" for zone, why in seen.unknown_zones.items()
         }
@@ -181,10 +186,14 @@ async def ended_in_zones(
         unverified += [
             reason
             for zone, reason in (missing | failures).items()
-            if not runs_kuma(view, zone) and not reason.endswith(DISABLED)
+            if zone in relevant and not runs_kuma(view, zone) and not reason.endswith(DISABLED)
         ]
     drains = list(_drains_of(known, meshes))
     return ZoneFindings([*_rejections_of(known, meshes), *ended], drains, list(failures.values()), unverified)
+
+
+def _has_proxies(view: View, zone: str, meshes: Collection[str]) -> bool:
+    return any(key.mesh in meshes for key in view.lookup("by_zone", "Dataplane", zone))
 
 
 def _rejections_of(results: Mapping[str, _Result], meshes: Collection[str]) -> Iterator[dict[str, Any]]:
@@ -276,13 +285,14 @@ class ZoneChecks:
         return await asyncio.to_thread(self._result, check, seen, effects)
 
     def _result(self, check: _Check, seen: Summary, effects: Effects) -> _Result:
+        is_missing = check.is_partial or (bool(seen.warnings) and not self._traffic.unavailable)
         return _Result(
             ended=[(*edge, reason) for edge, _, reason in islice(effects.ended(seen), ROWS_MAX)],  # type: ignore[misc]
             denied=_denied(check, Denials(effects.before, effects.after)),
             drains=effects.drains(seen, check.meshes),
             rejected=list(islice(effects.rejected(seen), ANNOUNCEMENTS_MAX)),
             links=effects.links(seen)[:ROWS_MAX],
-            unverified=bool(seen.warnings) and not self._traffic.unavailable and effects.takes_away(),
+            unverified=is_missing and effects.takes_away(),
         )
 
 
