@@ -134,7 +134,10 @@ def _reasons(
             if not before.paths.arrives(old, upstream):
                 continue
             if socket not in new.paths and address_in(upstream.cluster):
-                continue  # without direct access, the call passes through to that address
+                # Without direct access, the call passes through to that address in plaintext.
+                if _requires_mtls(before.paths, after.paths, socket):
+                    yield DENIED
+                continue
             upstreams = new.paths[socket].upstreams if socket in new.paths else ()
             known = {other.cluster for other in path.upstreams}
             # The call goes where it went, or to what the routes have gained.
@@ -150,6 +153,16 @@ def _reasons(
                     yield NO_ENDPOINTS
                 elif after.paths.denying(new, successor) - before.paths.denying(old, upstream):
                     yield DENIED
+
+
+def _requires_mtls(before: Paths, after: Paths, socket: Socket) -> bool:
+    """Return whether the proxy at an address rejects plaintext after a change, even if that address is not its own."""
+    server = before.inbounds.get(socket)
+    return server is not None and any(
+        not after.admits(other.inbound, Caller((), False, {}), Upstream("", "", None))
+        for (_, port), other in after.inbounds.items()
+        if (other.key, port) == (server.key, socket[1])
+    )
 
 
 def _message(edge: Edge, values: Values, reason: str, now: float, where: str) -> str:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from chaos.builders import TRANSPARENT, dataplane, mesh, policy
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
 from mesh.resource import ResourceKey
 from tests.support.observe.traffic.zone import (
     API,
@@ -82,3 +82,20 @@ def test_the_calls_of_a_job_are_checked_between_its_runs(allowed: list[str], end
     zone = busy()
     zone.view, _ = zone.view.with_changes(2, [(ResourceKey("Dataplane", "default", "job"), None)])
     assert zone.ended_by(allowing(*allowed)) == ended
+
+
+@pytest.mark.parametrize(("mode", "ended"), [("Strict", {"job db denied"}), ("Permissive", set())])
+def test_a_strict_service_rejects_the_calls_to_a_floating_address_that_it_has_lost(
+    mode: str, ended: set[str]
+) -> None:
+    direct = {"transparentProxying": TRANSPARENT["transparentProxying"] | {"directAccessServices": ["db"]}}
+    floating = mesh_service("db", protocol="tcp") | {"name": "primary"}
+    floating["spec"]["floatingAddresses"] = ["10.0.0.50"]
+    zone = Zone(
+        dataplane("job", address="10.0.0.2", networking=direct),
+        dataplane("db", address="10.0.0.5", networking=TRANSPARENT),
+        floating,
+        policy("MeshTLS", "mode", rules=[{"default": {"mode": mode}}]),
+    )
+    zone.report(job=[load("direct_access_10.0.0.50:80")])
+    assert zone.ended_by(("MeshService", "primary")) == ended
