@@ -110,7 +110,7 @@ async def test_global_predicts_that_a_permission_denies_cross_zone_calls_and_the
     assert harmless["endedCalls"] == [] and "drains" not in harmless
     planned = await zones.top.call("POST", PLAN, [DENIAL])
     assert [each["message"][: len(ENDED)] for each in planned["endedCalls"]] == [ENDED]
-    assert planned["drains"][0]["message"].startswith("in zone east, open connections to backend:")
+    assert "drains" not in planned  # the runner closes only the denied connections
     assert ENDED in str(await zones.top.call("PUT", f"{PATH}?check=20s", DENIAL))
 
     def is_denied(found: Json) -> bool:

@@ -118,7 +118,7 @@ def test_a_route_change_is_likely_to_drain_if_a_zone_ingress_is_connected() -> N
     assert is_likely_to_drain(view, ResourceKey("MeshTCPRoute", "default", "split"))
 
 
-@pytest.mark.parametrize(("reported", "expected"), [("5", 5), ("soon", 30), ("86400", 600)])
+@pytest.mark.parametrize(("reported", "expected"), [("15", 15), ("5", 10), ("soon", 30), ("86400", 600)])
 def test_the_drain_wait_uses_the_proxys_reported_drain_time_with_a_default_and_a_cap(
     reported: str, expected: int
 ) -> None:
