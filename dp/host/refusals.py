@@ -44,6 +44,8 @@ class RunnerState(msgspec.Struct, frozen=True):
     Attributes:
         is_starting: Whether the application cannot call mesh names yet, and so must not be called.
         stopped: The inbound port of each stopped application of this host, with the application's address and port.
+        running: The same for each TCP application that is not known to have stopped. Its socket may be missing
+            because of a stop or of a reload, so a SYN is then dropped. TCP repeats it after a second.
         stopped_services: The virtual IP and port of each service without a ready instance, with its instances.
         virtual_ips: The virtual IPs that look like the addresses of hosts, and must not be probed.
         closing: The cookies of the application's sockets that are to be closed between two requests.
@@ -51,6 +53,7 @@ class RunnerState(msgspec.Struct, frozen=True):
 
     is_starting: bool = False
     stopped: tuple[tuple[_Port, _Address, _Port], ...] = ()
+    running: tuple[tuple[_Port, _Address, _Port], ...] = ()
     stopped_services: tuple[tuple[_Address, _Port, tuple[tuple[_Address, _Port], ...]], ...] = ()
     virtual_ips: tuple[_Address, ...] = ()
     closing: frozenset[str] = frozenset()
@@ -74,24 +77,28 @@ def _chain(name: str, *rules: str) -> list[str]:
 
 
 def _incoming(settings: Settings, state: RunnerState) -> Iterator[str]:
-    if not (state.is_starting or state.stopped):
+    if not (state.is_starting or state.stopped or state.running):
         return
     envoy_port = settings.redirect.inbound.port
     refuse = f"meta mark set {REFUSED_MARK} accept"
-    # The runner's report may be old, so the kernel looks for the socket again. It does so by the packet's destination,
-    # which therefore is the application's for a moment.
-    for header in _PROBED:
-        restore = f"{header} daddr set ct reply {header} saddr tcp dport set {envoy_port}"
-        yield from _chain(
-            f"lookup_{header}", f"socket transparent <= 1 {restore} accept", f"{restore} {refuse}"
-        )
     redirected = f"tcp dport {envoy_port} {_SYN} ct status dnat"
     rules = [f"{redirected} {refuse}"] if state.is_starting else []
-    for inbound_port, ip, port in state.stopped:
-        rules.append(
-            f"{redirected} ct original proto-dst {inbound_port} "
-            f"{_header(ip)} daddr set {ip} tcp dport set {port} goto lookup_{_header(ip)}"
-        )
+    # The runner's report may be old, so the kernel looks for the socket again. It does so by the packet's destination,
+    # which therefore is the application's for a moment.
+    for name, applications, verdict in (
+        ("stopped", state.stopped, refuse),
+        ("running", state.running, "drop"),
+    ):
+        for header in _PROBED:
+            restore = f"{header} daddr set ct reply {header} saddr tcp dport set {envoy_port}"
+            yield from _chain(
+                f"{name}_{header}", f"socket transparent <= 1 {restore} accept", f"{restore} {verdict}"
+            )
+        for inbound_port, ip, port in applications:
+            rules.append(
+                f"{redirected} ct original proto-dst {inbound_port} "
+                f"{_header(ip)} daddr set {ip} tcp dport set {port} goto {name}_{_header(ip)}"
+            )
     # After this hook, the packet may be attached to a TIME-WAIT socket of Envoy, which the lookup would return.
     yield from _chain("arriving", "type filter hook prerouting priority 101;", *rules)
     # This comes after the host's firewall, so a client that it blocks learns nothing.

@@ -93,7 +93,8 @@ class Refuser:
                 async for line in reader:
                     self._use(msgspec.json.decode(line, type=RunnerState))
             # Envoy may serve on without its runner. All other refusals are checked again for each connection.
-            self._use(msgspec.structs.replace(self._state, is_starting=False))
+            # Nobody would report a stop now, so a dropped SYN would never get its reset.
+            self._use(msgspec.structs.replace(self._state, is_starting=False, running=()))
 
     def _use(self, state: RunnerState) -> None:
         if cookies := state.closing - self._state.closing:

@@ -27,7 +27,7 @@ _ALL_STATES: Final = 0xFFF
 _HEADER: Final = struct.Struct("IHH8x")
 _REQUEST: Final = struct.Struct("BBBxI48s")
 _MESSAGE: Final = struct.Struct("BB2x48s4xIIII")
-_ID: Final = struct.Struct("!HH16s16s4x8s")
+_ID: Final = struct.Struct("!HH16s16sI8s")
 # In struct tcp_info: last_data_sent, last_data_recv, last_ack_recv, bytes_received, bytes_sent and bytes_retrans.
 _ACTIVITY: Final = struct.Struct("=44xI4xII68xQ64xQQ")
 # The columns of /proc/net/tcp.
@@ -66,6 +66,7 @@ class Socket(NamedTuple):
     is_ambiguous: bool = False
     uid: int = 0
     is_ipv6_only: bool = False
+    is_bound_to_device: bool = False
     inode: int = 0
     unprompted_ms: int = 0
     payload_bytes: tuple[int, int] = (0, 0)
@@ -90,7 +91,7 @@ def sockets_of(pid: int) -> list[Socket]:
 
 def list_listeners(family: socket.AddressFamily, port: int) -> list[Socket]:
     """Return the sockets that listen on a port. Unlike a read of /proc/net/tcp, this skips the table of connections."""
-    socket_id = _ID.pack(port, 0, b"", b"", b"")
+    socket_id = _ID.pack(port, 0, b"", b"", 0, b"")
     return _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (family, socket_id), states=1 << LISTEN)
 
 
@@ -189,7 +190,7 @@ def _request(kind: int, flags: int, handle: tuple[int, bytes], *, states: int = 
 
 def _parse(message: bytes) -> Socket:
     family, state, socket_id, unread, unacknowledged, uid, inode = _MESSAGE.unpack_from(message)
-    local_port, peer_port, local_address, peer_address, cookie = _ID.unpack(socket_id)
+    local_port, peer_port, local_address, peer_address, device, cookie = _ID.unpack(socket_id)
     attributes = dict(_attributes(message[_MESSAGE.size :]))
     # A socket in TIME-WAIT has no tcp_info.
     tcp_info = attributes.get(_INET_DIAG_INFO, b"").ljust(_ACTIVITY.size, b"\0")
@@ -212,6 +213,7 @@ def _parse(message: bytes) -> Socket:
         unprompted_ms=max(received_ago_ms - sent_ago_ms, 0),
         payload_bytes=(received, sent - resent),
         is_ipv6_only=attributes.get(_INET_DIAG_SKV6ONLY) == b"\1",
+        is_bound_to_device=device != 0,
     )
 
 

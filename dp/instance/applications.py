@@ -14,7 +14,7 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple
 
-from dp.host.sockets import list_listeners
+from dp.host.sockets import Socket, list_listeners
 
 # On a redirected host, connections from Envoy's source addresses reach the application itself.
 _PASS_ADDRESSES: Final = {socket.AF_INET: "127.0.0.6", socket.AF_INET6: "::6"}
@@ -40,17 +40,27 @@ def parse_applications(listed: Iterable[Mapping[str, Any]], *, is_redirected: bo
 
 
 class SocketCheck:
-    """Checks the applications of one proxy."""
+    """Checks the applications of one proxy.
+
+    Attributes:
+        with_socket: The applications that, when they last ran, had a socket which a packet filter can look up.
+    """
 
     def __init__(self, *, is_redirected: bool) -> None:
         self._is_redirected = is_redirected
         self._forwarded: set[Application] = set()
+        self.with_socket: set[Application] = set()
 
     def is_stopped(self, application: Application) -> bool:
         """Return whether an application is known not to listen. One on another host or behind DNAT is not."""
         try:
-            if _has_listener(application):
+            if listener := _find_listener(application):
                 self._forwarded.discard(application)
+                # A packet filter only finds such a socket for packets from that device.
+                if listener.is_bound_to_device:
+                    self.with_socket.discard(application)
+                else:
+                    self.with_socket.add(application)
                 return False
             if application in self._forwarded or not _is_local(application):
                 return False
@@ -60,6 +70,7 @@ class SocketCheck:
             # A sandbox may forbid netlink, and the address may be a host name.
             return False
         self._forwarded.add(application)
+        self.with_socket.discard(application)
         return False
 
     def _is_refused(self, application: Application) -> bool:
@@ -97,7 +108,7 @@ def _is_local(application: Application) -> bool:
         return _parse(lookup.getsockname()[0]) == address
 
 
-def _has_listener(application: Application) -> bool:
+def _find_listener(application: Application) -> Socket | None:
     wanted = _parse(application.address)
     # An IPv6 socket may also accept IPv4, as those of Java and Go do.
     for family in dict.fromkeys((_family(application), socket.AF_INET6)):
@@ -105,5 +116,5 @@ def _has_listener(application: Application) -> bool:
             if listener.is_ipv6_only and wanted.version == 4:
                 continue
             if listener.local.address.is_unspecified or listener.local.address == wanted:
-                return True
-    return False
+                return listener
+    return None

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from dp.host import status as host_status
-from dp.instance.applications import SocketCheck, parse_applications
+from dp.instance.applications import Application, SocketCheck, parse_applications
 from dp.instance.status import METADATA_KEY, Status
 from dp.ticks import next_tick
 
@@ -63,6 +63,8 @@ class InstanceMonitor:
     def watch(self, applications: Sequence[Mapping[str, Any]]) -> None:
         """Replace the applications by those that the control plane lists."""
         self._applications = parse_applications(applications, is_redirected=self._is_redirected)
+        # An HTTP request is retried at another instance, and so need not wait for a reload to end.
+        self._http_ports = {entry["inboundPort"] for entry in applications if entry.get("http")}
         if self.connections is not None:
             self.connections.applications = applications
 
@@ -110,10 +112,15 @@ class InstanceMonitor:
                     "is_starting": self._is_pending and not self._has_joined,
                     "closing": connections.closing() if connections else [],
                     "stopped": self.status.stopped,
+                    "running": self._running_tcp_applications(),
                     "stopped_services": names.server.table.stopped_services if names else [],
                     "virtual_ips": names.server.table.routable_addresses if names else [],
                 }
             )
+
+    def _running_tcp_applications(self) -> list[Application]:
+        running = self._sockets.with_socket.intersection(self._applications).difference(self.status.stopped)
+        return sorted(each for each in running if each.inbound_port not in self._http_ports)
 
     def _redirection_state(self) -> str | None:
         redirection = self._redirection

@@ -183,6 +183,23 @@ async def test_psql_falls_back_to_its_next_host_if_the_first_refuses_the_connect
     assert await is_refused(site.web, site.cluster.replicas[0].address, TCP_PORT)
 
 
+async def test_no_connection_is_accepted_before_the_runner_has_noticed_a_stop(site: Site) -> None:
+    server = site.servers[0]
+    # Its runner stays ignorant for as long as the test needs.
+    await server.shell("systemctl kill --kill-who=main --signal=STOP raftmesh-dp; systemctl stop api")
+    try:
+        await asyncio.sleep(0.2)  # an open port is not probed again at once
+        calls = asyncio.gather(
+            *(is_refused(site.web, server.address, port) for port in (TCP_PORT, MAPPED_PORT))
+        )
+        await asyncio.wait([calls], timeout=0.5)
+        await server.shell("systemctl kill --kill-who=main --signal=CONT raftmesh-dp")
+        assert await calls == [True, True]
+    finally:
+        await server.shell("systemctl kill --kill-who=main --signal=CONT raftmesh-dp")
+        await start_api(server)
+
+
 async def test_a_stopped_service_refuses_connections_only_until_it_listens(site: Site) -> None:
     server = site.servers[0]
     targets = [

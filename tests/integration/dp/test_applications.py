@@ -30,6 +30,19 @@ def test_a_listening_application_is_detected_without_connecting_to_it(bound: str
     assert is_stopped("127.0.0.1", port)
 
 
+@pytest.mark.parametrize("device", [b"", b"lo"])
+def test_only_a_socket_without_a_device_is_left_to_the_packet_filter(device: bytes) -> None:
+    check = SocketCheck(is_redirected=False)
+    with socket.socket() as server:
+        server.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device)
+        server.bind(("127.0.0.1", 0))
+        server.listen()
+        application = Application(80, *server.getsockname())
+        assert not check.is_stopped(application)
+    assert check.is_stopped(application)
+    assert check.with_socket == (set() if device else {application})
+
+
 @pytest.mark.long
 @pytest.mark.isolated(root=True)
 def test_an_application_behind_dnat_or_on_another_host_counts_as_running() -> None:
