@@ -23,6 +23,7 @@ from pathlib import Path
 import yaml
 
 from bench.harness import Report, digits, scratch_directory
+from bench.peers import profiles
 from bench.peers.bench_peers import FORMER, OURS, sizes
 from bench.peers.meshes import MeshVariant
 from bench.peers.race import Race, Samples
@@ -70,7 +71,8 @@ def run(report: Report) -> None:
             _Operator(stack, proxies, side, sources[side], quick=report.quick)
             for _, proxies, side in itertools.product(range(runs), all_sizes, sources)
         ]
-        asyncio.run(_take_turns(operators, quick=report.quick))
+        with_memory = os.environ.get("RAFTMESH_BENCH_MEMORY") != "no"
+        asyncio.run(_take_turns(operators, quick=report.quick, with_memory=with_memory))
     for operator in operators:
         for row, values in operator.samples.items():
             found.setdefault((operator.proxies, operator.side), {}).setdefault(row, []).extend(values)
@@ -78,31 +80,52 @@ def run(report: Report) -> None:
         key: {row: statistics.median(values) for row, values in samples.items()}
         for key, samples in found.items()
     }
-    for proxies in all_sizes:
-        _print(report, proxies, medians[proxies, OURS], medians.get((proxies, FORMER), {}))
+    missed = {
+        proxies: _print(report, proxies, medians[proxies, OURS], medians.get((proxies, FORMER), {}))
+        for proxies in all_sizes
+    }
     smallest, *larger = sorted(all_sizes)
     for proxies, row in itertools.product(larger, (PLAN_ONE, APPLY_ONE)):
         ratio = medians[proxies, OURS][row] / medians[smallest, OURS][row]
-        _judge(report, f"{proxies} proxies: {row[0]}, of that with {smallest}", ratio, GROWTH_MAX)
+        if not _judge(report, f"{proxies} proxies: {row[0]}, of that with {smallest}", ratio, GROWTH_MAX):
+            missed[proxies].add(row)
+    for proxies, rows in missed.items():
+        # Memory gets no profile.
+        if (phases := {name for name, _ in rows - {USED}}) and profiles.is_available(report):
+            _profile(report, proxies, phases)
 
 
-def _print(report: Report, proxies: int, ours: Medians, former: Medians) -> None:
+def _profile(report: Report, proxies: int, phases: set[str]) -> None:
+    """Save the profiles of some commands. They come from another run, because the profiler slows it down."""
+    with contextlib.ExitStack() as stack:
+        operator = _Operator(stack, proxies, OURS, Path.cwd(), quick=report.quick)
+        operator.profiler = profiles.Profiler(operator.plane.process.pid, phases)
+        asyncio.run(_take_turns([operator], quick=report.quick, with_memory=False))
+    operator.profiler.save(report, f"{proxies}-profile.txt")
+
+
+def _print(report: Report, proxies: int, ours: Medians, former: Medians) -> set[tuple[str, str]]:
+    """Print the rows and targets of one size. Returns the rows that miss their ratio to the former build."""
+    missed = set()
     for (name, unit), value in ours.items():
         report.figure(f"{proxies} proxies: {name}", value, unit, former.get((name, unit)), f"{FORMER}'s")
     for row, ratio_max in OF_FORMER.items():
-        if former.get(row):
-            _judge(report, f"{proxies} proxies: {row[0]}, of {FORMER}'s", ours[row] / former[row], ratio_max)
+        title = f"{proxies} proxies: {row[0]}, of {FORMER}'s"
+        if former.get(row) and not _judge(report, title, ours[row] / former[row], ratio_max):
+            missed.add(row)
     for (row, base), ratio_max in OF_OWN.items():
         if row in ours:
             title = f"{proxies} proxies: {row[0]}, of the {base[0]}"
             _judge(report, title, ours[row] / ours[base], ratio_max)
+    return missed
 
 
-def _judge(report: Report, title: str, ratio: float, ratio_max: float) -> None:
+def _judge(report: Report, title: str, ratio: float, ratio_max: float) -> bool:
     report.note(f"{verdict(ratio <= ratio_max)}: {title}: {digits(ratio)} x, at most {ratio_max:g} x")
+    return ratio <= ratio_max
 
 
-async def _take_turns(operators: Sequence[_Operator], *, quick: bool) -> None:
+async def _take_turns(operators: Sequence[_Operator], *, quick: bool, with_memory: bool) -> None:
     pause_s, rest_s = (0.0, 0.0) if quick else (PAUSE_S, REST_S)
     with contextlib.ExitStack() as fleets:
         for operator in operators:
@@ -117,7 +140,7 @@ async def _take_turns(operators: Sequence[_Operator], *, quick: bool) -> None:
         await asyncio.sleep(pause_s)
         for operator in operators:
             await operator.apply_one()
-        if os.environ.get("RAFTMESH_BENCH_MEMORY") == "no":
+        if not with_memory:
             return
 
         # The remaining targets compare our build with itself.
@@ -177,6 +200,7 @@ class _Operator:
         self.side = side
         self.plane, self.race = self._start_replica("used")
         self.samples: Samples = {}
+        self.profiler = profiles.Profiler(self.plane.process.pid, set())
 
     def _start_replica(self, name: str) -> tuple[ControlPlane, Race]:
         plane = self._stack.enter_context(a_durable_zone(self._home / name, source=self._source))
@@ -248,18 +272,19 @@ class _Operator:
         """Run a command, and return its output. With a row, note the replica's CPU time until it is quiet again."""
         program = sys.executable, "-m", cli_module(self._source)
         address = "--no-config", "--cp-address", self.plane.api
-        before_s = self.plane.cpu_s()
-        done = await asyncio.to_thread(
-            subprocess.run,
-            [*program, *map(str, arguments), *address],
-            env=os.environ | {"PYTHONPATH": str(self._source)},
-            cwd=self._home,
-            capture_output=True,
-            text=True,
-        )
-        # Status 2 means that a plan has changes.
-        assert done.returncode in (0, 2) and "Usage:" not in done.stderr, done.stderr
-        if row is not None:
-            await self.race.quiet()
-            self.samples[row] = [(self.plane.cpu_s() - before_s) * 1e3]
+        with self.profiler.phase(row[0] if row else ""):
+            before_s = self.plane.cpu_s()
+            done = await asyncio.to_thread(
+                subprocess.run,
+                [*program, *map(str, arguments), *address],
+                env=os.environ | {"PYTHONPATH": str(self._source)},
+                cwd=self._home,
+                capture_output=True,
+                text=True,
+            )
+            # Status 2 means that a plan has changes.
+            assert done.returncode in (0, 2) and "Usage:" not in done.stderr, done.stderr
+            if row is not None:
+                await self.race.quiet()
+                self.samples[row] = [(self.plane.cpu_s() - before_s) * 1e3]
         return done.stdout

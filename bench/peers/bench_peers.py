@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
-import shutil
 import statistics
 import time
 from pathlib import Path
@@ -101,18 +100,13 @@ def _measured(report: Report, side: str, proxies: int, mesh: MeshVariant) -> Sam
 
 def _profile(report: Report, proxies: int, mesh: MeshVariant, *, phases: set[str]) -> None:
     """Save the profiles of some phases. They come from another run, because the profiler slows it down."""
-    if not phases:
-        return
-    if not shutil.which(profiles.PROGRAM):
-        report.note(f"{profiles.PROGRAM} is not in PATH: the missed targets get no profile")
+    if not phases or not profiles.is_available(report):
         return
     turns = 1 if report.quick else TURNS
     with scratch_directory() as scratch, a_durable_zone(Path(scratch)) as plane:
         profiler = profiles.Profiler(plane.process.pid, phases)
         asyncio.run(Race(plane, proxies, turns, quick=report.quick, mesh=mesh, phase=profiler.phase).run())
-    path = report.beside(f"{proxies}-{mesh}-profile.txt")
-    path.write_text("\n".join(profiler.sections))
-    report.note(f"the profiles of the missed targets are in {path}")
+    profiler.save(report, f"{proxies}-{mesh}-profile.txt")
 
 
 def _ticks() -> tuple[int, int]:

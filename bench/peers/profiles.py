@@ -3,16 +3,27 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import signal
 import subprocess
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
 
+from bench.harness import Report
+
 PROGRAM = "py-spy"
 # Only the threads that hold the GIL count, since the others mostly wait.
 _OPTIONS = ("--gil", "--subprocesses", "--nonblocking", "--function", "--format=raw", "--rate=200")
 FUNCTIONS = 50
+
+
+def is_available(report: Report) -> bool:
+    """Return whether the profiler is installed. Otherwise, the report gets a note."""
+    if not shutil.which(PROGRAM):
+        report.note(f"{PROGRAM} is not in PATH: the missed targets get no profile")
+        return False
+    return True
 
 
 class Profiler:
@@ -46,6 +57,12 @@ class Profiler:
                 spy.communicate()
             text = f"{PROGRAM} has failed: {first_line}" if spy.returncode else top_functions(stacks.read())
         self.sections.append(f"# {name}\n{text}")
+
+    def save(self, report: Report, name: str) -> None:
+        """Write the sections to a file beside a report's results."""
+        path = report.beside(name)
+        path.write_text("\n".join(self.sections))
+        report.note(f"the profiles of the missed targets are in {path}")
 
 
 def top_functions(stacks: str) -> str:
