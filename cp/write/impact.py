@@ -39,6 +39,7 @@ from mesh.work import pause_point
 from raftstore.errors import Compacted
 from raftstore.types import DeleteScope, Key
 from xds.config_source import NodeInfo
+from xds.engine import Query
 from xds.envoy.explain.paths import Paths
 from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
 from xds.types import Delta, Encoded
@@ -182,13 +183,11 @@ class Derivation:
     def paths(self, meshes: Iterable[str]) -> Paths:
         """Return the paths that calls can take from the proxies of these meshes."""
         dataplanes = (dataplane for mesh in sorted(meshes) for dataplane in self.view.list("Dataplane", mesh))
-        self._follow(twins_among(dataplanes, self.view, self.view, set()))
-        return self._paths()
+        return self._planned_paths(twins_among(dataplanes, self.view, self.view, set()))
 
     def paths_of(self, proxies: Sequence[ResourceKey]) -> Paths:
         """Return the paths that calls can take between these proxies."""
-        self._follow({key: () for key in proxies if self.view.get(*key) is not None})
-        return self._paths()
+        return self._planned_paths({key: () for key in proxies if self.view.get(*key) is not None})
 
     def close(self) -> None:
         """Release the derived configurations. They have reference cycles, which a worker seldom collects."""
@@ -218,15 +217,22 @@ class Derivation:
         for twin in self._twins[change.key]:
             assert derived is not None
             addresses = derived.spec.networking.address, twin.spec.networking.address
-            resources = (found._replace(name=_swapped(found.name, *addresses)) for found in change.resources)
+            resources = (_swapped(found, *addresses) for found in change.resources)
             yield ProxyChange(twin.key, change.op, tuple(sorted(resources)))
 
     def _paths(self) -> Paths:
         streams = (followed.stream for key, followed in self._followed.items() if key.kind == "Dataplane")
-        paths = Paths(self._source.engine, (stream.proxy.query for stream in streams if stream is not None))
-        for key, twins in self._twins.items():
-            if twins and (derived := self.view.get(*key)) is not None:
-                paths.add_twins(derived, twins)
+        return self._paths_in((stream.proxy.query for stream in streams if stream is not None), self._twins)
+
+    def _planned_paths(self, twins: Twins) -> Paths:
+        """Return the paths of some Dataplanes without following them, which would also encode their listeners."""
+        return self._paths_in((self._source.plan_query(_node(key, self.view)) for key in twins), twins)
+
+    def _paths_in(self, plans: Iterable[Query], twins: Twins) -> Paths:
+        paths = Paths(self._source.engine, plans)
+        for key, others in twins.items():
+            if others and (derived := self.view.get(*key)) is not None:
+                paths.add_twins(derived, others)
         return paths
 
     def _move(self, view: View, changes: Sequence[Change]) -> None:
@@ -295,13 +301,15 @@ def _node(proxy: ResourceKey, view: View) -> NodeInfo:
     return NodeInfo(f"{proxy.mesh}.{proxy.name}", metadata=metadata)
 
 
-def _swapped(name: str, one: str, other: str) -> str:
-    """Return the name of a listener with the addresses of two proxies exchanged."""
+def _swapped(change: ResourceChange, one: str, other: str) -> ResourceChange:
+    """Return a change with the addresses of two proxies exchanged in its listener's name."""
     for old, new in ((one, other), (other, one)):
+        if old not in change.name:
+            continue
         for form in (":{}:", ":[{}]:", "_{}:"):
-            if form.format(old) in name:
-                return name.replace(form.format(old), form.format(new))
-    return name
+            if form.format(old) in change.name:
+                return change._replace(name=change.name.replace(form.format(old), form.format(new)))
+    return change
 
 
 def _compared(forward: Resources, back: Resources) -> list[ProxyChange]:

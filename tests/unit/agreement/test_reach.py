@@ -112,6 +112,23 @@ def test_the_check_equals_a_full_derivation_in_random_meshes(pytestconfig: pytes
             assert_complete(before, changes, config)
 
 
+@pytest.mark.slow
+def test_paths_from_plans_equal_those_of_connected_proxies(pytestconfig: pytest.Config) -> None:
+    first = pytestconfig.option.seed
+    for seed in range(first, first + 2 * pytestconfig.option.effort):
+        zone, view = next(iter(settled(complete_world(seed)).items()))
+        config = msgspec.convert({"multizone": {"zone": {"name": zone}}}, Config)
+        dataplanes = view.list("Dataplane")
+        # Each proxy is followed if its own Dataplane is written.
+        rewritten = [(dataplane.key, dataplane) for dataplane in dataplanes]
+        connected = (
+            Derivation(view, config).impact(rewritten, {found.mesh for found in dataplanes}, True).paths
+        )
+        planned = Derivation(view, config).paths_of([dataplane.key for dataplane in dataplanes])
+        assert connected is not None and planned.callers
+        assert not planned.has_changed(connected[0]), seed
+
+
 SERVICES = 30
 
 

@@ -170,15 +170,7 @@ class DerivedConfigSource:
         """
         if self._awaits_named_view:
             raise StreamRefused("UNAVAILABLE", "the zone has just been given its name; reconnect")
-        mesh, _, name = node.id.partition(".")
-        client = client_of(
-            node,
-            zone=self._zone,
-            shadow=self._shadow,
-            restrict_outbound=self.restrict_outbound,
-            log_dirs=self.log_dirs,
-        )
-        query = plan_of(node)(mesh, name, client)
+        query, client = self._identify(node)
         proxy = self._identified.get(query)
         if proxy is None:
             if not self._make_room():
@@ -202,6 +194,17 @@ class DerivedConfigSource:
         stream = ProxyStream(self, proxy, on_change)
         proxy.streams[stream] = None
         return stream
+
+    def _identify(self, node: NodeInfo) -> tuple[Query, Client]:
+        mesh, _, name = node.id.partition(".")
+        client = client_of(
+            node,
+            zone=self._zone,
+            shadow=self._shadow,
+            restrict_outbound=self.restrict_outbound,
+            log_dirs=self.log_dirs,
+        )
+        return plan_of(node)(mesh, name, client), client
 
     def rename_zone(self, zone: str, view: Reader, changes: Changes) -> None:
         """Advance to the first view in which the zone has a new name. The caller has ended all streams.
@@ -346,6 +349,16 @@ class DerivedConfigSource:
         client = replace(self._client(mesh, name), shadow=shadow)
         snapshot = derive_snapshot(self.engine, mesh, name, client, secrets)
         return None if snapshot is None else render(snapshot)
+
+    def plan_query(self, node: NodeInfo) -> Query:
+        """Return the query of the plan that a proxy would get. Unlike `connect`, this encodes no Envoy resource."""
+        identity, client = self._identify(node)
+        proxy = ConnectedProxy(identity)
+        query = proxy.query_for(self._first_demand(proxy, node, client))
+        with suppress(DerivationFailed):
+            if (plan := self.engine.result(query)) is not None:
+                return proxy.query_for(self._demands.follow(proxy, plan.desired_mode, lambda: None))
+        return query
 
     def certificate_names(self, key: Key) -> set[str]:
         """Return the names of the secrets with the certificates that are issued to a connected proxy."""

@@ -187,7 +187,9 @@ def to_text(ctx: Context, kind: str, mesh: str, names: Names, key: str) -> str:
 
     All destinations without their own rule share one result.
     """
-    return _text_of_rule(kind, to_rules(ctx, kind, mesh, names).rules[key])
+    rule = to_rules(ctx, kind, mesh, names).rules.get(key)
+    # After a rule's deletion, this runs once more before its readers drop it. An exception would keep the stack alive.
+    return "" if rule is None else _text_of_rule(kind, rule)
 
 
 @derivation
