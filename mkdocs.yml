@@ -138,14 +138,18 @@ nav:
   - design/store.md
   - design/xds.md
   - design/proxies.md
+  - design/connections.md
+  - design/hosts.md
   - design/controllers.md
   - design/zones.md
+  - design/zone-calls.md
   - design/kubernetes.md
   - design/security.md
   - design/traffic.md
   - design/analysis.md
   - design/rollouts.md
   - design/api.md
+  - design/compose-test.md
   - design/*
   - design/guarantees.md
   - Development:
