@@ -1,1 +1,1 @@
-"""Tests without sockets or processes, in virtual time. Most folders mirror the package that they test."""
+"""Tests of single modules, most in virtual time and without processes. Most folders mirror the package that they test."""
