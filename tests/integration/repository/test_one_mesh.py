@@ -67,7 +67,6 @@ RULES = {
         remedy="use a join token",
         exceptions=(
             "docs/security/tokens.md",
-            "docs/interfaces/cli.md",
             "compose/mesh.yml",
             "compose/zones.yml",
         ),
