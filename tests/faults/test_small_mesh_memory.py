@@ -16,6 +16,7 @@ import pytest
 from bench.peers.meshes import MeshVariant
 from bench.peers.race import Race
 from bench.zones.control_planes import ControlPlane, a_global, a_zone
+from mesh.resource import DISPLAY_NAME
 from raftstore.limits import FEED_COMMITS_MAX
 from tests.support.peers import documents
 
@@ -56,7 +57,10 @@ class Changes:
         for _ in range(count):
             self._writes += 1
             route = documents.route(self._writes, PROXIES)
-            route.document["spec"]["to"][0]["rules"] *= RULES
+            to = route.document["spec"]["to"][0]
+            # On Global, a name would mean a service of Global itself.
+            to["targetRef"] = {"kind": "MeshService", "labels": {DISPLAY_NAME: "s0"}}
+            to["rules"] *= RULES
             self.zone.fleet.expect(route.marker)
             await self._global.write("PUT", route.document)
             if self._writes % WRITES_PER_REPLACEMENT == 0:
