@@ -32,6 +32,7 @@ from bench.xds.envoys import open_many_files
 from bench.zones.control_planes import ControlPlane, a_durable_zone
 from chaos.commands import cli_module
 from cp.limits import IMPACT_IDLE_S
+from mesh.formats import yaml_loader
 from tests.support.peers import documents
 from tests.support.peers.documents import INSTANCES, MESH, Json
 
@@ -213,7 +214,7 @@ class _Operator:
         await race.register()
         # Without proxies, nothing is derived for these.
         for path in (self._permissions, *sorted((self._home / "policies").glob("*.yaml"))):
-            policies = list(yaml.safe_load_all(path.read_text()))
+            policies = list(yaml_loader.load_all(path.read_text()))
             await asyncio.to_thread(plane.call, "POST", "/transactions?check=0s", policies)
         plane.call("DELETE", f"/meshes/{MESH}/meshtrafficpermissions/allow-all?check=0s")
         await race.connect_proxies()

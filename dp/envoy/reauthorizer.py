@@ -28,6 +28,7 @@ from mesh.proxies.reauthorization import (
     Result,
     violated_rules,
 )
+from raftstore.private_files import write_private
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -117,7 +118,7 @@ class Reauthorizer:
     async def _enforce(self) -> None:
         """Return when no Envoy has a request any more. Raises Failed and OSError."""
         recording = self._directory / _RECORDING
-        os.close(os.open(recording, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600))
+        write_private(recording, b"", durable=False)
         try:
             _link_log(self._directory, _RECORDING)
             with recording.open("r+b") as file:

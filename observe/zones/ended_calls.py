@@ -38,7 +38,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, Changes, View
 from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement
 from observe.drains.proxies import online_dataplanes
-from observe.traffic.edges import Edge, Query, Source, Target
+from observe.traffic.edges import Edge, Query, Source, Target, Values
 from observe.traffic.effects import Effects, is_harmless
 from observe.traffic.ended_calls import LINK, Denials, call_document
 from observe.traffic.limits import CALLS_DEFAULT_S
@@ -153,27 +153,13 @@ async def ended_in_zones(
     known, unknown = await zones.ask_all(
         ENDED_CALLS, requests, lambda _, result: result, within_s or PLAN_TIMEOUT_S
     )
-    reasons: dict[tuple[str, Edge], str] = {
-        (zone, (source, target)): why
-        for zone, response in known.items()
-        for source, target, why in response.ended
-    }
-    for zone, result in known.items():
-        reasons = {(zone, edge): LINK for edge in result.links} | reasons
-        reasons |= {
-            call[:2]: DENIED for position, call in enumerate(received[zone]) if position in result.denied
-        }
+    reasons = _reasons_of(known, received)
     ended = [
         call_document(edge, values, reasons[zone, edge], seen.now, zone, names_zone=True)
         for zone, edge, values in sorted(calls, key=lambda call: (-call[2].rate, -call[2].last_seen))
         if (zone, edge) in reasons
     ]
-    failures = {zone: f"zone {zone} has not checked its calls: {reason}" for zone, reason in unknown.items()}
-    failures |= {
-        zone: f"zone {zone} has not examined {result.left_out} of its proxies"
-        for zone, result in known.items()
-        if result.left_out > 0
-    }
+    failures = _failures_of(known, unknown)
     doubtful = {zone for zone, result in known.items() if result.unverified}
     unverified = [
         f"some traffic of zone {zone} is missing" for zone in sorted(doubtful and (partial or doubtful))
@@ -190,6 +176,34 @@ async def ended_in_zones(
         ]
     drains = list(_drains_of(known, meshes))
     return ZoneFindings([*_rejections_of(known, meshes), *ended], drains, list(failures.values()), unverified)
+
+
+def _reasons_of(
+    known: Mapping[str, _Result], received: Mapping[str, Sequence[tuple[str, Edge, Values]]]
+) -> dict[tuple[str, Edge], str]:
+    """Return why each call would fail, by the caller's zone and the edge."""
+    reasons: dict[tuple[str, Edge], str] = {
+        (zone, (source, target)): why
+        for zone, response in known.items()
+        for source, target, why in response.ended
+    }
+    for zone, result in known.items():
+        reasons = {(zone, edge): LINK for edge in result.links} | reasons
+        reasons |= {
+            call[:2]: DENIED for position, call in enumerate(received[zone]) if position in result.denied
+        }
+    return reasons
+
+
+def _failures_of(known: Mapping[str, _Result], unknown: Mapping[str, str]) -> dict[str, str]:
+    """Return a sentence for each zone whose check is incomplete."""
+    failures = {zone: f"zone {zone} has not checked its calls: {reason}" for zone, reason in unknown.items()}
+    failures |= {
+        zone: f"zone {zone} has not examined {result.left_out} of its proxies"
+        for zone, result in known.items()
+        if result.left_out > 0
+    }
+    return failures
 
 
 def _has_proxies(view: View, zone: str, meshes: Collection[str]) -> bool:

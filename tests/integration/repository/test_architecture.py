@@ -212,6 +212,7 @@ def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
 # A module that subscribes to the view itself, and why it is no controller.
 SUBSCRIBERS = {
     "cp/runtime/reconciliation/controller.py": "the runtime",
+    "cp/runtime/view/background.py": "pauses a computation while a commit is being served",
     "cp/auth/access.py": "a cache that must change together with the view",
     "cp/auth/pod_tokens.py": "wakes the requests that wait for the proxy of their pod",
     "cp/auth/token_watch.py": "ends requests together with the view that revokes their token",
