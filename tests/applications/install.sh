@@ -11,6 +11,10 @@ packages=(
 command -v node >/dev/null || packages+=(nodejs)
 command -v javac >/dev/null || packages+=(default-jdk-headless)
 
+# Tests that start side by side would fail at the lock of apt.
+exec 9<"$0"
+flock 9
+
 missing=()
 for package in "${packages[@]}"; do
     [[ $(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null) == installed ]] || missing+=("$package")
