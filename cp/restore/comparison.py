@@ -16,9 +16,11 @@ from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.restore.reconnections import Address, HoldReason
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
+from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import prefix_of
 from mesh.proxies.types import SERVER_LISTENER
 from xds import demand_requests
+from xds.ecds.stream import has_generation, without_denials
 from xds.encode import sockets_of
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.envoy.resources import dynamic_config
@@ -93,9 +95,22 @@ def differences(
                 # Certificates are issued anew, so they differ even if the backup is current.
                 continue
             difference = Difference(type_url, name, change)
+            if _is_from_pending_denial(difference, session, snapshot):
+                continue
             if not _is_from_on_demand_loading(difference, session, snapshot, unloaded):
                 result.append(difference)
     return result
+
+
+def _is_from_pending_denial(difference: Difference, session: Session, snapshot: Snapshot) -> bool:
+    """Return whether an xDS difference only reflects how far the closing of denied connections has progressed."""
+    type_url, name, change = difference
+    if type_url == LISTENER:
+        return name == reauthorization.LISTENER
+    served = snapshot.get(type_url, {}).get(name)
+    if change != "replaced" or served is None or not has_generation(served):
+        return False
+    return without_denials(session.versions(type_url).get(name, "")) == without_denials(served.version)
 
 
 def _is_from_on_demand_loading(

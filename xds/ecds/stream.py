@@ -113,6 +113,12 @@ def has_trust_generations(listeners: Iterable[str]) -> bool:
     return any(_MARK in version for version in listeners)
 
 
+def without_denials(version: str) -> str:
+    """Return a version without its generation and pending denial, which only tell how open connections are closed."""
+    content, *state = version.split(_MARK, 3)
+    return _MARK.join((content, state[-1])) if len(state) > 1 else version
+
+
 def _generation_in(version: str) -> str:
     return version.partition(_MARK)[2].partition(_MARK)[0][:_GENERATION_CHARS]
 
@@ -336,7 +342,8 @@ class FilterDiscovery:
 
     def _with_grant(self, type_url: str, resource: Encoded, access: Access) -> Encoded:
         name = resource.name
-        if (version := self._presented.pop(name, None)) is not None:
+        # While a restored control plane withholds a resource, the proxy's version may still become the current one.
+        if (version := self._presented.get(name)) is not None:
             self._record_presented(resource, version, access)
         grant = self._sent.get(name, _Grant("", access))
         admitted = access if resource.trust is None else resource.trust.admitted
@@ -358,6 +365,7 @@ class FilterDiscovery:
 
     def _record_sent(self, resource: Encoded, version: str, access: Access) -> None:
         name, trust, denial = resource.name, resource.trust, _denial_in(version)
+        self._presented.pop(name, None)
         self._sent[name] = _Grant(_generation_in(version), access, denial, trust.by_domain if trust else ())
         if not denial:
             self._sent_denials.pop(name, None)

@@ -10,6 +10,7 @@ import pytest
 from chaos.builders import policy
 from chaos.fake_envoy import FakeEnvoy
 from chaos.harness.mesh import permission
+from cp.restore.comparison import differences
 from dp.cache.bootstrap import BYPASS_S
 from mesh.naming import ca_secret_name
 from mesh.proxies import reauthorization
@@ -65,8 +66,9 @@ class Proxy:
         self.now = 0.0
         self.reconnect(snapshot)
 
-    def reconnect(self, snapshot: Snapshot) -> set[str]:
+    def reconnect(self, snapshot: Snapshot, *, is_held: bool = False) -> set[str]:
         self.session = DeltaSession()
+        self.session.withhold((lambda type_url, name: True) if is_held else None)
         first, *others = self.envoy.hello()
         effects = self.session.receive(first, self.now) + self.session.update(snapshot, (), self.now)
         for request in others:
@@ -161,6 +163,29 @@ def test_the_ports_are_drained_without_a_result(after_reconnect: tuple[str, ...]
     assert proxy.wait(RESULT_TIMEOUT_S - 1) == set()
     assert proxy.wait(1) == INBOUNDS
     assert not proxy.has_request
+
+
+def test_a_pending_denial_survives_a_restore_from_before_it() -> None:
+    proxy = Proxy(by_tags("a", "b"))
+    proxy.change(by_tags("a"))
+    proxy.reconnect(by_tags("a", "b"), is_held=True)
+    assert proxy.has_request
+    proxy.change(by_tags("a"))
+    assert differences(proxy.session, proxy.session.as_served({}) or {}, ()) == []
+    proxy.session.withhold(None)
+    assert proxy.wait(0) == set()
+    assert proxy.denies("spiffe://default/b")
+    assert proxy.wait(RESULT_TIMEOUT_S + 1) == INBOUNDS
+
+
+def test_a_result_that_arrives_after_a_restore_does_not_keep_the_proxy_held() -> None:
+    proxy = Proxy(by_tags("a", "b"))
+    proxy.change(by_tags("a"))
+    proxy.reconnect(by_tags("a"), is_held=True)
+    proxy.report(proxy.request)
+    assert differences(proxy.session, proxy.session.as_served({}) or {}, ()) == []
+    proxy.change(by_tags("a", "b"))
+    assert differences(proxy.session, proxy.session.as_served({}) or {}, ())
 
 
 def test_the_wait_for_a_result_adds_up_over_the_short_streams_of_an_envoy_without_its_runner() -> None:
