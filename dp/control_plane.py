@@ -24,7 +24,7 @@ from dp.http.client import Address, Failed, KeptConnections, Response, request_a
 from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
-from dp.ports import has_ipv6, reserved_port
+from dp.ports import has_routable_ipv6, reserved_port
 from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.proxies.types import PORT_PROBES_FEATURE, PROBE_FEATURE, PROMPT_HELLO_FEATURE
@@ -153,7 +153,7 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         "operatingSystem": os.uname().sysname.lower(),
         "workdir": str(options.work_dir),
         "systemCaPath": options.system_ca_path or next(filter(os.path.exists, SYSTEM_CAS), ""),
-        "ipv6Enabled": has_ipv6() if options.ipv6 is None else options.ipv6,
+        "ipv6Enabled": has_routable_ipv6() if options.ipv6 is None else options.ipv6,
     }
     if options.access_log_dir:
         request["accessLogDir"] = options.access_log_dir

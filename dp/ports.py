@@ -88,12 +88,22 @@ def _first_ephemeral() -> int:
 
 
 def has_ipv6() -> bool:
-    """Return whether this host has an IPv6 address that other hosts can reach."""
+    """Return whether this host has an IPv6 address that other hosts can reach, if only on the same link."""
+    return bool(_ipv6_addresses())
+
+
+def has_routable_ipv6() -> bool:
+    """Return whether this host has an IPv6 address other than the link-local one that Linux gives each interface."""
+    return any(not address.startswith("fe80") for address in _ipv6_addresses())
+
+
+def _ipv6_addresses() -> list[str]:
+    """Return the addresses of all interfaces but the loopback, in hexadecimal digits."""
     try:
-        interfaces = [line.split()[-1] for line in ADDRESSES_IPV6.read_text().splitlines()]
+        rows = [line.split() for line in ADDRESSES_IPV6.read_text().splitlines()]
     except OSError:
-        return False
-    return any(name != "lo" for name in interfaces)
+        return []
+    return [row[0] for row in rows if row[-1] != "lo"]
 
 
 def any_address() -> str:

@@ -164,7 +164,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             stack.callback(asyncio.ensure_future(trusted.follow()).cancel)
         config = await _follow_replicas(options, credential, config, stack)
         beside = services(options, directory, bootstrap, address, redirection, readiness, launcher.activity)
-        async with beside as opa_problem:
+        async with beside as of_services:
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
             host = HostMonitor()
@@ -176,7 +176,7 @@ async def _serve(options: Options, signals: Signals) -> None:
                 log_path, admin, credential.remedy, report, yields_name=options.yields_name
             )
             stack.callback(asyncio.ensure_future(host.run()).cancel)
-            conditions = partial(_conditions, host, credential, cache, redirection, opa_problem)
+            conditions = partial(_conditions, host, credential, cache, redirection, of_services)
             reports = Reports(options, conditions, instance=instance, activity=launcher.activity)
             await _serve_requests(options, reports, launcher, stack)
             on_problem = partial(setattr, readiness, "problem")
@@ -226,14 +226,14 @@ def _conditions(
     credential: Credential,
     cache: Cache | None,
     redirection: Redirection,
-    opa_problem: Callable[[], str],
+    of_services: Callable[[], Mapping[Condition, str]],
 ) -> dict[Condition, str]:
     known = {
         Condition.STORAGE: credential.storage_problem or (cache.error if cache else ""),
         Condition.REDIRECTION: redirection.problem,
         Condition.UNKNOWN_NAME: redirection.unknown_name(),
         Condition.RESOLVER: redirection.names.resolver_error() if redirection.names else "",
-        Condition.OPA: opa_problem(),
+        **of_services(),
     }
     return host.conditions(time.monotonic()) | {name: text for name, text in known.items() if text}
 

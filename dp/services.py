@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import logging
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -32,6 +32,7 @@ from dp.dynamic_config import (
     Receiver,
 )
 from dp.envoy.activity import XdsActivity
+from dp.envoy.admin import Admin
 from dp.http.client import Address
 from dp.http.server import serve_http, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors
@@ -41,7 +42,9 @@ from dp.options import Options
 from dp.ports import any_address
 from dp.readiness import Readiness
 from dp.redirection import Redirection
+from dp.telemetry import TelemetryMonitor
 from dp.workdir import socket_in
+from mesh.conditions import Condition, LostTelemetry, format_lost_telemetry
 
 if TYPE_CHECKING:
     from dp.metrics.service import Metrics
@@ -60,8 +63,8 @@ async def services(
     redirection: Redirection,
     readiness: Readiness,
     activity: XdsActivity,
-) -> AsyncIterator[Callable[[], str]]:
-    """Run the services beside Envoy inside the block. Yields a function that returns OPA's problem, or ""."""
+) -> AsyncIterator[Callable[[], dict[Condition, str]]]:
+    """Run the services beside Envoy inside the block. Yields a function that returns their conditions, or ""."""
     stem = f"{options.name}-{options.mesh}"
     async with contextlib.AsyncExitStack() as stack:
         collectors = Collectors()
@@ -81,12 +84,20 @@ async def services(
         listening = unix_socket(socket_in(directory, f"kuma-mh-{stem}"))
         stack.enter_context(serve_http(listening, lambda asked: metrics.get().respond(asked)))
         receivers: dict[str, Receiver] = {METRICS_PATH: lambda body: metrics.get().publish(body)}
+        monitor = TelemetryMonitor(Admin(admin), activity)
+        stack.callback(asyncio.ensure_future(monitor.run()).cancel)
+        losses: list[Callable[[], Iterable[LostTelemetry]]] = [
+            monitor.lost.values,
+            collectors.lost,
+            metrics.lost,
+        ]
         if options.otel:
             from dp.otel.forwarder import Forwarder
 
             forwarder = Forwarder(options.otel, lambda found: metrics.get().push_to(found))
             stack.callback(forwarder.close)
             receivers[OTEL_PATH] = forwarder.update
+            losses.append(forwarder.lost)
         stack.push_async_callback(metrics.close)  # before the forwarder closes: there is a last push
         if redirection.options.may_resolve_names and options.dns_port:
             receivers[NAMES_PATH] = redirection.receive_names
@@ -95,7 +106,10 @@ async def services(
             DynamicConfig(socket_in(directory, SOCKET_STEM), receivers).run(activity)
         )
         stack.callback(config.cancel)
-        yield opa_problem
+        yield lambda: {
+            Condition.OPA: opa_problem(),
+            Condition.TELEMETRY: format_lost_telemetry(entry for lost in losses for entry in lost()),
+        }
 
 
 def _opa(
@@ -128,6 +142,9 @@ class _LazyMetrics:
         with self._lock:
             self._made = self._made or self._make()
             return self._made
+
+    def lost(self) -> Iterable[LostTelemetry]:
+        return self._made.lost() if self._made is not None else ()
 
     async def close(self) -> None:
         if self._made is not None:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from enum import StrEnum
+from typing import NamedTuple
 
 
 class Condition(StrEnum):
@@ -17,3 +20,28 @@ class Condition(StrEnum):
     LOCAL_PORTS = "LocalPortsExhausted"
     OPEN_FILES = "OpenFilesExhausted"
     CONNTRACK = "ConntrackFull"
+    TELEMETRY = "TelemetryLost"
+
+
+class LostTelemetry(NamedTuple):
+    """One entry in the message of the condition TELEMETRY.
+
+    Attributes:
+        signal: "traces", "logs" or "metrics"; or "scrapes", if the runner cannot read an application's metrics.
+        address: The `host:port` of the collector, or of the application.
+        reason: A fixed text. That of an error may fluctuate or quote a response.
+    """
+
+    signal: str
+    address: str
+    reason: str
+
+
+def format_lost_telemetry(entries: Iterable[LostTelemetry]) -> str:
+    """Return the message of the condition TELEMETRY; "" without entries."""
+    return ", ".join(f"{signal} at {address} ({reason})" for signal, address, reason in sorted(set(entries)))
+
+
+def parse_lost_telemetry(message: str) -> list[LostTelemetry]:
+    """Return the complete entries of a message, which may have been truncated."""
+    return [LostTelemetry(*fields) for fields in re.findall(r"\b([a-z]+) at (\S+) \(([^()]*)\)", message)]

@@ -29,8 +29,6 @@ from mesh.resource import (
     zone_in,
 )
 
-EGRESS_SERVICE = "zone-egress"
-"""The service name with which a ZoneEgress identifies itself to the proxies of a mesh."""
 _KRI_PREFIX = "kri"
 _FNV64_OFFSET = 0xCBF29CE484222325
 _FNV64_PRIME = 0x100000001B3

@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 from cp.pki.certificates.x509 import has_root
 from cp.pki.controllers.identity_status import unbridgeable
 from cp.proxies.lifecycle.presence import newest, slot_of
-from cp.rollouts.initial_steps import has_cross_mesh_gateway
 from cp.rollouts.steps import MeshState, document_of
 from kds.rules.held_changes import RETURN
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.documents.codec import decode
 from mesh.formats.pem import certificates_in
+from mesh.kinds.proxies.meshgateway import CALLING_MESH, MESH_GATEWAY, is_cross_mesh, named_meshes
 from mesh.kinds.security.meshidentity import creates_trust
 from mesh.kinds.security.rollout import Rollout
 from mesh.naming import service_id
@@ -172,8 +172,12 @@ def _tied_to_certificates(state: MeshState) -> Iterator[str]:
                 f'{PERMISSION} "{policy.display_name}": from selects clients by tags, which certificates of a '
                 "MeshIdentity do not have; use rules with the old and the new IDs"
             )
-    if has_cross_mesh_gateway(state) and has_mesh_ca(state.view, state.mesh):
-        yield "a MeshGateway has a listener with crossMesh, which proxies with a MeshIdentity cannot use; remove it"
+    gateways = (gateway for gateway in MESH_GATEWAY.list(state.view) if is_cross_mesh(gateway))
+    if has_mesh_ca(state.view, state.mesh) and not all(named_meshes(gateway.labels) for gateway in gateways):
+        yield (
+            "a MeshGateway has a listener with crossMesh, which proxies with a MeshIdentity cannot use until it names "
+            f'the calling meshes; give it the label {CALLING_MESH}MESH: "true" for each'
+        )
     if state.all("MeshExternalService") and _has_egress(state):
         yield "an egress with `listeners` only serves proxies with a MeshIdentity; stop it while the Mesh has mtls"
 
@@ -181,8 +185,11 @@ def _tied_to_certificates(state: MeshState) -> Iterator[str]:
 def _tied_to_mesh_ca(state: MeshState) -> Iterator[str]:
     """Yield a message for each feature in use that breaks when `Mesh.mtls` is disabled at the end of a migration."""
     mesh = state.resource.spec
-    if mesh.zone_egress:
-        yield "routing.zoneEgress of the Mesh needs mtls; remove it, or use --keep-mtls"
+    if mesh.zone_egress and not _has_egress(state):
+        yield (
+            "routing.zoneEgress of the Mesh needs mtls, or an egress with `listeners`; remove it, or use --keep-mtls, "
+            "run `raftmesh dp run --proxy-type egress` in each zone, then repeat without the flag"
+        )
     if state.all("MeshExternalService") and not _has_egress(state):
         yield (
             "without mtls, MeshExternalServices are only reached through an egress with `listeners`; "

@@ -12,7 +12,7 @@ from msgspec.structs import fields, replace
 
 from cp.http_errors import Problem
 from cp.pki.certificates.ca_backends import BUILTIN, ca_settings, cert_secret, key_secret
-from cp.pki.certificates.x509 import Pair, key_id, new_ca
+from cp.pki.certificates.x509 import Pair, has_root, key_id, new_ca
 from cp.rollouts.kubernetes import is_owned, owned_secrets_refusal
 from cp.rollouts.runs import unfinished_run
 from cp.rollouts.steps import Document, MeshState, announcer_name, document_of, with_new_token
@@ -20,17 +20,23 @@ from cp.write.provided_cas import PROVIDED, pair_errors
 from kds.rules.held_changes import RETURN
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
+from mesh.formats.go_templates import TemplateError
 from mesh.formats.pem import certificates_in
 from mesh.kinds.mesh import EXTERNAL_TYPES
-from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
-from mesh.kinds.security.meshidentity import bundled_of, ca_secret_names, generated_names
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, is_cross_mesh
+from mesh.kinds.security.meshidentity import (
+    bundled_of,
+    ca_secret_names,
+    external_authority_of,
+    generated_names,
+)
 from mesh.kinds.security.rollout import BACK, MIGRATE, ROTATE, Issuer, Rollout, rollout_of
 from mesh.kinds.security.secrets import SECRET
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import intended_identity, needs_identity
-from mesh.proxies.identity import PATH_BY_SERVICE
+from mesh.proxies.identity import PATH_BY_SERVICE, is_domain_of, trust_domain
 from mesh.records import LINK_STATUS
-from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
+from mesh.resource import DISPLAY_NAME, UNNAMED_ZONE, WORKLOAD, Resource
 from raftmesh_api.rollouts import NewCA, RolloutType, StartRollout
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
@@ -327,24 +333,77 @@ def _check_distinct(current: list[bytes], chain: bytes) -> None:
 def _rotate_identity(state: MeshState, identity: Resource, ca: NewCA) -> Rollout:
     """Build the rollout that replaces a MeshIdentity with a copy that has the same SPIFFE IDs but a new CA.
 
-    Unless `ca` provides a certificate and key, each zone generates its own CA for the copy.
+    If `ca` is neither provided nor external, each zone generates its own CA for the copy.
     """
     bundled, old = bundled_of(identity), _stored(state, identity)
-    if bundled is None or ca.type in EXTERNAL_TYPES or ca.current_certificate:
-        raise _refusal(f"MeshIdentity {identity.name!r}: only a bundled CA with its key can be rotated")
-    if bundled.ca is not None and not ca.type:
+    external = external_authority_of(identity)
+    if bundled is None and external is None:
         raise _refusal(
-            "ca.type: the current CA is provided; give a certificate and a key, or the type builtin"
+            f"MeshIdentity {identity.name!r}: its provider manages the CA itself; to change the provider, "
+            "use `raftmesh mesh migrate-identity --from`"
         )
+    if ca.current_certificate:
+        raise _refusal("ca.currentCertificate: has no effect, because a MeshTrust has the current CA")
+    is_provided = bundled is not None and bundled.ca is not None
+    if not ca.type and (is_provided or external is not None):
+        current = "provided" if is_provided else "external"
+        raise _refusal(
+            f"ca.type: the current CA is {current}; give a certificate and a key, or the type builtin"
+        )
+    if ca.type in EXTERNAL_TYPES:
+        _check_external(state, identity, ca)
     # The successor of a copy from Kubernetes is an object of the same namespace.
     suffix = f".{identity.namespace}" if is_owned(state, identity) else ""
     name = _successor(
         identity.name.removesuffix(suffix), lambda candidate: _is_taken(state, candidate + suffix)
     )
-    settings = {
-        k: v for k, v in old["spec"]["provider"]["bundled"].items() if k not in ("ca", "autogenerate")
-    }
-    secrets = _secrets(generated_names(name), Pair(ca.certificate.encode(), ca.key.encode()))
+    pair = Pair(ca.certificate.encode(), ca.key.encode())
+    secrets = _secrets(generated_names(name), pair) if ca.type == PROVIDED else {}
+    provider = _next_provider(old["spec"]["provider"], ca, tuple(secrets))
+    new = old | {"name": name + suffix, "spec": old["spec"] | {"provider": provider}}
+    # Delete the old CA's Secrets only if they have the names that a rotation gives them. Others belong to the user.
+    is_ours = is_provided and ca_secret_names(identity) == generated_names(identity.name.removesuffix(suffix))
+    old_secrets = _stored_secrets(state, ca_secret_names(identity)) if is_ours else {}
+    return Rollout(
+        ROTATE,
+        Issuer(None, old_secrets, (old,)),
+        Issuer(None, secrets, (new,)),
+        cross_mesh=has_cross_mesh_gateway(state),
+    )
+
+
+def _check_external(state: MeshState, identity: Resource, ca: NewCA) -> None:
+    """Raise Problem (400) if a copy of the identity would never become ready with this external CA."""
+    if not has_root(ca.certificate.encode()):
+        raise _refusal("ca.certificate: must include the root, which Envoy needs")
+    try:
+        domain = trust_domain(identity, UNNAMED_ZONE)
+    except TemplateError as error:
+        raise _refusal(f"MeshIdentity {identity.name!r}: {error}") from None
+    if not is_domain_of(domain, state.mesh):
+        raise _refusal(
+            f"MeshIdentity {identity.name!r}: an external CA signs only for the trust domain "
+            f"{state.mesh}.ZONE.mesh.local, not {domain}; give a certificate and a key instead"
+        )
+
+
+def _next_provider(old: Document, ca: NewCA, secrets: tuple[str, ...]) -> Document:
+    """Return the provider with a new CA, and the other settings of the old one.
+
+    Args:
+        secrets: The names of the Secrets with a provided certificate and key.
+    """
+    if old["type"] == "Bundled":
+        settings = {key: value for key, value in old["bundled"].items() if key not in ("ca", "autogenerate")}
+    else:
+        expiry = old["extension"]["config"].get("expiry")
+        # The mesh has trusted a root so far, so a self-signed CA is nothing new.
+        settings = {"insecureAllowSelfSigned": True}
+        settings |= {"certificateParameters": {"expiry": expiry}} if expiry else {}
+    if ca.type in EXTERNAL_TYPES:
+        roots = b"".join(certificates_in(ca.certificate.encode())).decode()
+        config = {"authority": ca.authority, "roots": roots, **settings.get("certificateParameters", {})}
+        return {"type": "Extension", "extension": {"name": ca.type, "config": config}}
     if secrets:
         certificate, key = (
             {"type": "Secret", "secretRef": {"kind": "Secret", "name": secret}} for secret in secrets
@@ -352,22 +411,12 @@ def _rotate_identity(state: MeshState, identity: Resource, ca: NewCA) -> Rollout
         settings["ca"] = {"certificate": certificate, "privateKey": key}
     # Only its own MeshTrust shows that the new CA is trusted.
     settings |= {"meshTrustCreation": "Enabled"} | ({} if secrets else _GENERATED)
-    new = old | {
-        "name": name + suffix,
-        "spec": old["spec"] | {"provider": {"type": "Bundled", "bundled": settings}},
-    }
-    # Delete the old CA's Secrets only if they have the names that a rotation gives them. Others belong to the user.
-    is_ours = bundled.ca is not None and ca_secret_names(identity) == generated_names(
-        identity.name.removesuffix(suffix)
-    )
-    old_secrets = _stored_secrets(state, ca_secret_names(identity)) if is_ours else {}
-    return Rollout(ROTATE, Issuer(None, old_secrets, (old,)), Issuer(None, secrets, (new,)))
+    return {"type": "Bundled", "bundled": settings}
 
 
 def has_cross_mesh_gateway(state: MeshState) -> bool:
     """Return whether a gateway of any mesh accepts proxies of other meshes."""
-    confs = (gateway.spec.conf for gateway in MESH_GATEWAY.list(state.view))
-    return any(listener.cross_mesh for conf in confs if conf for listener in conf.listeners)
+    return any(map(is_cross_mesh, MESH_GATEWAY.list(state.view)))
 
 
 def _secret_names(mesh: str, kind: str, backend: str) -> tuple[str, str]:

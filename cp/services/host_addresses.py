@@ -54,12 +54,21 @@ class _Response(NamedTuple):
 
 
 def look_up(name: str) -> list[str]:
-    """Return the addresses of a host, IPv4 first; [] if there are none."""
+    """Return the addresses of a host: those to which this host has a route first, then IPv4; [] if there are none."""
     try:
         addresses = {str(info[4][0]) for info in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
     except OSError:
         return []
-    return sorted(addresses, key=lambda address: (":" in address, address))
+    return sorted(addresses, key=lambda address: (not _has_route(address), ":" in address, address))
+
+
+def _has_route(address: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.connect((address, 9))  # this sends nothing
+    except OSError:
+        return False
+    return True
 
 
 def without_local(name: str, lookup: Lookup = look_up) -> list[str]:

@@ -19,7 +19,7 @@ from itertools import islice
 from cp.http_errors import not_valid
 from cp.limits import INLINE_WORK_MAX
 from cp.runtime.settings.data_source_files import file_errors
-from cp.runtime.settings.external_services import unusable_ca_errors
+from cp.runtime.settings.external_services import unusable_authority_errors, unusable_ca_errors
 from cp.write import lost_identities
 from cp.write.checks import DELETE, PROCESS
 from cp.write.enforcement import binding, rollouts, unenforced
@@ -65,6 +65,12 @@ def _mesh_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldE
     if update.admitted.step == "resource":
         yield from file_errors(update.resource, plan.config.general.data_source_dir)
         yield from unusable_ca_errors(update.resource, plan.config)
+
+
+def _identity_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Yield an error if a MeshIdentity names an external CA that the settings do not allow."""
+    if update.admitted.step == "resource":
+        yield from unusable_authority_errors(update.resource, plan.config)
 
 
 def _feature_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
@@ -223,6 +229,7 @@ def _check_identities(plan: Plan) -> None:
 VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
+    ("MeshIdentity", _identity_errors),
     (KINDS, _feature_errors),
     (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),

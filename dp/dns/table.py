@@ -14,6 +14,7 @@ from dp.dns.message import AAAA, A, record, text, wire
 TTL_S_MAX = 86_400
 # The first byte of 240.0.0.0/4, from which virtual IPs are taken by default.
 _FIRST_RESERVED = 240
+_GRPC_CONFIG = b"\x0c_grpc_config"  # a label with its length
 # Every runner answers this name, so that a host can test its lookups. The address is reserved for examples (RFC 5737).
 PROBE_NAME = "probe.raftmesh.mesh.local"
 PROBE_ADDRESS = "192.0.2.53"
@@ -95,7 +96,9 @@ class Table:
         """Return the encoded address records; empty if the name has none of this type, None to forward the query."""
         records = self._records.get(name)
         if records is None:
-            return None
+            # gRPC libraries look for a service config there, and delay their first call until they have an answer.
+            is_service_config = name.startswith(_GRPC_CONFIG) and name[len(_GRPC_CONFIG) :] in self._records
+            return b"" if is_service_config else None
         return records[0] if kind == A else records[1] if kind == AAAA else None
 
 

@@ -42,6 +42,11 @@ def moved_to(options: Options, address: str) -> Options:
     for field in ("address", "advertisedAddress"):
         if networking.get(field) == former:
             networking[field] = address
+    if listeners := networking.get("listeners"):
+        networking["listeners"] = [
+            {**listener, "address": address} if listener.get("address") == former else listener
+            for listener in listeners
+        ]
     return replace(options, resource={**options.resource, "networking": networking})
 
 

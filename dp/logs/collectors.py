@@ -8,10 +8,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from collections import deque
 from typing import Final
 
 from dp.logs.pipe import Entry
+from mesh.conditions import LostTelemetry
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
 
@@ -21,6 +23,7 @@ BYTES_MAX: Final = 8 << 20
 COLLECTORS_MAX: Final = 100
 CONNECT_S: Final = 5.0
 SEND_S: Final = 30.0
+IN_USE_S: Final = 60.0
 RETRY_S_MIN, RETRY_S_MAX = 0.5, 30.0
 BATCH_BYTES: Final = 256 << 10
 
@@ -51,6 +54,11 @@ class Collectors:
             fullest.drop_oldest()
         self.take(len(entry.message))
         collector.add(entry.message)
+
+    def lost(self) -> list[LostTelemetry]:
+        """Return the collectors that are in use, and to which the waiting entries cannot be sent."""
+        failing = (name for name, collector in self._by_address.items() if collector.is_failing)
+        return [LostTelemetry("logs", address, "connections fail") for address in failing]
 
     def _new(self, address: str) -> _Collector | None:
         """Add a collector. At the limit, evict an idle one, which may be obsolete; return None if none is idle."""
@@ -87,13 +95,21 @@ class _Collector:
         self._all = all_collectors
         self._has_some = asyncio.Event()
         self._has_none = asyncio.Event()
+        self._has_failed = False
+        self._added_at = 0.0
         self.task = asyncio.get_running_loop().create_task(self._run())
 
     @property
     def is_idle(self) -> bool:
         return self._has_none.is_set()
 
+    @property
+    def is_failing(self) -> bool:
+        # The runner does not learn that a policy has been deleted, only that no more entries come.
+        return self._has_failed and time.monotonic() - self._added_at < IN_USE_S
+
     def add(self, message: bytes) -> None:
+        self._added_at = time.monotonic()
         self.waiting.append(message)
         self.waiting_bytes += len(message)
         self._has_some.set()
@@ -121,6 +137,7 @@ class _Collector:
                 await self._connected(backoff)
                 last_reason = ""
             except (OSError, TimeoutError, ValueError) as error:
+                self._has_failed = bool(self.waiting)
                 reason = str(error) or "no response"
                 if reason != last_reason:
                     log.warning(
@@ -143,6 +160,7 @@ class _Collector:
                 if self.waiting:
                     await self._send_batch(writer)
                     backoff.succeeded()
+                    self._has_failed = False
                     continue
                 self._has_some.clear()
                 self._has_none.set()

@@ -36,7 +36,7 @@ log = logging.getLogger("raftmesh.dp")
 
 TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
 # Prometheus' default, and the timeout of Envoy's route.
-TIMEOUT_S, TIMEOUT_S_MAX = 10.0, 15.0
+TIMEOUT_S, TIMEOUT_S_MAX = 10.0, 120.0
 # The part of the scraper's time that sources have; the rest is for the response.
 SOURCES_SHARE: Final = 0.8
 SOURCES_AT_ONCE: Final = 32
@@ -80,6 +80,7 @@ class Endpoint:
         is_redirected: Returns whether this host redirects its traffic.
         aggregated: The applications of `Mesh.metrics`.
         own: Returns the runner's own metrics.
+        failing: The titles of the applications whose last scrape has failed.
     """
 
     envoy: Address
@@ -89,6 +90,7 @@ class Endpoint:
     aggregated: Sequence[Application] = ()
     own: Callable[[], Iterable[Family]] = lambda: ()
     published: Published = field(default_factory=Published)
+    failing: set[str] = field(default_factory=set)
     _shared: dict[str, set[str]] = field(default_factory=dict)
 
     def respond(self, asked: Request) -> ServerResponse:
@@ -163,7 +165,9 @@ class Endpoint:
                 families = future.result(max(deadline_s - time.monotonic(), 0))
             except (Failed, TimeoutError) as error:
                 log.warning("metrics of %s: %s", title, str(error) or "timed out")
+                self.failing.add(title)
             else:
+                self.failing.discard(title)
                 scraped.append(
                     Scraped(f"{title}-{position}" if title in titles[:position] else title, families)
                 )

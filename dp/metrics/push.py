@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
+from dp.http.client import Address, Failed, request_async
 from dp.metrics.endpoint import Endpoint, Published
 from dp.metrics.open_telemetry import Scope, batches, convert_families
 from dp.metrics.otlp import encode_request
@@ -33,11 +34,13 @@ class Collector(NamedTuple):
 
     Attributes:
         socket: The path of the Unix socket that leads to it.
+        path: The URL path for OTLP over HTTP; "" for gRPC.
     """
 
     name: str
     socket: str
     interval_s: float
+    path: str = ""
 
 
 def collectors_of(published: Published) -> set[Collector]:
@@ -48,8 +51,23 @@ def collectors_of(published: Published) -> set[Collector]:
         if backend.get("type") == "OpenTelemetry" and isinstance(settings, Mapping):
             interval = settings.get("refreshInterval")
             seconds = parse_s(str(interval)) if interval else INTERVAL_S
-            collectors.add(Collector(str(backend.get("name", "")), str(settings["endpoint"]), seconds))
+            name, path = str(backend.get("name", "")), str(settings.get("path", ""))
+            collectors.add(Collector(name, str(settings["endpoint"]), seconds, path))
     return collectors
+
+
+async def _post(collector: Collector, request: bytes, timeout_s: float) -> None:
+    """Send one request of OTLP over HTTP. Raises Failed."""
+    response = await request_async(
+        Address(path=collector.socket),
+        "POST",
+        collector.path,
+        headers={"content-type": "application/x-protobuf"},
+        body=request,
+        timeout_s=timeout_s,
+    )
+    if response.status // 100 != 2:
+        raise Failed(f"status {response.status}")
 
 
 class Pushes:
@@ -80,8 +98,11 @@ class Pushes:
             try:
                 requests = self._requests()
                 while request := await asyncio.to_thread(next, requests, b""):
-                    await channel.call(METHODS["metrics"], request, {}, timeout_s)
-            except RpcError as error:
+                    if collector.path:
+                        await _post(collector, request, timeout_s)
+                    else:
+                        await channel.call(METHODS["metrics"], request, {}, timeout_s)
+            except (RpcError, Failed) as error:
                 return str(error)
             return ""
 

@@ -16,6 +16,7 @@ from dp.metrics.families import Family, Sample
 from dp.metrics.names import name_metrics
 from dp.metrics.push import Collector, Pushes, collectors_of
 from dp.redirection import Redirection
+from mesh.conditions import LostTelemetry
 from raftmesh_api.version import installed_version
 
 
@@ -50,6 +51,18 @@ class Metrics:
         published = parse_published(body)
         self._pushes.update(collectors_of(published))
         self._endpoint.published = published
+
+    def lost(self) -> list[LostTelemetry]:
+        """Return the MeshMetric's applications whose last scrape has failed."""
+        applications = self._endpoint.published.applications or ()
+        reason = "it fails, or responds too late"
+        return [
+            LostTelemetry(
+                "scrapes", f"{application.address or self._endpoint.host}:{application.port}", reason
+            )
+            for application in applications
+            if application.title in self._endpoint.failing
+        ]
 
     def push_to(self, collectors: set[Collector]) -> None:
         """Set the collectors that are reached through dp/otel/forwarder.py."""

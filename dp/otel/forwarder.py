@@ -18,6 +18,7 @@ from dp.otel.environment import Variables
 from dp.otel.exporter import METHODS, Exporter
 from dp.otel.targets import Backend, backends_in, target_of
 from dp.rpc import RpcError, Stream, serve_grpc
+from mesh.conditions import LostTelemetry
 from mesh.formats.durations import parse_s
 
 log = logging.getLogger("raftmesh.dp")
@@ -42,6 +43,10 @@ class _Route:
             log.error("%s are not sent: %s", self._name, error)
             return
         log.info("%s go to %s, port %d", self._name, target.host, target.port)
+
+    @property
+    def is_failing(self) -> bool:
+        return self.exporter is None or bool(self._last_error)
 
     async def forward(self, stream: Stream) -> None:
         if self.exporter is None:
@@ -79,6 +84,16 @@ class Forwarder:
         pushed = {_collector(backend) for backend in backends if backend.metrics.enabled}
         self._reconcile(backends)
         self._push_to(pushed)
+
+    def lost(self) -> list[LostTelemetry]:
+        """Return the signals whose last export has failed."""
+        return [
+            LostTelemetry(
+                signal, route.backend.endpoint, "the runner's exports fail; check its OTEL_ variables"
+            )
+            for (_, signal), route in self._routes.items()
+            if route.is_failing
+        ]
 
     def close(self) -> None:
         self._reconcile([])

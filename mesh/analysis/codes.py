@@ -85,8 +85,21 @@ CODES: dict[str, Code] = {
     ),
     "no-egress": Code(
         "error",
-        f'start an egress, or allow direct connections with the label {DIRECT_FROM}SERVICE: "true" for each client, '
-        f'or {DIRECT}: "true" for all',
+        "start an egress with `raftmesh dp run --proxy-type egress`, or allow direct connections with the label "
+        f'{DIRECT_FROM}SERVICE: "true" for each client, or {DIRECT}: "true" for all',
+    ),
+    "egress-bypassed": Code(
+        "warning",
+        "run `raftmesh dp run --proxy-type egress` in each zone; a ZoneEgress resource serves only meshes with "
+        "Mesh.mtls",
+    ),
+    "no-calling-mesh": Code(
+        "warning",
+        'give it the label calling-mesh.raftmesh.io/MESH: "true" for each mesh whose proxies may call it',
+    ),
+    "ingress-name-unresolved": Code(
+        "warning",
+        "create that DNS record, or restart the ingress with --advertise and an address that resolves",
     ),
     "clients-turned-away": Code(
         "error",
@@ -369,6 +382,11 @@ CODES: dict[str, Code] = {
         "warning",
         "remove that port from the collector's inbounds, and exclude it from redirection (--exclude-inbound-ports); "
         "or declare it as tcp, and select it with a MeshTLS in mode Permissive",
+    ),
+    "telemetry-lost": Code(
+        "warning",
+        "check that it runs, that the proxies' hosts can reach this address, and that the policy has its protocol; "
+        "the runner's log has the details",
     ),
     "log-not-written": Code(
         "warning",

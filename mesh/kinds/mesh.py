@@ -151,7 +151,8 @@ class Routing(Model):
     Attributes:
         locality_aware_load_balancing: Whether clients prefer endpoints in their own zone, unless a
             MeshLoadBalancingStrategy decides.
-        zone_egress: Whether traffic that leaves a zone passes through the zone's egress. It requires `mtls`.
+        zone_egress: Whether traffic that leaves a zone passes through the zone's egress. It requires `mtls`, or
+            the `meshServices` mode `Exclusive`, which `raftmesh mesh init` sets.
         default_forbid_mesh_external_service_access: Whether calls to MeshExternalServices are denied by default.
     """
 
@@ -297,7 +298,9 @@ def validate(resource: Resource[Mesh], reader: Reader) -> Errors:
         yield from mesh_backends.metrics(mesh.metrics)
     if mesh.constraints is not None:
         yield from _constraints(mesh.constraints)
-    if mesh.zone_egress and (mesh.mtls is None or not mesh.mtls.enabled_backend):
+    # With only MeshServices, a MeshIdentity can issue the certificates, and it may be written after the Mesh.
+    has_ca = mesh.mtls is not None and bool(mesh.mtls.enabled_backend)
+    if mesh.zone_egress and not has_ca and mesh.mesh_services_mode != "Exclusive":
         yield FieldError("mtls", "has to be set when zoneEgress enabled")
     previous = reader.get("Mesh", "", resource.name)
     # A rotation may change the CA, because it first makes the proxies trust both.

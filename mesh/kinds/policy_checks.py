@@ -18,7 +18,7 @@ from mesh.formats.durations import parse_ns
 from mesh.kinds import checks
 from mesh.kinds.policy_limits import HOSTNAME_CHARS_MAX
 from mesh.kinds.policy_structs import BackendRef, Match, OpenTelemetry, SNIMatch, SpiffeIDMatch, TargetRef
-from mesh.resource import POLICY_ROLE, Resource
+from mesh.resource import POLICY_ROLE, SERVICE_TAG, Resource
 
 Errors = Iterator[FieldError]
 
@@ -421,7 +421,9 @@ def warnings(resource: Resource, *, old_from: str = _OLD_FROM, old_targets: bool
     """
     spec = resource.spec
     ref: TargetRef | None = spec.target_ref
-    if ref is not None and ref.kind in _OLD_KINDS and old_targets:
+    # Nothing else selects the inbounds of one service, because a Dataplane need not have its services as labels.
+    is_service = ref is not None and ref.kind == "MeshSubset" and set(ref.tags or ()) == {SERVICE_TAG}
+    if ref is not None and ref.kind in _OLD_KINDS and old_targets and not is_service:
         yield _OLD_KINDS[ref.kind].format(ref.kind)
     if getattr(spec, "from_", ()):
         yield old_from

@@ -69,6 +69,12 @@ def host_names(resource: Resource) -> set[str]:
     return {address.lower() for address in _addresses(resource) if address and not is_ip(address)}
 
 
+def advertised_names(ingress: Resource) -> set[str]:
+    """Return the host name that a ZoneIngress advertises; nothing for an IP address."""
+    networking = ingress.spec.networking
+    return host_names(ingress) & {networking.advertised_address.lower()} if networking is not None else set()
+
+
 def _addresses(resource: Resource) -> Iterator[str]:
     spec = resource.spec
     if MESH_ZONE_ADDRESS.owns(resource):

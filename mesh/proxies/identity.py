@@ -109,6 +109,20 @@ def is_cluster_domain(domain: str, mesh: str) -> bool:
     return re.fullmatch(rf"{re.escape(mesh)}\.[0-9a-f]{{8}}\.cluster\.mesh\.local", domain) is not None
 
 
+def zone_of_domain(domain: str, mesh: str) -> str:
+    """Return the zone in a trust domain of the default form, `MESH.ZONE.mesh.local`; "" for any other."""
+    found = re.fullmatch(rf"{re.escape(mesh)}\.([^.]+)\.mesh\.local", domain)
+    return found[1] if found else ""
+
+
+def is_domain_of(domain: str, mesh: str) -> bool:
+    """Return whether a trust domain is named after a mesh, so that it cannot be that of another one."""
+    zone = zone_of_domain(domain, mesh)
+    # Such a mesh could be named like the beginning of another one's domain in an unnamed cluster.
+    is_ambiguous = zone == "cluster" and "." in mesh
+    return (bool(zone) and not is_ambiguous) or is_cluster_domain(domain, mesh)
+
+
 def shared_trust_name(domain: str, zone: str) -> str:
     """Return the name of the MeshTrust in which Global shares the CAs of a zone's own MeshIdentities."""
     return f"{domain}-of-{zone}"

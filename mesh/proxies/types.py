@@ -10,6 +10,8 @@ from types import MappingProxyType
 from typing import Any
 
 SIDECAR = "dataplane"  # also gateways
+EGRESS_SERVICE = "zone-egress"
+"""The service name with which an egress identifies itself to the proxies of a mesh."""
 
 KIND_OF_TYPE: Mapping[str, str] = MappingProxyType(
     {SIDECAR: "Dataplane", "ingress": "ZoneIngress", "egress": "ZoneEgress"}

@@ -30,13 +30,12 @@ from xds.engine import Query
 from xds.envoy.draft import stat_name
 from xds.envoy.resources.backends import shared_cluster_name
 from xds.envoy.resources.cross_mesh import cross_mesh_cluster_name
-from xds.envoy.resources.external_service import egresses
 from xds.envoy.resources.redirection.direct_access import address_in
 from xds.model.inputs.addresses.floating import floating_servers
 from xds.model.inputs.cross_mesh_listeners import cross_mesh_listeners
 from xds.model.inputs.endpoints import multi_zone_members, service_selector
 from xds.model.inputs.facts import DESTINATION_KINDS, destination, is_http
-from xds.model.inputs.other_zones import other_zones
+from xds.model.inputs.other_zones import egresses, other_zones
 from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.services import services_of as tagged_services
 

@@ -84,6 +84,13 @@ def _of_kubernetes() -> Iterator[str]:
     yield "\n".join(f"- {case.title}." for case in CASES if case.difference is None)
 
 
+_OUTSIDE = """\
+The suite compares calls to nginx with those of `curl`, behind a real name server: directly, through an egress and from
+a gateway, on hosts with IPv4, IPv6 and both. It includes health checks, key sets and collectors, a family that drops
+packets, and a name server that is silent, slow or changes its answer.
+[The guide lists the differences](../traffic/external-https.md#differences-from-curl)."""
+
+
 def page() -> list[str]:
     """Return the paragraphs of the page."""
     scenarios = {scenario.play: scenario for scenario in declared()}.values()
@@ -96,6 +103,7 @@ def page() -> list[str]:
         if scenario.differences:
             paragraphs += _differences(scenario)
     paragraphs += [_WHILE_SENDING, _BEFORE_DETECTION, "### Others", _ELSEWHERE, *_of_kubernetes()]
+    paragraphs += ["## Calls that leave the mesh", _OUTSIDE]
     rows = [
         (limit.setting, limit.in_envoy, limit.in_mesh, limit.reason or f"`{limit.scenario}`")
         for limit in LIMITS

@@ -16,6 +16,7 @@ docs/reference/differences.md is generated from these declarations.
     envoy_limits.py  Envoy's default limits and timeouts, each with its scenario or a reason
     debian_hosts.py  hosts under systemd with Debian's own units, which test_hosts.py boots and reconfigures
     running_site.py  the hosts and the operator of the start page, for the modules test_running_*.py
+    outside_site.py  a name server and HTTPS servers, at which test_outside_calls.py compares the mesh with curl
     cluster_guide.py the rows of the guide for clustered software; clustered_programs.py starts three of its programs
 
 All test modules but test_applications.py are long, because they need more time and packages.

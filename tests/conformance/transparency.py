@@ -61,6 +61,15 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     # A health check does not keep an instance that is no longer ready.
     r"/ignoreHealthOnHostRemoval": (True,),
     r"/commonLbConfig/updateMergeWindow": ("0s",),
+    # A call that leaves the mesh looks like that of an ordinary client (ADR 330).
+    r"/(respectDnsTtl|typedDnsResolverConfig(/.*)?)": _ANY,
+    r"Cluster/.*/type": ("STRICT_DNS", "LOGICAL_DNS"),
+    r"/lbEndpoints/\d+/endpoint/(hostname|healthCheckConfig)": _ANY,
+    r"/raftmesh\.io/server-name": _ANY,
+    r"/envoyGrpc/authority": _ANY,
+    r"opentelemetry.*/route/hostRewriteLiteral": _ANY,
+    # A scrape may take as long as Prometheus allows.
+    r"prometheus.*/route/timeout": ("120s",),
     # What only holds such fields. HTTP/1.1 is Envoy's default for a cluster.
     r"/(commonHttpProtocolOptions|upstreamConnectionOptions|tlsParams|responseHeadersToRemove)": ({}, []),
     r"/commonLbConfig": ({},),
@@ -74,7 +83,8 @@ _RULES = [(re.compile(f"(?:{pattern})$"), values) for pattern, values in _DECLAR
 def without_declared(value: Any, path: str = "") -> Any:
     """Return the JSON value at a path without the declared fields; None if it is one itself."""
     if isinstance(value, dict):
-        if value.get("name") == UPGRADE_POOL_FILTER:
+        is_service_name = "/resourceAttributes/" in path and value.get("key") == "service.name"
+        if value.get("name") == UPGRADE_POOL_FILTER or is_service_name:
             return None
         fields = {name: without_declared(inner, f"{path}/{name}") for name, inner in value.items()}
         value = {name: inner for name, inner in fields.items() if inner is not None}

@@ -86,8 +86,8 @@ _PATHS = (
 _IDENTITIES = (
     unsupported(
         "A ZoneEgress has a certificate of `Mesh.mtls`.",
-        says="has to be set when zoneEgress enabled",
-        example=[_MESH | {"routing": {"zoneEgress": True}}],
+        says="a ZoneEgress resource serves only meshes with Mesh.mtls",
+        example=[_MESH | {"meshServices": {"mode": "Exclusive"}, "routing": {"zoneEgress": True}}],
         identity={Id.NONE, Id.MESH_IDENTITY},
         path={Via.EGRESS},
     ),
@@ -101,7 +101,7 @@ _IDENTITIES = (
     ),
     impossible("Without certificates, no other zone is called.", identity={Id.NONE}, other_zone=_TAKES_PART),
     unsupported(
-        "The gateway of another mesh accepts only certificates of `Mesh.mtls`.",
+        "A gateway that names no calling mesh accepts only certificates of `Mesh.mtls`.",
         says="accepts only certificates of Mesh.mtls",
         example=[
             _MESH | {"mtls": STRICT_MTLS},

@@ -37,7 +37,8 @@ class GatewayListener:
         to_configs: The policy configs for outgoing traffic.
         proxy: The proxy-wide policy configs.
         source: The proxy's identity in access logs and spans.
-        security: The mTLS settings of a `crossMesh` listener, which accepts only proxies, from any mesh.
+        security: The mTLS settings of a `crossMesh` listener, which accepts only proxies.
+        trusted_hops: The number of load balancers in front of it, whose forwarded headers it believes.
         hosts: The host names that have their own filters.
         fails_over: Whether a route needs the filter for zone failover (ADR 274).
     """
@@ -58,6 +59,7 @@ class GatewayListener:
     counting: Counting = Counting.NONE
     hosts: tuple[GatewayHost, ...] = ()
     fails_over: bool = False
+    trusted_hops: int = 0
     caps_rto: bool = False  # see Client
     listener_keepalive: bool = False  # see Client
 

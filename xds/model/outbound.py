@@ -108,6 +108,12 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
         return is_http(self.protocol) and self.splits is None
 
     @property
+    def is_external(self) -> bool:
+        """Whether all of its traffic goes to external services."""
+        splits = self.splits or [split for route in self.routes for split in route.splits]
+        return bool(splits) and all(split.external for split in splits)
+
+    @property
     def resource(self) -> bool:
         """Whether the destination is a resource, not a set of tags."""
         return self.route_config.startswith("kri_")

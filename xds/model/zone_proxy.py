@@ -22,6 +22,7 @@ class Chain:
         rules: The client-specific policy configs.
         service: The destination's display name.
         subsets: The endpoint tags that a caller can select by ALPN. Each gets a further filter chain (ADR 271).
+        attempts: How often an egress tries to connect to an external service.
     """
 
     sni: str
@@ -33,6 +34,7 @@ class Chain:
     rules: KindConfigs = ()
     service: str = ""
     subsets: Pairs = ()
+    attempts: int = 1
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from mesh.formats.durations import parse_lifetime_s
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod, name_in_zone
+from mesh.kinds.security.meshidentity import external_authority_of
 from mesh.kinds.security.revoked_instances import (
     INSTANCE_ID,
     OF_OWNERS_MAX,
@@ -279,6 +280,9 @@ def enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> I
         yield "servers in permissive mode still accept its calls without TLS"
     if identity is not None and identity.spec.provider.type == "Spire":
         yield "servers still accept its certificates from SPIRE; ban its agent, and deny its SPIFFE ID"
+        return
+    if identity is not None and external_authority_of(identity) is not None:
+        yield "certificates of an external CA do not name it, so servers accept its last one; deny its SPIFFE ID"
         return
     has_tags = dataplane is None or is_pod(dataplane) or any(dataplane.spec.tag_sets)
     if identity is None and not has_tags and backend in external_backends(stored):

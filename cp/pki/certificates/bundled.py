@@ -1,4 +1,4 @@
-"""The CA of a MeshIdentity with the provider `Bundled`: generated in each zone, or given by the user."""
+"""The CA of a MeshIdentity that the control plane issues for: generated in each zone, given, or external."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import os
 from cp.pki.certificates.ca_backends import (
     LEAF_LIFETIME,
     LEAF_LIFETIME_S_MIN,
+    REQUEST_TIMEOUT,
     Backend,
+    External,
     ReadFile,
     secret_value,
 )
@@ -16,21 +18,30 @@ from cp.pki.certificates.x509 import InvalidCa, Pair
 from cp.runtime.settings.data_source_files import Unreadable
 from mesh.formats.durations import parse_s
 from mesh.formats.pem import certificates_in
-from mesh.kinds.security.meshidentity import SecureDataSource, bundled_of, ca_secret_names
+from mesh.kinds.security.meshidentity import (
+    ExternalAuthority,
+    SecureDataSource,
+    bundled_of,
+    ca_secret_names,
+    external_authority_of,
+)
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.naming import kri_of
+from mesh.proxies.identity import is_domain_of, trust_domain
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import UNNAMED_ZONE, Resource
 
 # The author of a MeshIdentity must not get at the other keys in the environment of the control plane.
 ENV_PREFIX = "MESH_CA_"
 
 
 def bundled_backend(reader: Reader, identity: Resource, read_file: ReadFile) -> Backend | None:
-    """Return the CA of an identity, named by its KRI; None with another provider.
+    """Return the CA of an identity, named by its KRI; None if the control plane does not issue its certificates.
 
     Raises InvalidCa if a part is missing, NotReadYet while one of its files is being read.
     """
+    if (authority := external_authority_of(identity)) is not None:
+        return _external_backend(identity, authority)
     bundled = bundled_of(identity)
     if bundled is None:
         return None
@@ -43,6 +54,24 @@ def bundled_backend(reader: Reader, identity: Resource, read_file: ReadFile) -> 
         certificate = b"".join(certificates_in(certificate))  # it is published: never with a key beside it
     expiry = (bundled.certificate_parameters and bundled.certificate_parameters.expiry) or LEAF_LIFETIME
     return Backend(kri_of(identity), Pair(certificate, key), max(parse_s(expiry), LEAF_LIFETIME_S_MIN))
+
+
+def _external_backend(identity: Resource, authority: ExternalAuthority) -> Backend:
+    # Several meshes may use one CA, and the author of an identity must not get the IDs of another mesh from it.
+    # Nothing is issued before the status has the real domain, so until then any zone can stand in for it.
+    try:
+        is_own = is_domain_of(trust_domain(identity, UNNAMED_ZONE), identity.mesh)
+        lifetime_s = parse_s(authority.expiry or LEAF_LIFETIME)
+    except ValueError as error:
+        raise InvalidCa(str(error)) from None
+    if not is_own:
+        raise InvalidCa(
+            f"spec.spiffeID.trustDomain: must be {identity.mesh}.ZONE.mesh.local with an external CA; "
+            "omit it, or use a provided CA"
+        )
+    roots = b"".join(certificates_in(authority.roots[:CERTIFICATES_BYTES_MAX].encode()))
+    external = External(authority.type, authority.authority, parse_s(REQUEST_TIMEOUT))
+    return Backend(kri_of(identity), Pair(roots, b""), max(lifetime_s, LEAF_LIFETIME_S_MIN), external)
 
 
 def _source(

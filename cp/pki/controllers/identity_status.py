@@ -18,6 +18,7 @@ from mesh.formats.go_templates import TemplateError
 from mesh.formats.pem import certificates_in
 from mesh.kinds.base import required
 from mesh.kinds.common import Condition
+from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.security.meshidentity import (
     MANAGER,
     MESH_IDENTITY,
@@ -31,6 +32,7 @@ from mesh.kinds.security.meshidentity import (
     Pem,
     bundled_of,
     creates_trust,
+    external_authority_of,
     generated_names,
     origin_name,
     origin_of,
@@ -112,14 +114,20 @@ def _status_and_trust(
 
 
 def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile, now_s: float) -> bytes:
-    """The certificates of a usable bundled CA; b"" for SPIRE. Raises InvalidCa."""
-    if required(identity.spec.provider).type == "Extension":
-        raise InvalidCa("spec.provider.type: raftmesh has no extensions; use Bundled or Spire")
+    """The certificates of a usable bundled or external CA; b"" for SPIRE. Raises InvalidCa."""
+    if required(identity.spec.provider).type == "Extension" and external_authority_of(identity) is None:
+        raise InvalidCa(
+            f"spec.provider.extension.name: must be one of {', '.join(EXTERNAL_TYPES)}; or use Bundled or Spire"
+        )
     if reason := unbridgeable(reader, identity.mesh):
         raise InvalidCa(reason)
     backend, bundled = bundled_backend(reader, identity, read_file), bundled_of(identity)
-    if backend is None or bundled is None:
+    if backend is None:
         return b""
+    if bundled is None:
+        if not has_root(backend.pair.certificate):
+            raise InvalidCa("spec.provider.extension.config.roots: must include the root, which Envoy needs")
+        return backend.pair.certificate
     ca = Ca(backend.pair)
     if ca.not_after_s <= now_s:
         raise InvalidCa("the CA certificate has expired; see `raftmesh mesh rotate-ca`")

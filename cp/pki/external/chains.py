@@ -22,13 +22,40 @@ CHAIN_LENGTH_MAX = 10
 # The CA's clock may be ahead by this much; the caller waits until the certificate is valid.
 AHEAD_S_MAX = 5.0
 _USAGES = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
+_ONLY_SIGNATURES = x509.KeyUsage(
+    digital_signature=True,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=False,
+    crl_sign=False,
+    encipher_only=False,
+    decipher_only=False,
+)
 
 
-def signing_request(key: PrivateKey, uris: Sequence[str]) -> bytes:
-    """PEM of a request that has these names, and no subject. Raises ValueError for an invalid name."""
+def signing_request(key: PrivateKey, uris: Sequence[str], *, with_usage: bool = False) -> bytes:
+    """PEM of a request that has these names, and no subject. Raises ValueError for an invalid name.
+
+    Args:
+        with_usage: Whether to also ask for the key usage of an X.509-SVID, for a CA that copies the extensions.
+    """
     names = x509.SubjectAlternativeName(map(x509.UniformResourceIdentifier, uris))
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
-    return builder.add_extension(names, critical=True).sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+    builder = builder.add_extension(names, critical=True)
+    if with_usage:
+        builder = builder.add_extension(_ONLY_SIGNATURES, critical=True)
+    return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+
+
+def check_svid(leaf: Leaf) -> None:
+    """Raise ExternalError if Envoy's SPIFFE validator, which the peers of a MeshIdentity use, would reject a leaf."""
+    usage = _extension(x509.load_pem_x509_certificate(leaf.pair.certificate), x509.KeyUsage)
+    if usage is None or usage.key_cert_sign or usage.crl_sign:
+        raise ExternalError(
+            "the certificate must have the extension keyUsage, without keyCertSign and cRLSign"
+        )
 
 
 def roots_of(chain: bytes, now_s: float) -> bytes:

@@ -21,7 +21,7 @@ from cp.pki.certificates.ca_backends import REQUEST_TIMEOUT, External, external_
 from cp.pki.certificates.signing import NotSigned, Order, Remote
 from cp.pki.certificates.x509 import Leaf, new_key
 from cp.pki.external.acmpca import AcmPcaCa
-from cp.pki.external.chains import roots_of, signing_request, verify_chain
+from cp.pki.external.chains import check_svid, roots_of, signing_request, verify_chain
 from cp.pki.external.command import CommandCa
 from cp.pki.external.interface import ExternalCa, ExternalError
 from cp.pki.external.throttle import IN_FLIGHT_MAX, PAUSE_S_MIN, Throttle
@@ -32,7 +32,9 @@ from cp.runtime.settings.schema import AuthoritySettings, Config
 from cp.write.provisioning import Document, Need
 from mesh.formats.durations import parse_s
 from mesh.kinds.mesh import MESH, CertificateAuthorityBackend, external_roots
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, external_authority_of
 from mesh.kinds.security.secrets import SECRET
+from mesh.naming import domain_prefix
 from mesh.reader import Reader
 
 log = logging.getLogger(__name__)
@@ -83,10 +85,13 @@ class ExternalCas:
         Raises NotSigned; ValueError for an invalid name.
         """
         key = await asyncio.to_thread(new_key, "rsa") if order.key == "rsa" else new_key(order.key)
-        request = signing_request(key, order.uris)
+        request = signing_request(key, order.uris, with_usage=remote.external.type == "command")
+        is_of_mesh_ca = any(uri.startswith(domain_prefix(order.mesh)) for uri in order.uris)
         async with self._request(remote.external, order.mesh) as ca:
             response = await ca.sign(order.mesh, request, round(order.lifetime_s))
             leaf = verify_chain(response, key, order.uris, remote.roots, time.time() - order.offset_s)
+            if not is_of_mesh_ca:
+                check_svid(leaf)
         await asyncio.sleep(max(leaf.not_before_s - time.time() + order.offset_s, 0))
         return leaf
 
@@ -99,16 +104,22 @@ class ExternalCas:
 
     def states(self, reader: Reader) -> Iterator[tuple[str, str]]:
         """Yield (description, problem or "") for each external CA that a mesh uses, as far as this worker knows."""
-        now_s = asyncio.get_running_loop().time()
         for mesh in MESH.list(reader):
             for backend in external_backends(mesh):
                 external = external_of(backend)
-                problem = self._lane(external.name, mesh.name)[0].failure(now_s)
-                if self._config.mode == "zone":
-                    problem = why_unusable(self._config, external.type, external.name, mesh.name) or problem
+                description, problem = self._state(external.type, external.name, mesh.name)
                 if _lacks_roots(reader, mesh.name, backend):
                     problem = problem or "its roots have not been fetched yet"
-                yield f"{external.name} ({external.type}) of mesh {mesh.name}", problem
+                yield description, problem
+        for identity in MESH_IDENTITY.list(reader) if self._config.mode != "global" else ():
+            if (authority := external_authority_of(identity)) is not None:
+                yield self._state(authority.type, authority.authority, identity.mesh)
+
+    def _state(self, kind: str, name: str, mesh: str) -> tuple[str, str]:
+        problem = self._lane(name, mesh)[0].failure(asyncio.get_running_loop().time())
+        if self._config.mode == "zone":
+            problem = why_unusable(self._config, kind, name, mesh) or problem
+        return f"{name} ({kind}) of mesh {mesh}", problem
 
     async def close(self) -> None:
         """Close all connections."""

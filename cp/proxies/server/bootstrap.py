@@ -47,6 +47,7 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
+from mesh.kinds.proxies.pods import workload_service
 from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies import reauthorization
 from mesh.proxies.scraping import prometheus_of
@@ -523,7 +524,7 @@ def _service(resource: Resource, proxy_type: str) -> str:
     for tags in resource.spec.tag_sets:
         if tags.get("kuma.io/service"):
             return str(tags["kuma.io/service"])
-    return "unknown"
+    return workload_service(resource.labels) or "unknown"
 
 
 def _address(url: str, default_port: int) -> tuple[str, int]:

@@ -1,4 +1,4 @@
-"""Validate the settings of external CAs and of encryption at rest, and the Meshes that refer to an external CA.
+"""Validate the settings of external CAs and of encryption at rest, and the resources that refer to an external CA.
 
 Addresses, credentials and commands appear only in the settings. A resource chooses among them by name, so its author
 can neither run a program on a replica nor have a replica's credentials sent anywhere (docs/adr/0042).
@@ -17,6 +17,7 @@ from cp.runtime.settings.schema import AuthoritySettings, Config, VaultServer, V
 from mesh.errors import FieldError
 from mesh.kinds.base import required
 from mesh.kinds.mesh import EXTERNAL_TYPES, CertificateAuthorityBackend, Mesh
+from mesh.kinds.security.meshidentity import external_authority_of
 from mesh.resource import Resource
 
 _ARN = re.compile(r"arn:[\w-]+:acm-pca:[a-z0-9-]+:\d+:certificate-authority/[\w-]+")
@@ -55,6 +56,15 @@ def unusable_ca_errors(mesh: Resource[Mesh], config: Config) -> Iterator[FieldEr
             remedy = ", or give its roots in conf.cert" if config.mode == "global" else ""
             position = required(mesh.spec.mtls).backends.index(backend)
             yield FieldError(f"mtls.backends[{position}].conf.authority", reason + remedy)
+
+
+def unusable_authority_errors(identity: Resource, config: Config) -> Iterator[FieldError]:
+    """Yield an error if a MeshIdentity names an external CA that it cannot use here. Global signs no certificates."""
+    external = external_authority_of(identity)
+    if external is None or not external.authority or config.mode == "global":
+        return
+    if reason := why_unusable(config, external.type, external.authority, identity.mesh):
+        yield FieldError("spec.provider.extension.config.authority", reason)
 
 
 def credential_files(config: Config) -> dict[str, str]:

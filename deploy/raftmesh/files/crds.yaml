@@ -2044,7 +2044,8 @@ spec:
                     description: Whether clients prefer endpoints in their own zone, unless a MeshLoadBalancingStrategy decides.
                     x-kubernetes-preserve-unknown-fields: true
                   zoneEgress:
-                    description: Whether traffic that leaves a zone passes through the zone's egress. It requires `mtls`.
+                    description: Whether traffic that leaves a zone passes through the zone's egress. It requires `mtls`,
+                      or the `meshServices` mode `Exclusive`, which `raftmesh mesh init` sets.
                     x-kubernetes-preserve-unknown-fields: true
                   defaultForbidMeshExternalServiceAccess:
                     description: Whether calls to MeshExternalServices are denied by default.
@@ -2213,7 +2214,8 @@ spec:
                       description: The port on which the server listens.
                       type: integer
                     priority:
-                      description: The failover priority. Endpoints with lower numbers are used first. By default, 0.
+                      description: The failover priority. An endpoint is used only if those with lower numbers cannot be reached.
+                        By default, 0.
                       type: integer
               tls:
                 description: 'TLS origination: the proxy encrypts the connections to the endpoints.'
@@ -2250,12 +2252,12 @@ spec:
                           SkipCA, SkipSAN. Default: ''Secured''.'
                         type: string
                       serverName:
-                        description: The server name to send as SNI. By default, the address of the first endpoint, unless
-                          it is an IP address.
+                        description: The server name to send as SNI and `Host`. By default, each endpoint's DNS name; for
+                          an IP address, that of the first endpoint.
                         type: string
                       subjectAltNames:
                         description: The accepted names, of which the certificate must have one. By default, `serverName`,
-                          or else the address of the first endpoint.
+                          or else the address of this endpoint or of the first one.
                         type: array
                         items:
                           description: A subject alternative name (SAN) that is accepted in the server's certificate.
@@ -2989,8 +2991,10 @@ spec:
           metadata:
             type: object
           spec:
-            description: The listeners of a builtin gateway. MeshHTTPRoutes and MeshTCPRoutes route the traffic that they
-              accept.
+            description: 'The listeners of a builtin gateway. MeshHTTPRoutes and MeshTCPRoutes route the traffic that they
+              accept. The label `raftmesh.io/trusted-hops: "N"` says that N HTTP load balancers are in front of it, whose
+              `X-Forwarded-For` and `X-Forwarded-Proto` it believes. With labels `calling-mesh.raftmesh.io/MESH: "true"`,
+              its cross-mesh listeners accept only these meshes. A mesh with a MeshIdentity needs at least one.'
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
@@ -4733,15 +4737,17 @@ spec:
                             description: The timeout for connecting to the agent. By default, 1s.
                             type: string
                   extension:
-                    description: A provider that an extension of the control plane implements.
+                    description: An external CA, which signs the certificates with a key that the control plane does not have.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       name:
-                        description: The name of the extension.
+                        description: 'The type of the CA: `vault`, `acmpca`, `certmanager` or `command`.'
                         type: string
                       config:
-                        description: The extension's settings, in any form.
+                        description: '`authority` is the CA''s name in the setting `externalAuthorities`, and `roots` has
+                          the CA certificates that proxies trust, in PEM. `expiry` is the lifetime of a proxy certificate;
+                          by default, 24h.'
                         x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.

@@ -13,7 +13,7 @@ from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.naming import kri_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import MESH, SERVICE_TAG, Resource
+from mesh.resource import MESH, SERVICE_TAG, ZONE, Resource
 
 _SUBSET = (
     "calls to instances in other zones fail, unless a route on Global has a backend with the same service and tags: "
@@ -89,6 +89,8 @@ def check_assigned_zone(service: Resource, context: AnalysisContext) -> Iterator
         warning = (
             f"other zones cannot reach it through zone {service.zone!r}; that needs {' and '.join(missing)}"
         )
+        if "mtls in the Mesh" in missing:
+            warning += f"; or remove its label {ZONE}, and run an egress in each zone that calls it"
         yield about(service, "assigned-zone-unreachable", "is assigned to a zone", warning)
 
 

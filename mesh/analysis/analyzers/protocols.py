@@ -18,7 +18,7 @@ from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.indexes import target_term
 from mesh.kinds.policy_structs import BYTES, REQUESTS
 from mesh.kinds.proxies.dataplane_networking import Inbound
-from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway, is_cross_mesh
 from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import gateway_proxy, item_of, proxy_in
@@ -190,11 +190,7 @@ def of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
 
 def _serves_other_meshes(gateway: Resource[MeshGateway], service: str) -> bool:
     is_named = any((selector.match or {}).get(SERVICE_TAG) == service for selector in gateway.spec.selectors)
-    return (
-        is_named
-        and gateway.spec.conf is not None
-        and any(listener.cross_mesh for listener in gateway.spec.conf.listeners)
-    )
+    return is_named and is_cross_mesh(gateway)
 
 
 def _dataplanes(reader: Reader, keys: Sequence[Any]) -> list[Resource]:

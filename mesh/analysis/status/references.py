@@ -12,7 +12,8 @@ from mesh.errors import closest
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.service_key import ServiceKey
-from mesh.naming import EGRESS_SERVICE, domain_prefix, service_id
+from mesh.naming import domain_prefix, service_id
+from mesh.policy.inspection import telemetry_backends
 from mesh.policy.matching.destination import REAL_KINDS, Destination, describe_ref, may_be_tag, resolve
 from mesh.policy.matching.proxy import has_tags, item_of
 from mesh.policy.matching.targetref import find_route, is_referenced
@@ -20,8 +21,9 @@ from mesh.policy.merging.subset import subset_of
 from mesh.policy.values import Item, TargetRef, elements, target_of
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.external_access import stand_in
-from mesh.proxies.identity import identities_selecting, services_of, valid_id, zone_of_proxy
+from mesh.proxies.identity import identities_selecting, services_of, valid_id, zone_of_domain, zone_of_proxy
 from mesh.proxies.selection import dataplanes_of
+from mesh.proxies.types import EGRESS_SERVICE
 from mesh.reader import Reader
 from mesh.records import OUTSIDE_BACKEND, SERVICE_DETAILS
 from mesh.records.outside_backends import record_name
@@ -80,6 +82,17 @@ class References:
             missing = self._client(item, entry.get("targetRef") or {}, f"spec.from[{at}].targetRef")
             yield from (unresolved._replace(role=role) for unresolved in missing)
         yield from self._identities(item)
+        if stored.kind in telemetry_backends.POLICIES:
+            yield from self._collectors(stored)
+
+    def _collectors(self, policy: Resource) -> Iterator[Missing]:
+        backends = self._reader.list(telemetry_backends.BACKEND, self._mesh)
+        known = [backend.labels for backend in backends]
+        for labels in dict.fromkeys(telemetry_backends.references(policy)):
+            if not any(labels <= frozenset(own.items()) for own in known):
+                wanted = dict(sorted(labels))
+                what = f"the labels {_pairs(wanted)}, which no {telemetry_backends.BACKEND} has"
+                yield _unmatched("openTelemetry.backendRef", what, wanted, known)
 
     def target(self, stored: Resource) -> Missing | None:
         """Return the unresolved reference in a policy's top-level targetRef or a MeshGateway's selectors, or None."""
@@ -288,11 +301,26 @@ class References:
                 continue
             noun = "the SPIFFE ID" if match["type"] == "Exact" else "the SPIFFE ID prefix"
             ids = sorted(self._ids - {service_id(self._mesh, EGRESS_SERVICE)})
-            by_workload = {known_id.rpartition("/")[2]: known_id for known_id in ids}
+            domain = value.removeprefix("spiffe://").partition("/")[0]
+            zone = zone_of_domain(domain, self._mesh) if self._has_zones else ""
+            if zone and not self._zone and self._reader.get("Zone", "", zone) is None:
+                hint = (
+                    f"there is no zone {zone}; if it was removed, delete this entry, or the whole permission"
+                )
+                yield Missing(path, f"{noun} {value}, whose zone is gone", zone, hint=hint, role=role)
+                continue
+            # The same service of another zone is another caller.
+            candidates = (known for known in ids if not zone or known.startswith(domain_prefix(domain)))
+            by_workload = {known_id.rpartition("/")[2]: known_id for known_id in candidates}
             name = value.rpartition("/")[2]
             similar = by_workload.get(name) or by_workload.get(_similar(name, by_workload), "")
             hint = f"proxies have IDs such as {', '.join(ids[:_IDS_SHOWN])}" if ids else ""
             yield Missing(path, f"{noun} {value}, which no proxy has", name, similar, hint, role)
+
+    @cached_property
+    def _has_zones(self) -> bool:
+        trusts = self._reader.list("MeshTrust", self._mesh)
+        return not self._zone or any(trust.origin == "global" for trust in trusts)
 
     def _has_id(self, match: Mapping[str, str]) -> bool:
         if match["type"] == "Exact":

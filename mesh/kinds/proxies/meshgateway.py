@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Mapping
 from typing import Annotated, Literal
 
 from msgspec import Meta
@@ -92,6 +93,10 @@ class Conf(Model):
 class MeshGateway(Model):
     """The listeners of a builtin gateway. MeshHTTPRoutes and MeshTCPRoutes route the traffic that they accept.
 
+    The label `raftmesh.io/trusted-hops: "N"` says that N HTTP load balancers are in front of it, whose
+    `X-Forwarded-For` and `X-Forwarded-Proto` it believes. With labels `calling-mesh.raftmesh.io/MESH: "true"`, its
+    cross-mesh listeners accept only these meshes. A mesh with a MeshIdentity needs at least one.
+
     Attributes:
         tags: Tags that all listeners get, in addition to their own.
     """
@@ -99,6 +104,29 @@ class MeshGateway(Model):
     selectors: tuple[Selector, ...] = ()
     tags: Tags | None = None
     conf: Conf | None = None
+
+
+TRUSTED_HOPS = "raftmesh.io/trusted-hops"
+CALLING_MESH = "calling-mesh.raftmesh.io/"
+"""The prefix of the labels that name the meshes which may call the cross-mesh listeners (ADR 333)."""
+_HOP_COUNTS = tuple("0123456789")
+
+
+def trusted_hops(labels: Mapping[str, str]) -> int:
+    """Return the number of load balancers in front of a MeshGateway with these labels."""
+    return int(labels[TRUSTED_HOPS]) if labels.get(TRUSTED_HOPS) in _HOP_COUNTS else 0
+
+
+def named_meshes(labels: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the sorted names of the meshes that a MeshGateway's labels allow to call it."""
+    return tuple(sorted(key.removeprefix(CALLING_MESH) for key in labels if key.startswith(CALLING_MESH)))
+
+
+def is_cross_mesh(gateway: Resource[MeshGateway]) -> bool:
+    """Return whether a MeshGateway has a listener for the proxies of other meshes."""
+    return gateway.spec.conf is not None and any(
+        listener.cross_mesh for listener in gateway.spec.conf.listeners
+    )
 
 
 _EMPTY = "cannot be empty"
@@ -112,7 +140,7 @@ _RESERVED_TAGS = (EXTERNAL_SERVICE_TAG, PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG)
 def validate(resource: Resource[MeshGateway], reader: Reader) -> Errors:
     gateway = resource.spec
     listeners = gateway.conf.listeners if gateway.conf is not None else ()
-    cross_mesh = any(listener.cross_mesh for listener in listeners)
+    cross_mesh = is_cross_mesh(resource)
     if not gateway.selectors:
         yield FieldError("selectors", "must have at least one element")
     for position, selector in enumerate(gateway.selectors):
@@ -126,6 +154,13 @@ def validate(resource: Resource[MeshGateway], reader: Reader) -> Errors:
     for position, listener in enumerate(listeners):
         yield from _listener(f"conf.listeners[{position}]", listener)
     yield from _shared_ports(listeners)
+    if resource.labels.get(TRUSTED_HOPS, "0") not in _HOP_COUNTS:
+        yield FieldError(checks.key("labels", TRUSTED_HOPS), "must be a number of load balancers from 0 to 9")
+    for label in (CALLING_MESH + mesh for mesh in named_meshes(resource.labels)):
+        if resource.labels[label] != "true":
+            yield FieldError(checks.key("labels", label), 'must be "true"; remove it to deny that mesh')
+        elif not cross_mesh:
+            yield FieldError(checks.key("labels", label), "has no effect without a listener with crossMesh")
 
 
 def _tags(path: str, tags: Tags | None) -> Errors:

@@ -140,6 +140,9 @@ class EgressNetworking(Model):
 class ZoneEgress(Model):
     """A proxy that forwards a zone's traffic to other zones and to external services.
 
+    It serves only meshes with `Mesh.mtls`. For that of `raftmesh mesh init`, run `raftmesh dp run --proxy-type egress`
+    without a file.
+
     Attributes:
         zone: The zone in which the egress runs. Empty means the local zone.
     """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 from msgspec import Meta, field
@@ -22,9 +22,12 @@ from mesh.kinds.base import (
     Kind,
     Model,
     SecretName,
+    required,
 )
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import Condition, LabelSelector
+from mesh.kinds.mesh import EXTERNAL_TYPES
+from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -177,15 +180,25 @@ class Spire(Model):
 
 
 class ProviderExtension(Model):
-    """A provider that an extension of the control plane implements.
+    """An external CA, which signs the certificates with a key that the control plane does not have.
 
     Attributes:
-        name: The name of the extension.
-        config: The extension's settings, in any form.
+        name: The type of the CA: `vault`, `acmpca`, `certmanager` or `command`.
+        config: `authority` is the CA's name in the setting `externalAuthorities`, and `roots` has the CA certificates
+            that proxies trust, in PEM. `expiry` is the lifetime of a proxy certificate; by default, 24h.
     """
 
     name: str
     config: FreeForm = None
+
+
+class ExternalAuthority(NamedTuple):
+    """The `name` and the `config` of a ProviderExtension (ADR 332)."""
+
+    type: str
+    authority: str
+    roots: str
+    expiry: str
 
 
 class Provider(Model):
@@ -273,6 +286,7 @@ class MeshTrustStatus(Model):
     origin: Origin | None = None
 
 
+_AUTHORITY_FIELDS = ExternalAuthority._fields[1:]
 MANAGER = "meshidentity"
 """The value of the label `kuma.io/managed-by` on the Secrets that are generated for a MeshIdentity."""
 
@@ -283,10 +297,22 @@ def bundled_of(identity: Resource) -> Bundled | None:
     return (provider.bundled or Bundled()) if provider is not None and provider.type == "Bundled" else None
 
 
+def external_authority_of(identity: Resource) -> ExternalAuthority | None:
+    """Return the external CA that signs for a MeshIdentity; None if it has another provider, or none."""
+    provider: Provider | None = identity.spec.provider
+    extension = provider.extension if provider is not None and provider.type == "Extension" else None
+    if extension is None or extension.name not in EXTERNAL_TYPES:
+        return None
+    config = extension.config if isinstance(extension.config, dict) else {}
+    return ExternalAuthority(extension.name, *(str(config.get(name, "")) for name in _AUTHORITY_FIELDS))
+
+
 def creates_trust(identity: Resource) -> bool:
     """Return whether each zone writes a MeshTrust with the CA of an identity."""
     bundled = bundled_of(identity)
-    return bundled is not None and bundled.mesh_trust_creation != "Disabled"
+    if bundled is None:
+        return external_authority_of(identity) is not None
+    return bundled.mesh_trust_creation != "Disabled"
 
 
 def generated_names(display_name: str) -> tuple[str, str]:
@@ -354,6 +380,30 @@ def validate_identity(resource: Resource[MeshIdentity], reader: Reader) -> Error
         yield from _spiffe_id("spec.spiffeID", identity.spiffe_id)
     if identity.provider is not None:
         yield from _provider("spec.provider", identity.provider)
+    if (authority := external_authority_of(resource)) is not None:
+        config = required(required(identity.provider).extension).config
+        yield from _authority("spec.provider.extension.config", authority, config)
+
+
+def _authority(path: str, authority: ExternalAuthority, config: object) -> Errors:
+    for name in config if isinstance(config, dict) else ():
+        if name not in _AUTHORITY_FIELDS:
+            reason = "is unknown; addresses and credentials belong in the setting externalAuthorities"
+            yield FieldError(f"{path}.{name}", reason)
+    if not authority.authority:
+        yield FieldError(f"{path}.authority", "must name an entry of the setting externalAuthorities")
+    is_public = "PRIVATE KEY" not in authority.roots
+    if (
+        len(authority.roots) > CERTIFICATES_BYTES_MAX
+        or not is_public
+        or not _has_certificate(authority.roots)
+    ):
+        reason = f"must be at most {CERTIFICATES_BYTES_MAX} bytes of CA certificates in PEM, without a key"
+        yield FieldError(f"{path}.roots", reason)
+    try:
+        yield from _not_negative(f"{path}.expiry", authority.expiry or None)
+    except ValueError:
+        yield FieldError(f"{path}.expiry", "must be a duration, such as 24h")
 
 
 def _spiffe_id(path: str, spiffe_id: SpiffeId) -> Errors:

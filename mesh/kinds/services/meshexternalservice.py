@@ -40,7 +40,8 @@ class Endpoint(Model):
     Attributes:
         address: The server's IP address or DNS name.
         port: The port on which the server listens.
-        priority: The failover priority. Endpoints with lower numbers are used first. By default, 0.
+        priority: The failover priority. An endpoint is used only if those with lower numbers cannot be reached. By
+            default, 0.
     """
 
     address: Annotated[str, Meta(min_length=1)]
@@ -131,10 +132,10 @@ class Verification(Model):
     Attributes:
         mode: The checks to perform. `Secured` verifies the CA and the subject alternative names, and `SkipSAN` only the
             CA. `SkipCA` and `SkipAll` both verify nothing.
-        server_name: The server name to send as SNI. By default, the address of the first endpoint, unless it is an IP
-            address.
+        server_name: The server name to send as SNI and `Host`. By default, each endpoint's DNS name; for an IP address,
+            that of the first endpoint.
         subject_alt_names: The accepted names, of which the certificate must have one. By default, `serverName`, or else
-            the address of the first endpoint.
+            the address of this endpoint or of the first one.
         ca_cert: The CA certificates to trust, in PEM. By default, those of the proxy's host.
         client_cert: The client certificate for mutual TLS, in PEM. It requires `clientKey`.
         client_key: The private key of the client certificate, in PEM. It requires `clientCert`.

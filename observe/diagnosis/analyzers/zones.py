@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cp.runtime.settings.schema import Config
+from cp.services.host_addresses import LOOKUP_S_MAX
 from cp.zones.links import known_links, why_waiting
 from kds.budget import EXCEEDED
 from kds.link_status import count_of, holder_of
 from kds.rules.sharing import list_withheld
-from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.diagnostic import Diagnostic, about, diagnostic
 from mesh.analysis.proxy_state import untrusted_zones
 from mesh.analysis.registry import Needs, analyzer
+from mesh.proxies.host_addresses import advertised_names, ip_of
 from mesh.proxies.ingress_addresses import address_conflicts
 from mesh.reader import Reader
 from mesh.records import LINK_STATUS
@@ -35,6 +37,18 @@ def check_ingress_addresses(state: ClusterState) -> Iterator[Diagnostic]:
     for zone, detail in conflicts.items():
         message = "advertises the same ingress address as another zone"
         yield diagnostic("ingress-address-conflict", ("Zone", "", zone, zone), message, detail)
+
+
+@analyzer("ingress-name-unresolved", needs=Needs.CLUSTER)
+def check_ingress_names(state: ClusterState) -> Iterator[Diagnostic]:
+    """Report the ingresses that advertise a host name for which this zone has found no address."""
+    # Global looks up no names.
+    for ingress in state.view.list("ZoneIngress") if state.zone else ():
+        is_new = state.now_s < ingress.created_ms / 1000 + LOOKUP_S_MAX
+        for name in () if is_new else advertised_names(ingress):
+            if not ip_of(state.view, name):
+                message = f"advertises the host name {name}, which does not resolve in zone {state.zone}"
+                yield about(ingress, "ingress-name-unresolved", message)
 
 
 @analyzer("zone-disconnected", "zone-not-synchronised", needs=Needs.CLUSTER)

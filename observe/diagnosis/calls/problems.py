@@ -34,6 +34,7 @@ from observe.diagnosis.calls.explanations.undeclared_ports import undeclared_por
 from observe.diagnosis.calls.hosts import explain_by_hosts
 from observe.diagnosis.calls.rules.detection import detect
 from observe.diagnosis.calls.severity import severity_of
+from observe.diagnosis.calls.telemetry import lost_telemetry
 from observe.traffic.coverage import format_names
 from observe.traffic.edges import timestamp
 from raftmesh_api.problems import FailingCall
@@ -56,7 +57,7 @@ def diagnose(
     uncounted = [*state.probable_causes(evidence, of_state), *dead_ends(evidence), *lost_listeners(evidence)]
     of_hosts, inferred = explain_by_hosts(evidence, merge_causes([*uncounted, *counted]))
     causes = fold_chains(evidence, [*of_hosts, *effects.fold(evidence, inferred)])
-    causes = explain_by_load(evidence, causes)
+    causes = [*explain_by_load(evidence, causes), *lost_telemetry(evidence)]
     causes.sort(key=lambda cause: (-cause.failed, cause.problem.severity != "error"))
     problems = [problem for cause in causes if (problem := _problem(evidence, cause))]
     return by_urgency(

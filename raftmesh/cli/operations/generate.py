@@ -41,7 +41,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import FILE, LIFETIME, exclusive, flag, output_option, pass_flags
-from raftmesh.cli.processes.dp_dataplane import parse_labels
+from raftmesh.cli.processes.dp_dataplane import egress_dataplane, parse_labels
 from raftmesh.cli.resources.documents import decode_document, read, var_option, variables
 from raftmesh_api.zones import CREATE_INGRESS_JOIN_TOKEN, IngressJoinTokenRequest
 
@@ -197,6 +197,7 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
     "--label", "labels", multiple=True, metavar="K=V", help="with --service: a label that they must have"
 )
 @click.option("--ingress", is_flag=True, help="for zone ingresses of this zone")
+@click.option("--egress", is_flag=True, help="for egresses of the mesh in this zone")
 @var_option
 @mesh_option("", _MESH_HELP)
 @click.option("--uses", default=1, metavar="N", help="how many hosts may join (default: 1)")
@@ -222,6 +223,7 @@ def join_token(
     services: Sequence[str],
     labels: Sequence[str],
     ingress: bool,
+    egress: bool,
     pairs: Sequence[str],
     mesh: str,
     uses: int,
@@ -233,7 +235,8 @@ def join_token(
 ) -> None:
     """Create a token with which new hosts obtain their own dataplane tokens."""
     exclusive(
-        {"--dataplane-file": dataplane_file, "--service": services, "--ingress": ingress}, required=True
+        {"--dataplane-file": dataplane_file, "--service": services, "--ingress": ingress, "--egress": egress},
+        required=True,
     )
     if labels and not services:
         raise CommandError("--label: requires --service")
@@ -252,6 +255,10 @@ def join_token(
         body = {"dataplane": outline(_dataplane_in_file(dataplane_file, pairs, mesh))}
     elif pairs:
         raise CommandError("--var: requires -f")
+    if egress:
+        # The token is bound to the type and the labels of this example, not to its name or address.
+        body = {"dataplane": egress_dataplane(mesh or DEFAULT_MESH, "egress", "192.0.2.1")}
+        name_prefix = "egress-" if name_prefix is None else name_prefix
     body |= {
         "uses": uses,
         "namePrefix": name_prefix,

@@ -46,11 +46,13 @@ from raftmesh.cli.processes.dp_service import (
     ServiceFlags,
     check_flags,
     dataplane_of,
-    describes_ingress,
+    describes_zone_proxy,
+    egress_of,
     ingress_of,
     log_ingress_address,
     log_ports,
     with_address,
+    with_egress_address,
     with_ingress_address,
 )
 from raftmesh.cli.processes.dp_variables import read_variables, with_variables
@@ -255,7 +257,7 @@ def _token(flags: RunFlags) -> str:
         if not (flags.dataplane_file or flags.dataplane):
             raise BadInput(f"{option}: needs --dataplane-file, or the name of a service")
         if flags.proxy_type not in (SIDECAR, "ingress"):
-            raise BadInput(f"{option}: a proxy of type {flags.proxy_type} needs a zone token instead")
+            raise BadInput(f"{option}: a ZoneEgress needs a zone token instead; or omit its file")
     if not path:
         return flags.dataplane_token
     content = read_limited(path, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")
@@ -288,10 +290,12 @@ def complete_options(
     """
 
     def options_for(document: Mapping[str, Any]) -> Options:
-        options = options_from(replace(flags, dataplane=json.dumps(document)))
+        # An egress is a Dataplane, too.
+        proxy_type = SIDECAR if document["type"] == "Dataplane" else flags.proxy_type
+        options = options_from(replace(flags, dataplane=json.dumps(document), proxy_type=proxy_type))
         options = replace(options, follows_address=not described.address)
         return (
-            _with_kept_name(options, service or "ingress", flags)
+            _with_kept_name(options, service or flags.proxy_type, flags)
             if keeps_name and not flags.name
             else options
         )
@@ -301,7 +305,10 @@ def complete_options(
         raise BadInput("--follow-address: cannot be combined with --address; omit one of them")
     has_addresses = bool(flags.cp_addresses or read_variables().control_plane_url)
     connect = partial(with_control_plane, has_addresses=has_addresses, discovers=flags.discover_replicas)
-    if service is None and describes_ingress(described, flags):
+    if service is None and describes_zone_proxy(described, flags):
+        if flags.proxy_type == "egress":
+            options = _in_joined_mesh(options_for(egress_of(described, flags)), flags)
+            return connect(with_variables(options), complete=with_egress_address)
         options = options_for(ingress_of(described, flags))
         options = connect(with_variables(options), complete=with_ingress_address)
         log_ingress_address(options)
@@ -312,15 +319,19 @@ def complete_options(
         return (
             with_current_address(replace(options, follows_address=True)) if flags.follow_address else options
         )
-    options = options_for(dataplane_of(service, described, flags))
-    if not (flags.mesh or options.token) and (mesh := joined_mesh(options)):
-        resource = {**(options.resource or {}), "mesh": mesh}
-        options = replace(
-            options, mesh=mesh, resource=resource, work_dir=_work_dir(flags, mesh, options.name)
-        )
+    options = _in_joined_mesh(options_for(dataplane_of(service, described, flags)), flags)
     options = connect(with_variables(options), complete=partial(with_address, flags=flags))
     log_ports(options, flags)
     return options
+
+
+def _in_joined_mesh(options: Options, flags: RunFlags) -> Options:
+    """Return the options with the mesh of the join token, or of an earlier start, unless the user has named one."""
+    mesh = "" if flags.mesh or options.token else joined_mesh(options)
+    if not mesh:
+        return options
+    resource = {**(options.resource or {}), "mesh": mesh}
+    return replace(options, mesh=mesh, resource=resource, work_dir=_work_dir(flags, mesh, options.name))
 
 
 def _with_detected_join_token(flags: RunFlags) -> RunFlags:
@@ -375,7 +386,7 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
     """Bootstrap and supervise one Envoy.
 
     With SERVICE, flags describe the proxy, and its token comes from a join token or from the API.
-    The same applies to `--proxy-type ingress` without a file.
+    The same applies to `--proxy-type ingress` and `--proxy-type egress` without a file.
     """
     try:
         start_logging(log_flags)

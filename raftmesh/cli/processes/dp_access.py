@@ -44,7 +44,8 @@ API_WAIT_S = 30.0
 API_PAUSE_S = 0.5
 API_TIMEOUT_S = 10.0
 _USE_JOIN_TOKEN = (
-    "pass --join-token with the output of `raftmesh generate join-token --service SERVICE` or `--ingress`"
+    "pass --join-token with the output of `raftmesh generate join-token --service SERVICE`, "
+    "`--ingress` or `--egress`"
 )
 
 Complete = Callable[[Options], Options]

@@ -8,9 +8,11 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from dp.errors import BadInput
+from mesh.proxies.types import EGRESS_SERVICE
 from mesh.proxies.well_known_ports import NOT_HTTP
 
 LOOPBACK = "127.0.0.1"
+EGRESS_PORT = 10002
 PORT_SYNTAX = "[SERVICE=]PORT[:APP_PORT][/PROTOCOL]"
 OUTBOUND_SYNTAX = "LOCAL_PORT=[KIND/]NAME[@ZONE]:PORT"
 # The default inbound ports need no root, and are below the range that Linux uses for outgoing connections.
@@ -139,6 +141,18 @@ def parse_outbound(text: str) -> dict[str, Any]:
     else:
         reference["labels"] = labels
     return {"port": _port_number("--outbound", match["local_port"]), "backendRef": reference}
+
+
+def egress_dataplane(mesh: str, name: str, address: str, port: int = EGRESS_PORT) -> dict[str, Any]:
+    """Return the Dataplane of an egress (ADR 331). Its workload label gives it an identity."""
+    listener = {"type": "ZoneEgress", "name": "egress", "address": address, "port": port}
+    return {
+        "type": "Dataplane",
+        "mesh": mesh,
+        "name": name,
+        "labels": {"kuma.io/workload": EGRESS_SERVICE},
+        "networking": {"address": address, "listeners": [listener]},
+    }
 
 
 def parse_labels(pairs: Sequence[str]) -> dict[str, str]:

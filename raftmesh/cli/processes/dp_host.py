@@ -23,13 +23,16 @@ from dp.http.client import Address, Failed, request
 from dp.options import TOKEN_FILE_BYTES_MAX, Options, check_addresses, read_limited, token_in_file
 from mesh.errors import Invalid
 from mesh.formats.durations import format_s
+from mesh.proxies.types import SIDECAR
 from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.output import Progress, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.processes.dp_access import read_join_token
 from raftmesh.cli.processes.dp_dataplane import (
+    EGRESS_PORT,
     PORT_SYNTAX,
+    egress_dataplane,
     name_on_host,
     parse_labels,
     parse_ports,
@@ -64,6 +67,12 @@ CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
 class InstallFlags:
     """The flags of `raftmesh dp install`."""
 
+    proxy_type: str = flag(
+        "--proxy-type",
+        type=click.Choice((SIDECAR, "egress")),
+        default=SIDECAR,
+        help="egress: instead of the proxy of SERVICE, install an egress at port 10002",
+    )
     ports: Sequence[str] = flag(
         "--port",
         multiple=True,
@@ -139,10 +148,10 @@ class InstallFlags:
 
 
 @command()
-@click.argument("service", help="the name of the service in the mesh")
+@click.argument("service", required=False, help="the name of the service in the mesh")
 @pass_flags(InstallFlags)
 @output_option()
-def install(service: str, flags: InstallFlags, output: str) -> None:
+def install(service: str | None, flags: InstallFlags, output: str) -> None:
     """Install a proxy for a service of this host (systemd)."""
     from dp.host.checks import check_control_plane, check_own_address, check_owned_by_root, check_program
     from dp.host.service import (
@@ -163,6 +172,7 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
         "--join-token": flags.join_token,
     }
     exclusive(tokens, required=True)
+    service = _service_to_install(service, flags)
     require_root()
     systemctl_path()
     check_packages()
@@ -201,6 +211,17 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
         f"{installation.dataplane['name']} is in the mesh. See it with `systemctl status raftmesh-dp`, remove it with "
         f"`{installation.program} dp uninstall`",
     )
+
+
+def _service_to_install(service: str | None, flags: InstallFlags) -> str:
+    """Return the name after which the proxy is called. Raises BadInput if a flag would have no effect."""
+    if flags.proxy_type == SIDECAR:
+        if not service:
+            raise BadInput("SERVICE: is required, as in `raftmesh dp install backend --port 8080`")
+        return service
+    if service or flags.ports or flags.labels or flags.direct_access:
+        raise BadInput("SERVICE, --port, --label and --direct-access: do not apply to an egress; omit them")
+    return flags.proxy_type
 
 
 def _warn_of_defaults(service: str, flags: InstallFlags, installation: Installation) -> None:
@@ -286,9 +307,8 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     """Build the installation from the flags: Dataplane, credentials and redirection settings. Raises BadInput."""
     from dp.host.checks import is_loopback, own_address, route_to, routes_to
     from dp.host.desired import inbound_ports
-    from dp.host.service import Installation, installed_name, preserves_addresses_by_default
+    from dp.host.service import Installation, preserves_addresses_by_default
     from dp.transparent_proxy.settings import merge_settings
-    from mesh.documents.codec import decode, to_document
 
     join_token = read_join_token(
         flags.join_token, "--join-token-file" if flags.join_token_file else "--join-token"
@@ -306,20 +326,8 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         raise BadInput(
             f"--address: specify this host's address for other proxies, as {address} only works on this host"
         )
-    networking = _networking(service, address, flags)
-    # Without an inbound, this label gives the proxy its identity.
-    identity = {} if flags.ports else {"kuma.io/workload": service}
-    document = {
-        "type": "Dataplane",
-        "mesh": flags.mesh,
-        "name": flags.name or installed_name(service) or name_on_host(service),
-        "labels": parse_labels(flags.labels) | identity,
-        "networking": networking,
-    }
-    try:
-        dataplane = to_document(decode(document))
-    except Invalid as invalid:
-        raise BadInput("; ".join(f"{error.field}: {error.reason}" for error in invalid.errors)) from None
+    dataplane = _dataplane(service, address, flags)
+    served_ports = (EGRESS_PORT,) if flags.proxy_type == "egress" else ()
     # A control plane on this host must be reached when the proxy is not there yet.
     own = CONTROL_PLANE_PORTS if any(route.is_here for route in routes) else ()
     is_preserved = flags.preserve_client_address
@@ -328,8 +336,8 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     redirect = {
         "dns": {"enabled": True, "tcp": True},
         "inbound": {
-            "excludePorts": _ports(flags.exclude_inbound_ports, own),
-            "protectPorts": inbound_ports(networking),
+            "excludePorts": _ports(flags.exclude_inbound_ports, (*own, *served_ports)),
+            "protectPorts": inbound_ports(dataplane["networking"]),
             "preserveClientAddress": is_preserved,
         },
         "outbound": {"excludePorts": _ports(flags.exclude_outbound_ports, own)},
@@ -345,6 +353,32 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         discovers_replicas=not flags.cp_addresses,
         follows_address=not flags.address,
     )
+
+
+def _dataplane(service: str, address: str, flags: InstallFlags) -> dict[str, Any]:
+    """Return the Dataplane to install. Raises BadInput."""
+    from dp.host.service import installed_name
+    from mesh.documents.codec import decode, to_document
+
+    name = flags.name or installed_name(service) or name_on_host(service)
+    if flags.proxy_type == "egress":
+        document = egress_dataplane(flags.mesh, name, address)
+        # The host's own programs must not call the mesh with the identity of the egress.
+        document["networking"]["transparentProxying"] = {"reachableBackends": {"refs": []}}
+    else:
+        # Without an inbound, this label gives the proxy its identity.
+        identity = {} if flags.ports else {"kuma.io/workload": service}
+        document = {
+            "type": "Dataplane",
+            "mesh": flags.mesh,
+            "name": name,
+            "labels": parse_labels(flags.labels) | identity,
+            "networking": _networking(service, address, flags),
+        }
+    try:
+        return to_document(decode(document))
+    except Invalid as invalid:
+        raise BadInput("; ".join(f"{error.field}: {error.reason}" for error in invalid.errors)) from None
 
 
 def _check_services(credential: str, service: str, flags: InstallFlags) -> None:

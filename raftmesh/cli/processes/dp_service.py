@@ -1,4 +1,4 @@
-"""`raftmesh dp run` without a file: flags describe the proxy of a local process, or a zone ingress (ADR 193)."""
+"""`raftmesh dp run` without a file: flags describe the proxy of a local process, an ingress or an egress (ADR 193)."""
 
 from __future__ import annotations
 
@@ -19,9 +19,11 @@ from mesh.formats.dns_names import is_1035_label
 from mesh.proxies.types import SIDECAR
 from raftmesh.cli.parameters import flag
 from raftmesh.cli.processes.dp_dataplane import (
+    EGRESS_PORT,
     LOOPBACK,
     OUTBOUND_SYNTAX,
     PORT_SYNTAX,
+    egress_dataplane,
     inbounds_beside,
     name_on_host,
     parse_labels,
@@ -38,7 +40,7 @@ BYPASS_PROBE_S = 0.2
 
 @dataclass(frozen=True)
 class ServiceFlags:
-    """The flags that describe the Dataplane of SERVICE, or a zone ingress."""
+    """The flags that describe the Dataplane of SERVICE, a zone ingress or an egress."""
 
     ports: Sequence[str] = flag(
         "--port",
@@ -71,7 +73,7 @@ class ServiceFlags:
         multiple=True,
         metavar="PORT",
         help="where other proxies reach this one, once for each --port (default: 28080 for an application on 8080, "
-        "10001 for a zone ingress)",
+        "10001 for a zone ingress, 10002 for an egress)",
     )
     advertise: str = flag(
         "--advertise",
@@ -212,15 +214,48 @@ def log_ports(options: Options, flags: RunFlags) -> None:
             )
 
 
-# --- a zone ingress: `--proxy-type ingress` without a file -----------------------------------
+# --- `--proxy-type ingress` or `egress` without a file -------------------------------------------
 
 
-def describes_ingress(described: ServiceFlags, flags: RunFlags) -> bool:
-    """Return whether the flags ask for an ingress that has neither a file nor a stored resource."""
-    if flags.proxy_type != "ingress" or flags.dataplane_file or flags.dataplane or flags.pod:
+def describes_zone_proxy(described: ServiceFlags, flags: RunFlags) -> bool:
+    """Return whether the flags ask for an ingress or egress that has neither a file nor a stored resource."""
+    if flags.proxy_type == SIDECAR or flags.dataplane_file or flags.dataplane or flags.pod:
         return False
-    # As in kuma-dp, a name alone refers to a ZoneIngress that is already stored.
+    # As in kuma-dp, a name alone refers to a ZoneIngress or ZoneEgress that is already stored.
     return not flags.name or any((*vars(described).values(), flags.join_token, flags.join_token_file))
+
+
+def egress_of(described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:
+    """Return the Dataplane of an egress; its address is "" until `with_egress_address`. Raises BadInput."""
+    if (
+        described.ports
+        or described.protocol
+        or described.outbounds
+        or described.labels
+        or described.advertise
+    ):
+        raise BadInput(
+            "--port, --protocol, --outbound, --label and --advertise: do not apply to an egress; "
+            "use --address and --listen-port"
+        )
+    port, *other_ports = described.listen_ports or (EGRESS_PORT,)
+    if other_ports or not 0 < port <= 65535:
+        raise BadInput("--listen-port: an egress has one port, between 1 and 65535")
+    name = flags.name or f"{name_on_host('egress')}-{port}"
+    return egress_dataplane(flags.mesh or "default", name, described.address, port)
+
+
+def with_egress_address(options: Options) -> Options:
+    """Complete the egress with this host's address, and check its port. Raises BadInput, Busy."""
+    assert options.resource is not None
+    networking = options.resource["networking"]
+    address = networking["address"] or wait_for_address(options)
+    # The Envoy of the previous runner may still have the port.
+    if not options.keep_envoy and (problems := list(_port_problems(address, networking["listeners"], ()))):
+        raise Busy("; ".join(problems))
+    (listener,) = networking["listeners"]
+    log.info("%s: the proxies of its zone connect to %s, port %d", options.name, address, listener["port"])
+    return replace(options, resource=egress_dataplane(options.mesh, options.name, address, listener["port"]))
 
 
 def ingress_of(described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:

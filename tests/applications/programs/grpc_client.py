@@ -2,6 +2,7 @@
 
 import contextlib
 import faulthandler
+import json
 import os
 import queue
 import signal
@@ -105,6 +106,46 @@ def let_server_end():
                 messages += 1
         results.add(f"{messages} more, {call.code().name}")
     return " or ".join(sorted(results))
+
+
+def unary_with(service_config, **call_options):
+    """Make a call on a channel with a connection of its own."""
+    options = [("grpc.service_config", json.dumps(service_config)), ("grpc.use_local_subchannel_pool", 1)]
+    with grpc.insecure_channel(target, options) as own:
+        return own.unary_unary("/suite.Calls/Unary")(b"ok", metadata=metadata, **call_options).decode()
+
+
+def balance():
+    config = {"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}
+    try:
+        for _ in range(30):
+            unary_with(config, timeout=20)
+    except grpc.RpcError:
+        return "calls fail"
+    return "all calls succeed"
+
+
+def wait_for_ready():
+    policy = {"maxAttempts": 5, "initialBackoff": "4s", "maxBackoff": "30s", "backoffMultiplier": 2}
+    retried = {"name": [{}], "retryPolicy": policy | {"retryableStatusCodes": ["UNAVAILABLE"]}}
+    config = {"methodConfig": [retried]} if "retries" in dict(metadata) else {}
+    print("calling", flush=True)
+    try:
+        return unary_with(config, timeout=100, wait_for_ready=True)
+    except grpc.RpcError as error:
+        return error.code().name
+
+
+def keep_alive():
+    options = [("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 3000)]
+    options.append(("grpc.http2.ping_timeout_ms", 3000))
+    method = grpc.insecure_channel(target, options).unary_stream("/suite.Calls/Download")
+    try:
+        for _ in method(b"m", metadata=metadata, timeout=40):
+            print("receiving", flush=True)
+    except grpc.RpcError as error:
+        return "still open" if error.code() == grpc.StatusCode.DEADLINE_EXCEEDED else "ended"
+    return "complete"
 
 
 def die():

@@ -23,8 +23,31 @@ async def begin(context):
     return wanted
 
 
+is_serving = True
+
+
+def stop_serving():
+    global is_serving
+    is_serving = False
+
+
+async def check(request, context):
+    """Return a grpc.health.v1.HealthCheckResponse: SERVING, or NOT_SERVING after SIGUSR1."""
+    return b"\x08\x01" if is_serving else b"\x08\x02"
+
+
+async def watch(request, context):
+    yield await check(request, context)
+    while is_serving:
+        await asyncio.sleep(0.2)
+    yield await check(request, context)
+    await asyncio.Event().wait()
+
+
 async def unary(request, context):
     await begin(context)
+    if not is_serving:
+        await context.abort(grpc.StatusCode.UNAVAILABLE, "not serving")
     return request
 
 
@@ -59,7 +82,15 @@ async def main():
         "Upload": grpc.stream_unary_rpc_method_handler(upload),
         "Chat": grpc.stream_stream_rpc_method_handler(chat),
     }
-    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("suite.Calls", methods)])
+    health = {
+        "Check": grpc.unary_unary_rpc_method_handler(check),
+        "Watch": grpc.unary_stream_rpc_method_handler(watch),
+    }
+    services = {"suite.Calls": methods, "grpc.health.v1.Health": health}
+    server = grpc.aio.server(
+        handlers=[grpc.method_handlers_generic_handler(*pair) for pair in services.items()]
+    )
+    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, stop_serving)
     server.add_insecure_port(f"0.0.0.0:{sys.argv[1]}")
     await server.start()
     await server.wait_for_termination()

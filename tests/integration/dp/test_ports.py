@@ -2,10 +2,20 @@
 
 import contextlib
 import socket
+from pathlib import Path
 
 import pytest
 
-from dp.ports import EPHEMERAL, LOWEST, PART, free_among, free_port, free_ports, reserved_port
+from dp.ports import (
+    EPHEMERAL,
+    LOWEST,
+    PART,
+    free_among,
+    free_port,
+    free_ports,
+    has_routable_ipv6,
+    reserved_port,
+)
 
 
 def test_free_ports_are_distinct_and_bindable() -> None:
@@ -52,3 +62,13 @@ def test_a_reserved_port_is_not_allocated_again_but_can_be_bound_explicitly() ->
         for port, is_shared in zip(ports, (False, True), strict=False):
             with socket.create_server(("127.0.0.1", port), reuse_port=is_shared):
                 socket.create_connection(("127.0.0.1", port)).close()
+
+
+@pytest.mark.parametrize(("prefix", "is_routable"), [("fe80", False), ("2001", True)])
+def test_a_link_local_address_does_not_make_a_host_dual_stack(
+    prefix: str, is_routable: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    table = tmp_path / "if_inet6"
+    table.write_text(f"{'0' * 31}1 01 80 10 80 lo\n{prefix}{'0' * 27}1 02 40 20 80 eth0\n")
+    monkeypatch.setattr("dp.ports.ADDRESSES_IPV6", table)
+    assert has_routable_ipv6() == is_routable

@@ -23,6 +23,7 @@ from chaos.waiting import eventually
 from dp.http.messages import Request
 from dp.opa.agent import Agent
 from dp.ports import free_ports
+from mesh.conditions import Condition
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import HOST, App, Seen, Services, serving
 from tests.support.policies.opa import OPA, modules, needs_opa
@@ -334,7 +335,7 @@ async def test_on_agent_failure_allow_covers_failures_but_not_broken_policies(me
     ):
 
         async def is_reported(reason: str = reason) -> bool:
-            return reason in mesh.opa_problems["backend-v1"]()
+            return reason in mesh.conditions["backend-v1"]()[Condition.OPA]
 
         await write(mesh, default | lenient)
         await eventually(is_reported, f"the runner reports {reason}")

@@ -21,8 +21,8 @@ FOR_KUMA_USERS = (
     "docs/howto/take-over-on-kubernetes.md",
     "docs/start/kuma-zones.md",
 )
-# External CAs do not work with a MeshIdentity.
-NEED_MESH_MTLS = (
+# These also have a section for `Mesh.mtls`.
+ALSO_MESH_MTLS = (
     "docs/security/external-authorities.md",
     "docs/kubernetes/cert-manager.md",
 )
@@ -47,13 +47,13 @@ RULES = {
         pattern=r'\bmtls"?(:| =)',
         example="mtls: {enabledBackend: ca}",
         remedy="use `raftmesh mesh init`",
-        exceptions=NEED_MESH_MTLS,
+        exceptions=ALSO_MESH_MTLS,
     ),
     "spiffe-id": Rule(
         pattern=r"spiffe://(MESH|[a-z0-9-]+)(?![\w.-])",
         example="value: spiffe://default/web",
         remedy="use `raftmesh mesh allow`, or the form spiffe://default.east.mesh.local/service/web",
-        exceptions=(*NEED_MESH_MTLS, "docs/security/identity.md"),
+        exceptions=(*ALSO_MESH_MTLS, "docs/security/identity.md"),
     ),
     "tags": Rule(
         pattern=r"kind: Mesh(Service)?Subset|://[\w-]+\.mesh(?![\w.])",

@@ -38,6 +38,7 @@ from dp.redirection import Redirection
 from dp.services import services
 from dp.transparent_proxy.resolution import resolve
 from dp.workdir import work_dir, write_bootstrap
+from mesh.conditions import Condition
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from tests.support.envoy_crashes import assert_no_crash
@@ -193,7 +194,7 @@ class World:
         self.redirections: dict[str, Redirection] = {}
         self.readiness: dict[str, Readiness] = {}
         self.apps: dict[str, App] = {}
-        self.opa_problems: dict[str, Callable[[], str]] = {}
+        self.conditions: dict[str, Callable[[], dict[Condition, str]]] = {}
 
     async def start(self, mesh: Mapping[str, Any]) -> None:
         """Start the control plane, with one mesh that has no policies."""
@@ -327,7 +328,7 @@ class World:
         self.redirections[name] = redirection = Redirection(options, directory, Readiness())
         self.readiness[name] = readiness = Readiness(envoy=address)
         beside = services(options, directory, bootstrap, address, redirection, readiness, XdsActivity())
-        self.opa_problems[name] = await self._stack.enter_async_context(beside)
+        self.conditions[name] = await self._stack.enter_async_context(beside)
         proxy = Proxy(name, options.work_dir, Admin(address))
         await self._stack.enter_async_context(running(command_line(binary, config, options), proxy))
         self.proxies[name] = proxy

@@ -16,6 +16,7 @@ from xds.envoy.draft import (
     Typed,
     copy_draft,
     duration_ns,
+    named_extension,
     seconds,
     socket_address,
     stat_name,
@@ -29,6 +30,7 @@ from xds.types import CHECKED, VARIANT_MARK, Encoded
 
 CLUSTER = "envoy.config.cluster.v3.Cluster"
 HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+_CODEC = "envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec"
 CONNECT_TIMEOUT_S = 5
 UNLIMITED = 2**31 - 1
 GRPC_IDLE_NS = 7200 * 1_000_000_000
@@ -227,6 +229,12 @@ def set_http_version(draft: Draft, *, http2: bool) -> None:
     """Set the HTTP version of a cluster."""
     protocol = "http2_protocol_options" if http2 else "http_protocol_options"
     http_options(draft)["explicit_http_config"] = {protocol: {}}
+
+
+def set_upstream_filter(draft: Draft, http_filter: Draft) -> None:
+    """Run one HTTP filter for each request that a cluster sends."""
+    codec = named_extension("envoy.filters.http.upstream_codec", _CODEC, {})
+    http_options(draft)["http_filters"] = [http_filter, codec]
 
 
 def thresholds(draft: Draft) -> Draft:

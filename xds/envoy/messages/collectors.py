@@ -37,6 +37,15 @@ class Collector(NamedTuple):
         """The address as a part of resource names."""
         return f"{self.host}-{self.port}"
 
+    @property
+    def host_and_port(self) -> str:
+        """The address as a client sends it in `Host` or `:authority`."""
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def signal_path(self, signal: str) -> str:
+        """Return the URL path of "traces", "logs" or "metrics", for OTLP over HTTP."""
+        return f"{self.path.rstrip('/')}/v1/{signal}"
+
 
 class Server(NamedTuple):
     """A server that an HTTP filter calls, such as a JWKS endpoint or a rate limit service.
@@ -71,9 +80,13 @@ def otel_collector(endpoint: str) -> Collector:
 
 def http_service(collector: Collector, cluster: str, signal: str) -> Draft:
     """Return an HttpService for one signal ("traces", "logs") of a collector with OTLP over HTTP."""
-    host = f"[{collector.host}]" if ":" in collector.host else collector.host
-    uri = f"http://{host}:{collector.port}{collector.path.rstrip('/')}/v1/{signal}"
+    uri = f"http://{collector.host_and_port}{collector.signal_path(signal)}"
     return {"http_uri": {"uri": uri, "cluster": cluster, "timeout": seconds(TIMEOUT_S)}}
+
+
+def grpc_service(collector: Collector, cluster: str) -> Draft:
+    """Return a GrpcService for a collector. By default, its `:authority` would be the cluster's name."""
+    return {"envoy_grpc": {"cluster_name": cluster, "authority": collector.host_and_port}}
 
 
 def http_collector(url: str, default_port: int) -> Collector:

@@ -29,7 +29,6 @@ BUSY_SUCCESSES = 50
 
 _METADATA = "raftmesh"
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
-_CODEC = "envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec"
 # Each worker thread has its own variables. The clock has whole seconds, and may be set back.
 # An application may echo a mark from its client, or relay one that it got over a TCP route, so that is removed.
 _SCRIPT = f"""\
@@ -125,10 +124,8 @@ def shed_connections(draft: Draft) -> None:
 
 
 def _run_script(draft: Draft, script: str) -> None:
-    cluster.http_options(draft)["http_filters"] = [
-        named_extension("envoy.filters.http.lua", _LUA, {"default_source_code": {"inline_string": script}}),
-        named_extension("envoy.filters.http.upstream_codec", _CODEC, {}),
-    ]
+    source = {"default_source_code": {"inline_string": script}}
+    cluster.set_upstream_filter(draft, named_extension("envoy.filters.http.lua", _LUA, source))
 
 
 def count_marked_responses(draft: Draft) -> None:

@@ -9,7 +9,7 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named_extension, serialized
 from xds.model.identity.name_constraints import constrained_anchors
-from xds.model.identity.spiffe import trusts
+from xds.model.identity.spiffe import own_trusts, trusts
 from xds.model.inputs.cross_mesh_listeners import ALL_MESHES, keeps_connections, mesh_roots, secured_meshes
 from xds.types import SECRET, Encoded
 
@@ -56,15 +56,27 @@ def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
 @derivation
 def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
     """Return the secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
+    return _bundle(ctx, name, dict(trusts(ctx, mesh)), (mesh,))
+
+
+@derivation
+def bundle_of_meshes(ctx: Context, name: str, meshes: tuple[str, ...]) -> Encoded | None:
+    """Return the secret by which a proxy verifies those of other meshes; None if they have no CA."""
+    return _bundle(
+        ctx, name, {domain: roots for mesh in meshes for domain, roots in own_trusts(ctx, mesh)}, meshes
+    )
+
+
+def _bundle(ctx: Context, name: str, by_domain: dict[str, bytes], meshes: tuple[str, ...]) -> Encoded | None:
     domains = []
-    for domain, bundle in trusts(ctx, mesh):
+    for domain, bundle in by_domain.items():
         # `Mesh.mtls` certificates also carry their tags as URI SANs, which a name constraint would reject.
-        anchors = bundle if domain == mesh else constrained_anchors(domain, bundle)
+        anchors = bundle if domain in meshes else constrained_anchors(domain, bundle)
         if anchors:
             domains.append({"name": domain, "trust_bundle": {"inline_bytes": anchors}})
     if not domains:
         return None
     validator = named_extension("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
     secret = _secret(name, {"name": name, "validation_context": {"custom_validator_config": validator}})
-    spared = [mesh] if keeps_connections(ctx, mesh) else []
-    return secret._replace(trust=trust_of(dict(trusts(ctx, mesh)), spared, binds_domains=True))
+    spared = [mesh for mesh in meshes if keeps_connections(ctx, mesh)]
+    return secret._replace(trust=trust_of(by_domain, spared, binds_domains=True))

@@ -12,7 +12,7 @@ from mesh.kinds.base import required
 from mesh.kinds.observability.meshmetric import KIND, Prometheus
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, serialized, socket_address, wrap_value
+from xds.envoy.draft import Draft, named_extension, seconds, serialized, socket_address, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.messages.sockets import downstream_socket, file_socket
@@ -28,6 +28,8 @@ from xds.types import CLUSTER, LISTENER, Encoded
 RUNNER_PATH = "/meshmetric"
 SOURCE = "_kuma:metrics:hijacker"
 DEFAULT_BACKEND = "default-backend"
+# The runner keeps to the timeout that Prometheus announces, up to this one. Envoy's default is 15 s.
+SCRAPE_S_MAX = 120
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,7 @@ class MetricListener:
         certificate: The paths of the server's certificate and key files.
         security: If set, only the mesh's proxies and clients on the same host may connect.
         cluster: The upstream cluster; "" for the one with the listener's name.
+        host: The upstream `Host`; "" to keep it.
     """
 
     name: str
@@ -51,6 +54,7 @@ class MetricListener:
     certificate: tuple[str, str] = ("", "")
     security: tls.Security | None = None
     cluster: str = ""
+    host: str = ""
 
 
 @derivation
@@ -59,6 +63,10 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
     action: Draft = {"cluster": metrics.cluster or metrics.name}
     if metrics.rewrite:
         action["prefix_rewrite"] = metrics.rewrite
+    if metrics.host:
+        action["host_rewrite_literal"] = metrics.host
+    if not metrics.grpc:
+        action["timeout"] = seconds(SCRAPE_S_MAX)
     match = {"prefix": metrics.match} if metrics.grpc else hcm.exact_get(metrics.match)
     routes = hcm.route_config("", metrics.name, [{"match": match, "route": action}])
     manager = (hcm.http_manager if metrics.grpc else hcm.system_manager)(metrics.name, routes)
@@ -121,7 +129,7 @@ def _pushed(endpoint: str, client: Client) -> Iterator[Item]:
     yield collector_item(
         CollectorCluster(name, collector.host, collector.port, http2, breakers=False, ipv6=client.ipv6)
     )
-    yield _listener_item(MetricListener(name, socket, 0, grpc=True))
+    yield _listener_item(MetricListener(name, socket, 0, grpc=True, host=collector.host_and_port))
 
 
 def _scraped(

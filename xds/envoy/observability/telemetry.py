@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from mesh.kinds.base import required
 from mesh.kinds.observability import meshaccesslog, meshtrace
+from mesh.proxies.host_addresses import is_ip
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized
-from xds.envoy.messages import cluster
+from xds.envoy.messages import cluster, outside
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.messages.sockets import SOCKET, TLS, version_range
 from xds.envoy.observability.otel_pipes import Pipes
@@ -55,8 +55,7 @@ def trace_cluster(ctx: Context, collector: CollectorCluster) -> Encoded:
 def _encoded(collector: CollectorCluster) -> Encoded:
     draft = cluster.static(collector.name, collector.host, collector.port)
     if not _is_address(collector.host):
-        draft["type"] = "STRICT_DNS"
-        draft["dns_lookup_family"] = "AUTO" if collector.ipv6 else "V4_ONLY"
+        outside.resolve_names(draft, ipv6=collector.ipv6)
     if not collector.breakers:
         del draft["circuit_breakers"]
     if collector.http2:
@@ -81,13 +80,7 @@ def _tls_match(host: str) -> Draft:
 
 
 def _is_address(host: str) -> bool:
-    if host.startswith("/"):
-        return True
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
+    return host.startswith("/") or is_ip(host)
 
 
 def collector_item(collector: CollectorCluster) -> Item:

@@ -143,7 +143,7 @@ def outbound_groups(
     on_kubernetes = not binds and has_pods(ctx, facts.mesh)  # a host cannot bind Kubernetes addresses
     if not settings.exclusive:
         yield from loaded.instead_of(service_destinations.query(profile, reach.services or ()))
-    if profile.security is not None and not profile.security.spiffe:
+    if profile.security is not None:
         yield cross_mesh_destinations.query(profile)
     if reach.resources is None:
         yield from loaded.instead_of(all_destinations.query(profile, proxying.ipv6))

@@ -446,7 +446,7 @@ def _names(
     proxying = facts.transparent
     if proxying is None or not client.resolves_names:
         return None
-    encrypts = security is not None and not security.spiffe and not settings.sends_plain
+    encrypts = security is not None and not settings.sends_plain
     declared = tuple(sorted({found.address for found in facts.outbounds}))
     zone = facts.zone or client.zone
     return Names(

@@ -15,10 +15,9 @@ from dataclasses import replace
 from mesh import naming
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
-from mesh.naming import EGRESS_SERVICE
 from mesh.policy.matching.proxy import any_proxy
 from mesh.proxies.identity import zone_of_proxy
-from mesh.resource import ZONE_TAG
+from mesh.proxies.types import EGRESS_SERVICE
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.messages.load_assignment import locality_assignment
@@ -28,7 +27,7 @@ from xds.envoy.plans.zone_ingress import asked_tags, own_items
 from xds.envoy.policies import hooks
 from xds.envoy.resources import external_service
 from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
-from xds.envoy.resources.zone_proxy import passed_items
+from xds.envoy.resources.zone_proxy import Exits, passed_items, remote_destination_exits
 from xds.model.external_service import External
 from xds.model.identity import tls
 from xds.model.identity.permissions import ALLOW_ALL, DENY_ALL
@@ -40,15 +39,11 @@ from xds.model.inputs.facts import Pairs, destination, destinations
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.other_zones import (
     ingress_endpoints,
-    remote_endpoints,
     remote_service_endpoints,
     remote_services,
-    remote_slot_counts,
 )
 from xds.model.zone_proxy import Chain
 from xds.types import SECRET, Encoded
-
-Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]
 
 
 @derivation
@@ -106,39 +101,8 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bo
         chains.append(Chain(naming.sni_of_tags(dict(tags), mesh), name))
         query = remote_service_assignment.query(name, mesh, tags, zone)
         items[name] = passed_items(ctx, name, query, caps_rto)
-    # Hashed server names have no zone. The oldest service keeps its name, so that no zone takes it from another.
-    for kind, stored in sorted(
-        destinations(ctx, mesh), key=lambda kind_and_name: _created_ms(ctx, mesh, *kind_and_name)
-    ):
-        facts = destination(ctx, kind, mesh, stored) if kind != "MeshExternalService" else None
-        if facts is None or (kind == "MeshService" and facts.zone in ("", zone)):
-            continue
-        for port in facts.ports:
-            name = shared_cluster_name(facts, port, unified=unified)
-            known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
-            subsets: Pairs = ()
-            if kind == "MeshMultiZoneService":
-                counts = remote_slot_counts(ctx, kind, mesh, stored, port.number, zone)
-                subsets = tuple((ZONE_TAG, other) for other, count in counts if count)
-            chains += [Chain(sni, name, subsets=subsets) for sni in known]
-            query = remote_assignment.query(name, kind, mesh, stored, port.number, zone)
-            items[name] = passed_items(ctx, name, query, caps_rto, subsets)
-    return tuple(chains), tuple(item for both in items.values() for item in both)
-
-
-@derivation
-def _created_ms(ctx: Context, mesh: str, kind: str, name: str) -> int:
-    resource = ctx.get(kind, mesh, name)
-    return 0 if resource is None else resource.created_ms
-
-
-@derivation
-def remote_assignment(
-    ctx: Context, cluster: str, kind: str, mesh: str, name: str, port: int, zone: str
-) -> Encoded:
-    """Return the zone ingresses through which one port of a destination in other zones is reached."""
-    endpoints = remote_endpoints(ctx, kind, mesh, name, port, zone)
-    return locality_assignment(cluster, endpoints, ClientLocality(zone))
+    of_resources, their_items = remote_destination_exits(ctx, mesh, zone, unified, caps_rto, ())
+    return (*chains, *of_resources), (*(item for both in items.values() for item in both), *their_items)
 
 
 @derivation
@@ -204,7 +168,8 @@ def _external(
                     hooks.CLUSTER.sidecar_kinds,
                 ),
             )
+            attempts = external_service.connection_attempts(ctx, mesh, stored)
             yield (
-                Chain(sni, name, port.protocol, security, permissions=permissions),
+                Chain(sni, name, port.protocol, security, permissions=permissions, attempts=attempts),
                 external_items(ctx, value),
             )

@@ -16,7 +16,7 @@ from mesh.kinds.base import required
 from mesh.kinds.observability.meshaccesslog import KIND, Backend, Format, OpenTelemetryBackend
 from xds.envoy.draft import Draft, Fields, named_extension
 from xds.envoy.messages import hcm
-from xds.envoy.messages.collectors import any_value, http_service, otel_collector
+from xds.envoy.messages.collectors import any_value, grpc_service, http_service, otel_collector
 from xds.envoy.policies import callers, hooks
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
@@ -312,6 +312,7 @@ def fill_placeholders(text: str, values: Values) -> str:
 def source_attributes(source: TelemetrySource) -> list[Draft]:
     """Return the OpenTelemetry attributes that identify the proxy."""
     own = {"kuma.mesh": source.mesh, "kuma.zone": source.zone, "kuma.workload": source.workload}
+    own["service.name"] = source.service
     return [{"key": key, "value": {"string_value": value}} for key, value in own.items() if value]
 
 
@@ -335,10 +336,9 @@ def _otel_logger(
     if collector.over_http:
         fields |= {"log_name": KIND.name, "http_service": http_service(collector, cluster, "logs")}
     else:
-        service = {"envoy_grpc": {"cluster_name": cluster}}
         fields["common_config"] = {
             "log_name": KIND.name,
-            "grpc_service": service,
+            "grpc_service": grpc_service(collector, cluster),
             "transport_api_version": "V3",
         }
     return named_extension("envoy.access_loggers.open_telemetry", OTEL, fields)

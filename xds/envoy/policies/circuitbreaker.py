@@ -79,6 +79,12 @@ def edit_inbound_cluster(draft: Draft, inbound: Inbound) -> None:
     _edit(draft, config_of(KIND, inbound.configs))
 
 
+def configures_outliers(configs: KindConfigs) -> bool:
+    """Return whether a policy has enabled or disabled outlier detection."""
+    config = config_of(KIND, configs)
+    return config is not None and config.outlier_detection is not None
+
+
 def detects_outliers(configs: KindConfigs) -> bool:
     """Return whether a client ejects the endpoints of a destination that fail."""
     config = config_of(KIND, configs)

@@ -12,7 +12,8 @@ from mesh.kinds.policy_structs import HeaderMatch
 from mesh.kinds.traffic.meshretry import KIND, BackOff, Grpc, Http, PolicyConfig, RateLimitedBackOff
 from mesh.naming import RETRIABLE_HEADER
 from xds.envoy.draft import Draft, Fields, duration, duration_ns, named_extension, seconds, wrap_value
-from xds.envoy.messages import hcm
+from xds.envoy.messages import hcm, outside
+from xds.envoy.messages.outside import PREVIOUS_HOSTS, PREVIOUS_PRIORITIES
 from xds.envoy.messages.routes import header_matcher
 from xds.envoy.policies import hooks
 from xds.model.gateway import GatewayListener
@@ -20,9 +21,7 @@ from xds.model.inputs.policy_config import config_of
 from xds.model.outbound import Outbound
 from xds.model.routes import Route
 
-PREVIOUS_HOSTS = "envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate"
 OMIT_METADATA = "envoy.extensions.retry.host.omit_host_metadata.v3.OmitHostMetadataConfig"
-PREVIOUS_PRIORITIES = "envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig"
 RATE_LIMITED_MAX_S = 300
 DEFAULT_HTTP = "gateway-error,connect-failure,refused-stream"
 DEFAULT_GRPC = "cancelled,connect-failure,gateway-error,refused-stream,reset,resource-exhausted,unavailable"
@@ -47,20 +46,23 @@ _METHOD = "HttpMethod"
 @hooks.OUTBOUND_LISTENER.register(KIND)
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     """Set the connection attempts for TCP traffic."""
-    _edit_proxies(draft, config_of(KIND, outbound.configs))
+    _edit_proxies(draft, config_of(KIND, outbound.configs), is_external=outbound.is_external)
 
 
 @hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Set the connection attempts for the TCP traffic of a gateway."""
-    _edit_proxies(draft, config_of(KIND, listener.to_configs))
+    is_external = any(split.external for _, splits in listener.splits for split in splits)
+    _edit_proxies(draft, config_of(KIND, listener.to_configs), is_external=is_external)
 
 
-def _edit_proxies(draft: Draft, config: PolicyConfig | None) -> None:
+def _edit_proxies(draft: Draft, config: PolicyConfig | None, *, is_external: bool) -> None:
     if config is None or config.tcp is None or config.tcp.max_connect_attempt is None:
         return
     for proxy in hcm.tcp_proxies(draft):
         proxy["max_connect_attempts"] = wrap_value(config.tcp.max_connect_attempt)
+        if is_external:
+            outside.pause_between_attempts(proxy)
 
 
 @hooks.ROUTE.register(KIND)
@@ -77,6 +79,8 @@ def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
         retry = replace(retry, per_try_timeout=None)
     if retry.num_retries != 0:
         action["retry_policy"] = _grpc(retry) if isinstance(retry, Grpc) else _http(retry)
+        if route.splits and all(split.external for split in route.splits):
+            outside.retry_next_priority(action["retry_policy"])
     elif isinstance(retry, Http) and retry.per_try_timeout is not None and not _has_timeout(action):
         # The only try keeps its timeout, or a request that hangs would not end.
         action["retry_policy"] = {"per_try_timeout": duration(retry.per_try_timeout)}

@@ -11,6 +11,7 @@ from xds.envoy.messages.collectors import (
     DATADOG_PORT,
     ZIPKIN_PORT,
     Collector,
+    grpc_service,
     http_collector,
     http_service,
     otel_collector,
@@ -122,7 +123,7 @@ def _provider(backend: Backend, source: TelemetrySource, place: str) -> Draft:
     if collector.over_http:
         fields = {"http_service": http_service(collector, name, "traces")}
     else:
-        fields = {"grpc_service": {"envoy_grpc": {"cluster_name": name}}}
+        fields = {"grpc_service": grpc_service(collector, name)}
     return named_extension("envoy.tracers.opentelemetry", OTEL, fields | {"service_name": service})
 
 

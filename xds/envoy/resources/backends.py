@@ -21,6 +21,7 @@ from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
 from mesh.proxies.external_access import is_open_to_all
+from mesh.proxies.types import EGRESS_SERVICE
 from mesh.records.outside_backends import record_name
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG
@@ -458,7 +459,7 @@ def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str
     if _has_own_egress(ctx, profile):
         return egress_ids(ctx, profile.mesh, profile.zone)
     # A ZoneEgress always has a certificate of `Mesh.mtls`.
-    return (naming.service_id(profile.mesh, naming.EGRESS_SERVICE),)
+    return (naming.service_id(profile.mesh, EGRESS_SERVICE),)
 
 
 def _has_own_egress(ctx: Context, profile: Profile) -> bool:

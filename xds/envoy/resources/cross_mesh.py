@@ -11,12 +11,13 @@ from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.messages.load_assignment import locality_assignment
-from xds.envoy.messages.secrets import authorities
+from xds.envoy.messages.secrets import authorities, bundle_of_meshes
 from xds.envoy.policies import hooks
 from xds.envoy.resources.backends import Backends, Item, Profile, eds_items
 from xds.envoy.resources.destinations import routes_to
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.model import routes
+from xds.model.identity.server_identities import service_ids
 from xds.model.identity.spiffe import revoked_in
 from xds.model.identity.tls import Security, UpstreamTls
 from xds.model.inputs import policy_config, policy_sets
@@ -34,6 +35,13 @@ from xds.model.outbound import Backend, Outbound
 from xds.types import LISTENER, ROUTE, SECRET, Encoded
 
 MESH_TAG = "kuma.io/mesh"
+# Restores and predictions of drains recognize a trust bundle by the beginning of its name.
+_CALLERS_BUNDLE = f"{naming.TRUST_BUNDLE_SECRET}_of_calling_meshes"
+
+
+def has_fitting_certificate(security: Security | None, calling_meshes: tuple[str, ...]) -> bool:
+    """Return whether a proxy can be either end of a call to a cross-mesh listener that names these meshes."""
+    return security is not None and (bool(calling_meshes) or not security.spiffe)
 
 
 @derivation
@@ -69,10 +77,17 @@ def _items(
     ctx: Context, profile: Profile, target: CrossMeshListener, address: str, port: int
 ) -> Iterator[Item]:
     security = profile.security
-    if security is None or security.spiffe:
+    if security is None or not has_fitting_certificate(security, target.calling_meshes):
         return
     name = cross_mesh_cluster_name(target)
-    ca = naming.ca_secret_name(target.mesh, unified=profile.unified)
+    server_ids: tuple[str, ...] = (naming.service_id(target.mesh, target.service),)
+    if target.calling_meshes:
+        ca = naming.ca_secret_name(f"{target.mesh}:bundle", unified=profile.unified)
+        roots = bundle_of_meshes.query(ca, (target.mesh,))
+        server_ids += service_ids(ctx, target.mesh, target.service, profile.zone)
+    else:
+        ca = naming.ca_secret_name(target.mesh, unified=profile.unified)
+        roots = authorities.query(ca, target.mesh)
     policies = policy_sets.service_configs(ctx, profile.policies, target.service)
     backend = Backend(
         name=name,
@@ -80,7 +95,7 @@ def _items(
         tls=UpstreamTls(
             security.identity_secret,
             ca,
-            (naming.service_id(target.mesh, target.service),),
+            server_ids,
             naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh),
             resumes_sessions=security.resumes_sessions,
         ),
@@ -119,7 +134,7 @@ def _items(
         yield Item(ROUTE, outbound.name, outbound_routes.query(outbound))
     yield from eds_items(ctx, backend, cross_mesh_assignment.query(name, target, profile.zone))
     yield from backends.items()
-    yield Item(SECRET, ca, authorities.query(ca, target.mesh))
+    yield Item(SECRET, ca, roots)
 
 
 @derivation
@@ -131,16 +146,29 @@ def cross_mesh_assignment(ctx: Context, cluster: str, target: CrossMeshListener,
 # --- the gateway's side --------------------------------------------------------------------------
 
 
-def open_to_all(ctx: Context, own_mesh: str, security: Security, *, unified: bool) -> tuple[Security, Item]:
-    """Return the mTLS settings with which a cross-mesh listener accepts all meshes, and the secret with their CAs."""
-    name = naming.ca_secret_name(ALL_MESHES, unified=unified)
-    prefixes = tuple(naming.domain_prefix(mesh) for mesh in secured_meshes(ctx))
+def open_to(
+    ctx: Context, own_mesh: str, security: Security, calling_meshes: tuple[str, ...], *, unified: bool
+) -> tuple[Security, Item]:
+    """Return the mTLS settings with which a cross-mesh listener accepts other meshes, and the secret with their CAs.
+
+    Args:
+        calling_meshes: The meshes to accept; without any, all that have `Mesh.mtls`.
+    """
+    if calling_meshes:
+        name = _CALLERS_BUNDLE
+        roots = bundle_of_meshes.query(name, calling_meshes)
+        # The bundle binds each CA to its trust domain, so a new zone or mesh does not change the listener.
+        prefixes: tuple[str, ...] = ()
+    else:
+        name = naming.ca_secret_name(ALL_MESHES, unified=unified)
+        roots = authorities.query(name, ALL_MESHES)
+        prefixes = tuple(naming.domain_prefix(mesh) for mesh in secured_meshes(ctx))
     revoked = []
-    for mesh in secured_meshes(ctx):
+    for mesh in calling_meshes or secured_meshes(ctx):
         # A list from an earlier release or from Kuma can have any length, and must not inflate this listener.
         for entry in revoked_in(ctx, mesh)[:REVOKED_INSTANCES_MAX]:
             # A drain would close the connections of all meshes, which another mesh's owner must not cause.
             is_foreign = entry.is_by_owner and mesh != own_mesh
             revoked.append(entry._replace(keeps_connections=True) if is_foreign else entry)
     opened = replace(security, ca_secret=name, trust_prefixes=prefixes, revoked=tuple(revoked))
-    return opened, Item(SECRET, name, authorities.query(name, ALL_MESHES))
+    return opened, Item(SECRET, name, roots)

@@ -16,7 +16,6 @@ from mesh import naming
 from mesh.kinds.observability import meshaccesslog, meshtrace
 from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
 from mesh.kinds.proxies.pods import INSTANCE_TAG, is_of_service
-from mesh.policy.merging.merge import hash_matches
 from mesh.policy.metadata import with_section
 from mesh.proxies.external_access import stand_in
 from mesh.registry import POLICY_KINDS
@@ -366,7 +365,8 @@ def _rules(
         for rule in config["rules"]:
             matches = rule.get("matches") or []
             default = rule.get("default") or {}
-            kri = config["origins"].get(hash_matches(matches), "")
+            kris = policy_config.routes_with(config, matches)
+            kri = kris[0]
             filters = default.get("filters") or []
             refs = default.get("backendRefs")
             if refs or (refs is not None and profile.is_3_0):
@@ -383,7 +383,7 @@ def _rules(
                 splits,
                 tuple(mirrors_of(backends, kri, filters)),
                 kri,
-                tuple(_route_configs(ctx, profile, policies, kri)) if kri else (),
+                tuple(_route_configs(ctx, profile, policies, kris)) if kri else (),
                 fails=bool(failing),
             )
 
@@ -399,16 +399,18 @@ def _failing_percentage(refs: Sequence[Mapping[str, Any]]) -> float:
     return float(100 * failing / sum(ref.get("weight", 1) for ref in refs)) if failing else 0.0
 
 
-def _route_configs(ctx: Context, profile: Profile, base: KindConfigs, kri: str) -> Iterator[tuple[str, str]]:
-    """Yield (policy kind, JSON config) for the policies that target one MeshHTTPRoute.
+def _route_configs(
+    ctx: Context, profile: Profile, base: KindConfigs, kris: Sequence[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield (policy kind, JSON config) for the policies that target the MeshHTTPRoutes of one rule.
 
     Args:
         base: The configs for the route's destination.
     """
     for kind in POLICY_KINDS:
         if kind in hooks.ROUTE.kinds and (names := policy_sets.members_of_kind(ctx, profile.policies, kind)):
-            text = policy_config.config_of_route(
-                ctx, kind, profile.mesh, names, kri, dict(base).get(kind, "")
+            text = policy_config.config_of_routes(
+                ctx, kind, profile.mesh, names, kris, dict(base).get(kind, "")
             )
             if text:
                 yield kind, text

@@ -246,12 +246,15 @@ def _backends(found: Iterable[Any], work_dir: str, piped: Container[str]) -> Ite
     for backend in (candidate for candidate in backends if candidate.type == "OpenTelemetry"):
         if backend.open_telemetry.endpoint in piped:
             continue
-        name = otel_collector(backend.open_telemetry.endpoint).name
+        collector = otel_collector(backend.open_telemetry.endpoint)
+        name = collector.name
         refresh = backend.open_telemetry.refresh_interval
         push = {
             "endpoint": f"{work_dir}/kuma-otel-{name}"[:SOCKET_STEM_CHARS_MAX] + ".sock",
             "refreshInterval": _REFRESH if refresh is None else canonical(refresh),
         }
+        if collector.over_http:
+            push["path"] = collector.signal_path("metrics")
         yield {"type": backend.type, "name": name, "openTelemetry": push}
 
 

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import base64
 import binascii
-import ipaddress
 import logging
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Iterable, Sequence
 
 from mesh.kinds.base import required
 from mesh.kinds.services.meshexternalservice import (
@@ -21,44 +19,43 @@ from mesh.kinds.services.meshexternalservice import (
     Tls,
     Verification,
 )
+from mesh.kinds.services.meshexternalservice import Endpoint as ExternalEndpoint
 from mesh.naming import service_id
+from mesh.proxies.host_addresses import is_ip
 from mesh.resource import ORIGIN, ZONE_TAG
 from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized, socket_address, wrap_value
-from xds.envoy.messages import cluster, transparency
+from xds.envoy.messages import cluster, outside, transparency
 from xds.envoy.messages.secrets import certificate_secret
-from xds.envoy.messages.sockets import SOCKET, TLS, sds, version_range
+from xds.envoy.messages.sockets import SOCKET, TLS, offer_tls_1_3, sds, version_range
 from xds.envoy.policies import hooks
+from xds.envoy.policies.circuitbreaker import configures_outliers
 from xds.model.external_service import External
 from xds.model.identity.spiffe import spiffe_ids_of
 from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs, destination, is_http, mesh_facts
-from xds.model.inputs.other_zones import ingress_endpoints, open_egresses, unreachable_egresses, zone_egresses
+from xds.model.inputs.other_zones import (
+    egresses,
+    ingress_endpoints,
+    open_egresses,
+    unreachable_egresses,
+    zone_egresses,
+)
 from xds.model.inputs.secret_material import secret_value, without_private_keys
 from xds.types import CLUSTER, Encoded
 
 log = logging.getLogger(__name__)
 
 SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
+# Each attempt may take the whole connection timeout.
+CONNECTION_ATTEMPTS_MAX = 7
+_SERVER_NAME_TAG = "raftmesh.io/server-name"
+_HEADER_MUTATION = "envoy.extensions.filters.http.header_mutation.v3.HeaderMutation"
 
 
 # --- the egress of a zone ------------------------------------------------------------------------
-
-
-@derivation
-def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], ...]:
-    """(Dataplane, address, port) of each ready egress of a mesh in a zone."""
-    addresses = []
-    for key in ctx.lookup("by_label", "Dataplane", mesh, "kuma.io/listener-zoneegress", "enabled"):
-        facts = dataplane_facts(ctx, mesh, key.name)
-        if facts is None or zone not in ("", facts.zone):
-            continue
-        for listener in facts.listeners:
-            if listener.kind == "ZoneEgress" and listener.ready:
-                addresses.append((key.name, listener.address, listener.port))
-    return tuple(addresses)
 
 
 @derivation
@@ -101,8 +98,11 @@ def external_endpoints(
         return ()
     rest = endpoint_rest(facts.labels, ())
     place = dict(facts.labels).get(ZONE_TAG, "")
-    own = () if from_outside else egresses(ctx, mesh, zone)
-    exits = open_egresses(ctx, "Dataplane", mesh, own) or zone_egresses(ctx, zone)
+    exits = open_egresses(ctx, "Dataplane", mesh, () if from_outside else egresses(ctx, mesh, zone))
+    settings = mesh_facts(ctx, mesh)
+    # Without `Mesh.mtls`, a ZoneEgress has no certificate for this mesh.
+    if not exits and settings is not None and settings.ca:
+        exits = zone_egresses(ctx, zone)
     if not exits and facts.zone not in ("", zone):
         return ingress_endpoints(ctx, mesh, facts.zone)
     unreachable = unreachable_egresses(ctx, mesh, zone)
@@ -148,24 +148,40 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
             external.mesh,
         )
         return None
-    static = all(_is_address(endpoint.address) for endpoint in endpoints)
-    draft = cluster.base(external.name, "STATIC" if static else "STRICT_DNS")
-    if not static and not external.ipv6:
-        draft["dns_lookup_family"] = "V4_ONLY"
-    draft["load_assignment"] = {
-        "cluster_name": external.name,
-        "endpoints": list(_priorities(endpoints, facts.labels)),
-    }
+    tls = resource.spec.tls if resource.spec.tls is not None and resource.spec.tls.enabled else None
+    has_names = not all(is_ip(endpoint.address) for endpoint in endpoints)
+    draft = cluster.base(external.name, "STATIC")
     if is_http(external.protocol):
         cluster.set_http_version(draft, http2=external.protocol != "http")
-    if resource.spec.tls is not None and resource.spec.tls.enabled:
-        first = endpoints[0].address if endpoints else ""
-        draft["transport_socket"] = _socket(ctx, external, resource.spec.tls, first)
+    server_names = [_server_name(endpoint, endpoints[0], tls) for endpoint in endpoints]
+    if tls is not None:
+        draft["transport_socket"] = _socket(ctx, external, tls, server_names[:1])
     hooks.CLUSTER.apply(draft, external)
+    localities = _localities(draft, zip(endpoints, server_names, strict=True), facts.labels, external)
+    draft["load_assignment"] = {"cluster_name": external.name, "endpoints": localities}
+    if has_names:
+        outside.resolve_names(draft, ipv6=external.ipv6)
+    has_choice = draft["type"] == "STRICT_DNS" or len(endpoints) > 1
+    if has_choice and "health_checks" not in draft and not configures_outliers(external.configs):
+        outside.eject_unreachable(draft, is_http=is_http(external.protocol))
+    if has_choice:
+        outside.keep_priorities(draft)
     transparency.complete_cluster(draft, caps_rto=external.caps_rto)
     if is_http(external.protocol):
         transparency.complete_server_pool(draft, transparency.TO_OUTSIDE)
+    if tls is not None:
+        _complete_tls(ctx, draft, external, tls, server_names)
     return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))
+
+
+@derivation
+def connection_attempts(ctx: Context, mesh: str, service: str) -> int:
+    """Return how many connection attempts an egress needs to try each endpoint of a service in both IP families."""
+    resource = MESH_EXTERNAL_SERVICE.get(ctx, mesh, service)
+    endpoints = (resource.spec.endpoints if resource is not None else None) or ()
+    if len(endpoints) > 1:
+        return min(2 * len(endpoints) + 1, CONNECTION_ATTEMPTS_MAX)
+    return 2 if endpoints and not is_ip(endpoints[0].address) else 1
 
 
 def client_secret_name(mesh: str, service: str) -> str:
@@ -210,55 +226,101 @@ def _missing_secret(ctx: Context, mesh: str, verification: Verification | None) 
     return next((name for name in names if name and not secret_value(ctx, mesh, name)), None)
 
 
-def _is_address(address: str) -> bool:
-    try:
-        ipaddress.ip_address(address)
-    except ValueError:
-        return False
-    return True
+def _server_name(endpoint: ExternalEndpoint, first: ExternalEndpoint, tls: Tls | None) -> str:
+    """Return the name or IP address by which a client would call an endpoint."""
+    if tls is None:
+        return endpoint.address
+    if tls.verification is not None and tls.verification.server_name:
+        return tls.verification.server_name
+    # A standby that is listed by its address serves the name of the first endpoint.
+    return first.address if is_ip(endpoint.address) and not is_ip(first.address) else endpoint.address
 
 
-def _priorities(endpoints: Any, labels: Pairs) -> Iterator[Draft]:
+def _localities(
+    draft: Draft, servers: Iterable[tuple[ExternalEndpoint, str]], labels: Pairs, external: External
+) -> list[Draft]:
+    """Return the endpoints of a cluster that has its policies, grouped by priority.
+
+    Args:
+        servers: Each endpoint with its server name.
+    """
+    default_port = 443 if "transport_socket" in draft else 80
     by_priority: dict[int, list[Draft]] = {}
-    for endpoint in endpoints:
-        draft: Draft = {
-            "endpoint": {"address": socket_address(endpoint.address, endpoint.port)},
-            "load_balancing_weight": wrap_value(1),
-        }
-        if labels:
-            tags = Fields(dict(labels))
-            draft["metadata"] = {"filter_metadata": {LB_METADATA: tags, SOCKET_METADATA: tags}}
-        by_priority.setdefault(endpoint.priority or 0, []).append(draft)
-    for priority in sorted(by_priority):
-        # Envoy counts priorities from zero, but Kuma starts at one here.
-        yield {
-            "lb_endpoints": by_priority[priority],
-            "locality": {"sub_zone": f"priority-{priority}"},
-            "priority": priority + 1,
-        }
+    for endpoint, server_name in servers:
+        host = f"[{server_name}]" if ":" in server_name else server_name
+        authority = host if endpoint.port == default_port else f"{host}:{endpoint.port}"
+        target: Draft = {"address": socket_address(endpoint.address, endpoint.port)}
+        # Without a name of the server, requests keep the `Host` that the application has chosen.
+        if is_http(external.protocol) and not is_ip(server_name):
+            target["hostname"] = authority
+        if _checks_without_host(draft):
+            target["health_check_config"] = {"hostname": authority}
+        tags = dict(labels) | {_SERVER_NAME_TAG: server_name}
+        metadata = {LB_METADATA: Fields(dict(labels)), SOCKET_METADATA: Fields(tags)}
+        by_priority.setdefault(endpoint.priority or 0, []).append(
+            {
+                "endpoint": target,
+                "load_balancing_weight": wrap_value(1),
+                "metadata": {"filter_metadata": metadata},
+            }
+        )
+    # Envoy counts priorities from zero, but Kuma starts at one here.
+    return [
+        {"lb_endpoints": members, "locality": {"sub_zone": f"priority-{priority}"}, "priority": priority + 1}
+        for priority, members in sorted(by_priority.items())
+    ]
+
+
+def _checks_without_host(draft: Draft) -> bool:
+    """Return whether a cluster's health checks would send the cluster's name as their `Host`."""
+    fields = {"http_health_check": "host", "grpc_health_check": "authority"}
+    checks = draft.get("health_checks", ())
+    return any(kind in check and host not in check[kind] for check in checks for kind, host in fields.items())
 
 
 # --- TLS origination -----------------------------------------------------------------------------
 
 
-def _socket(ctx: Context, external: External, tls: Tls, first_address: str) -> Draft:
+def _complete_tls(
+    ctx: Context, draft: Draft, external: External, tls: Tls, server_names: Sequence[str]
+) -> None:
+    """Give each endpoint its own SNI, and remove the headers that describe the application's plain-text request."""
+    for name in sorted(set(server_names) - set(server_names[:1])):
+        # Its certificate may also be that of the first endpoint.
+        socket = _socket(ctx, external, tls, [name, server_names[0]])
+        offer_tls_1_3(socket)
+        match = {"name": name, "match": Fields({_SERVER_NAME_TAG: name}), "transport_socket": socket}
+        draft.setdefault("transport_socket_matches", []).append(match)
+    if is_http(external.protocol):
+        # Envoy has set it to `http`, which a server that enforces HTTPS answers with a redirect.
+        mutations = {"mutations": {"request_mutations": [{"remove": "x-forwarded-proto"}]}}
+        removal = named_extension("envoy.filters.http.header_mutation", _HEADER_MUTATION, mutations)
+        cluster.set_upstream_filter(draft, removal)
+
+
+def _socket(ctx: Context, external: External, tls: Tls, server_names: Sequence[str]) -> Draft:
+    """Return a transport socket that asks for the first of these names, and accepts a certificate for any."""
     context: Draft = {}
     if tls.version is not None:
         context["tls_params"] = version_range(tls.version.min, tls.version.max)
     if external.protocol in ("http2", "grpc"):
         context["alpn_protocols"] = ["h2"]
-    server_name = (tls.verification.server_name if tls.verification else None) or first_address
-    _verification(ctx, context, external, tls.verification, server_name)
+    server_names = server_names or [(tls.verification and tls.verification.server_name) or ""]
+    _verification(ctx, context, external, tls.verification, server_names)
     fields: Draft = {"common_tls_context": context}
-    if not _is_address(server_name):
-        fields["sni"] = server_name
+    if not is_ip(server_names[0]):
+        fields["sni"] = server_names[0]
     if tls.allow_renegotiation:
         fields["allow_renegotiation"] = True
     return named_extension(SOCKET, TLS + "UpstreamTlsContext", fields)
 
 
 def _verification(
-    ctx: Context, context: Draft, external: External, verification: Verification | None, server_name: str
+    ctx: Context,
+    context: Draft,
+    external: External,
+    verification: Verification | None,
+    server_names: Sequence[str],
 ) -> None:
     if _has_client_key(verification):
         context["tls_certificate_sds_secret_configs"] = [
@@ -273,13 +335,13 @@ def _verification(
     context["validation_context"] = {"trusted_ca": trusted}
     if mode != "SkipSAN":
         names = (verification.subject_alt_names if verification is not None else None) or ()
-        context["validation_context"]["match_typed_subject_alt_names"] = _names(names, server_name)
+        context["validation_context"]["match_typed_subject_alt_names"] = _names(names, server_names)
 
 
-def _names(names: Iterable[SubjectAltName], server_name: str) -> list[Draft]:
-    """Return the SAN matchers for an external server: the configured names, or else the requested server name."""
+def _names(names: Iterable[SubjectAltName], server_names: Sequence[str]) -> list[Draft]:
+    """Return the SAN matchers for an external server: the configured names, or else the server names."""
     matchers = [{("prefix" if san.type == "Prefix" else "exact"): san.value} for san in names]
-    matchers = matchers or [{"exact": server_name}]
+    matchers = matchers or [{"exact": name} for name in server_names]
     kinds = ("DNS", "IP_ADDRESS") if not names else ("DNS", "URI", "IP_ADDRESS")
     return [{"san_type": kind, "matcher": matcher} for matcher in matchers for kind in kinds]
 

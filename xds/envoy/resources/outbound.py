@@ -12,7 +12,7 @@ from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, lean_stats, request_ids, traffic_stats, transparency
+from xds.envoy.messages import cluster, hcm, lean_stats, outside, request_ids, traffic_stats, transparency
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
@@ -155,6 +155,8 @@ def _filter(outbound: Outbound) -> Draft:
     }
     if outbound.resource:
         manager["typed_config"]["request_headers_timeout"] = seconds(0)
+    if outbound.protocol in HTTP2_PROTOCOLS and outbound.is_external:
+        outside.match_scheme(manager["typed_config"])
     return manager
 
 

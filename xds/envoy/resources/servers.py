@@ -9,7 +9,7 @@ from mesh.kinds.checks import is_ip
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named_extension, serialized
-from xds.envoy.messages import cluster
+from xds.envoy.messages import cluster, outside
 from xds.envoy.messages.collectors import Server
 from xds.envoy.messages.sockets import SOCKET, TLS
 from xds.envoy.policies import hooks
@@ -42,7 +42,7 @@ def server_cluster(ctx: Context, server: Server, system_ca: str, ipv6: bool) -> 
     """
     draft = cluster.static(server.cluster, server.host, server.port)
     if not is_ip(server.host):
-        draft |= {"type": "STRICT_DNS", "dns_lookup_family": "V4_PREFERRED" if ipv6 else "V4_ONLY"}
+        outside.resolve_names(draft, ipv6=ipv6)
     if server.grpc:
         cluster.set_http_version(draft, http2=True)
     if server.tls:

@@ -2,7 +2,7 @@
 
 An ingress forwards bytes by server name to a proxy of its zone. It does not terminate TLS, so client and server
 authenticate each other. An egress terminates TLS, because its destinations are outside the mesh: it checks which
-client may use which external service, and opens the connection.
+client may use which external service, and opens the connection. Calls to other zones it forwards as an ingress does.
 """
 
 from __future__ import annotations
@@ -15,16 +15,20 @@ from mesh import naming
 from mesh.kinds.services.slots import SLOT_TAG, alpn_selector
 from mesh.policy.metadata import with_section
 from mesh.proxies.ingress_addresses import PROBE_SNI
+from mesh.resource import SERVICE_TAG, ZONE_TAG
 from mesh.work import spend
 from xds.ecds.split import encode_listener
 from xds.encode import LB_METADATA, encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import ADS, Draft, Fields, named_extension, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
+from xds.envoy.messages import cluster, hcm, outside, traffic_stats, transparency
+from xds.envoy.messages.cluster_names import tagged_cluster_name
+from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks
 from xds.envoy.resources import assignments
-from xds.envoy.resources.backends import Item, external_items
+from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
+from xds.envoy.resources.external_service import connection_attempts
 from xds.model.external_service import External
 from xds.model.identity import tls
 from xds.model.identity.permissions import permissions_by_sni
@@ -41,7 +45,7 @@ from xds.model.inputs.facts import (
     is_http,
 )
 from xds.model.inputs.localities import ClientLocality
-from xds.model.inputs.other_zones import local_slot_count
+from xds.model.inputs.other_zones import local_slot_count, remote_endpoints, remote_slot_counts
 from xds.model.inputs.policy_config import KindConfigs, Matched
 from xds.model.telemetry import TelemetrySource
 from xds.model.zone_proxy import Chain, ZoneListener
@@ -51,6 +55,8 @@ DIRECT_RESPONSE = "envoy.extensions.filters.network.direct_response.v3.Config"
 # The work units for one destination's names, filter chain and items. The engine uses them to decide when to restart a
 # plan.
 _WORK_PER_DESTINATION = 24
+
+Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]
 
 
 @derivation
@@ -117,12 +123,22 @@ def _select_subset(draft: Draft, tag: str, value: str) -> Draft:
 
 def _filter(chain: Chain) -> Draft:
     if not is_http(chain.protocol):
-        return hcm.tcp_proxy(chain.cluster, chain.cluster)
+        proxy = hcm.tcp_proxy(chain.cluster, chain.cluster)
+        # The caller's attempts end at the egress, which accepts each connection.
+        if chain.attempts > 1:
+            proxy["typed_config"]["max_connect_attempts"] = wrap_value(chain.attempts)
+            outside.pause_between_attempts(proxy["typed_config"])
+        return proxy
     action = {"cluster": chain.cluster, "timeout": seconds(0), "auto_host_rewrite": wrap_value(True)}
     if chain.protocol in HTTP2_PROTOCOLS:
         transparency.retry_refused_streams(action)
+    if chain.attempts > 1:
+        outside.retry_other_addresses(action, chain.attempts)
     routes = hcm.route_config(chain.cluster, chain.cluster, [{"match": {"prefix": "/"}, "route": action}])
-    return hcm.http_manager(chain.cluster, routes)
+    manager = hcm.http_manager(chain.cluster, routes)
+    if chain.protocol in HTTP2_PROTOCOLS:
+        outside.match_scheme(manager["typed_config"])
+    return manager
 
 
 @derivation
@@ -176,6 +192,57 @@ def probe_chains(ctx: Context, target: Destination, zone: str) -> list[Chain]:
     if is_multi_zone and local_slot_count(ctx, target.kind, target.mesh, target.name, zone):
         return [Chain(PROBE_SNI, "")]
     return []
+
+
+# --- from an egress to other zones ----------------------------------------------------------------
+
+
+@derivation
+def remote_destination_exits(
+    ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool, marks: Pairs
+) -> Exits:
+    """Return an egress's filter chains and clusters for the MeshServices and MeshMultiZoneServices of other zones.
+
+    Args:
+        marks: They make the names of the clusters differ from those of the proxy's other clusters.
+    """
+    chains: list[Chain] = []
+    items: dict[str, tuple[Item, Item]] = {}
+    # Hashed server names have no zone. The oldest service keeps its name, so that no zone takes it from another.
+    for kind, stored in sorted(
+        destinations(ctx, mesh), key=lambda kind_and_name: _created_ms(ctx, mesh, *kind_and_name)
+    ):
+        facts = destination(ctx, kind, mesh, stored) if kind != "MeshExternalService" else None
+        if facts is None or (kind == "MeshService" and facts.zone in ("", zone)):
+            continue
+        for port in facts.ports:
+            name = tagged_cluster_name(
+                {SERVICE_TAG: shared_cluster_name(facts, port, unified=unified)}, dict(marks)
+            )
+            known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
+            subsets: Pairs = ()
+            if kind == "MeshMultiZoneService":
+                counts = remote_slot_counts(ctx, kind, mesh, stored, port.number, zone)
+                subsets = tuple((ZONE_TAG, other) for other, count in counts if count)
+            chains += [Chain(sni, name, subsets=subsets) for sni in known]
+            query = remote_assignment.query(name, kind, mesh, stored, port.number, zone)
+            items[name] = passed_items(ctx, name, query, caps_rto, subsets)
+    return tuple(chains), tuple(item for both in items.values() for item in both)
+
+
+@derivation
+def _created_ms(ctx: Context, mesh: str, kind: str, name: str) -> int:
+    resource = ctx.get(kind, mesh, name)
+    return 0 if resource is None else resource.created_ms
+
+
+@derivation
+def remote_assignment(
+    ctx: Context, cluster: str, kind: str, mesh: str, name: str, port: int, zone: str
+) -> Encoded:
+    """Return the zone ingresses through which one port of a destination in other zones is reached."""
+    endpoints = remote_endpoints(ctx, kind, mesh, name, port, zone)
+    return locality_assignment(cluster, endpoints, ClientLocality(zone))
 
 
 # --- resources of a zone proxy --------------------------------------------------------------------
@@ -280,7 +347,17 @@ def _egress(
         rules = policy_config.sni_rules_by_client(ctx, facts.mesh, names, sni)
         service, permissions = target.display_name, by_sni.get(sni, by_sni[""])
         chains.append(
-            Chain(sni, name, port.protocol, security.for_all_clients(), policies, permissions, rules, service)
+            Chain(
+                sni=sni,
+                cluster=name,
+                protocol=port.protocol,
+                security=security.for_all_clients(),
+                configs=policies,
+                permissions=permissions,
+                rules=rules,
+                service=service,
+                attempts=connection_attempts(ctx, facts.mesh, target.name),
+            )
         )
         value = External(
             name=name,
@@ -297,4 +374,12 @@ def _egress(
             ),
         )
         items += external_items(ctx, value)
+    # Also without `routing.zoneEgress`, or requests would fail if a client received that setting before the egress.
+    if not security.has_mesh_ca:
+        marks = (("listener", listener.section),)
+        to_zones, their_items = remote_destination_exits(
+            ctx, facts.mesh, facts.zone or client.zone, True, client.caps_rto, marks
+        )
+        chains += to_zones
+        items += their_items
     return chains, items

@@ -21,6 +21,7 @@ from mesh.proxies.identity import (
     identities_selecting,
     identity_for,
     is_cluster_domain,
+    is_domain_of,
     is_in_use,
     valid_id,
 )
@@ -102,6 +103,19 @@ def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
     if by_domain and (roots := mesh_roots(ctx, mesh)):
         by_domain.setdefault(mesh, []).append(roots)
     return tuple((domain, b"".join(certificates_in(*by_domain[domain]))) for domain in sorted(by_domain))
+
+
+@derivation
+def own_trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
+    """Return the (trust domain, CA certificates as PEM) pairs by which other meshes verify the proxies of a mesh.
+
+    A mesh's owner can write a MeshTrust for any domain, so only those that are named after the mesh count (ADR 333).
+    """
+    own = [(domain, roots) for domain, roots in trusts(ctx, mesh) if is_domain_of(domain, mesh)]
+    # A mesh that is named like a trust domain could otherwise claim that domain.
+    if (roots := mesh_roots(ctx, mesh)) and not mesh.endswith(".mesh.local"):
+        own.append((mesh, roots))
+    return tuple(own)
 
 
 @derivation

@@ -1,4 +1,4 @@
-"""Cross-mesh listeners: listeners of builtin gateways that accept proxies of any mesh (`crossMesh`).
+"""Cross-mesh listeners: listeners of builtin gateways that accept proxies of other meshes (`crossMesh`).
 
 Both sides need certificates: the client presents one of its own mesh, and the gateway one of its mesh. So each
 side needs the CA certificates of the other's mesh, which are public: they are read from where that mesh keeps
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from mesh.kinds.base import required
 from mesh.kinds.mesh import EXTERNAL_TYPES, MESH, external_roots
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway, named_meshes
 from mesh.kinds.security.rollout import is_routine_rotation, rotating_roots
 from mesh.kinds.security.secrets import SECRET
 from mesh.policy.matching.proxy import gateway_for, item_of
@@ -28,7 +28,7 @@ from xds.encode import endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.model.inputs.dataplanes import closed_ports
 from xds.model.inputs.endpoints import Endpoint
-from xds.model.inputs.facts import pairs
+from xds.model.inputs.facts import mesh_facts, pairs
 from xds.model.inputs.secret_material import without_private_keys
 
 ANY_HOST = "*"
@@ -42,6 +42,7 @@ class CrossMeshListener(NamedTuple):
     Attributes:
         service: The `kuma.io/service` tag of the gateway's Dataplanes.
         gateway: The MeshGateway's display name.
+        calling_meshes: The meshes that it names. Without any, all that have `Mesh.mtls` may call it.
     """
 
     mesh: str
@@ -49,15 +50,19 @@ class CrossMeshListener(NamedTuple):
     gateway: str
     hostname: str
     port: int
+    calling_meshes: tuple[str, ...] = ()
 
 
 @derivation
 def cross_mesh_listeners(ctx: Context, mesh: str) -> tuple[CrossMeshListener, ...]:
-    """Return the cross-mesh listeners of all other meshes that have mTLS; one for each host name and port."""
+    """Return the cross-mesh listeners of other meshes that a mesh may call; one for each host name and port."""
     listeners: dict[tuple[str, int], CrossMeshListener] = {}
+    settings = mesh_facts(ctx, mesh)
+    has_ca = settings is not None and bool(settings.ca)
     for resource in MESH.list(ctx, ""):
-        if resource.name != mesh and resource.spec.enabled_ca is not None:
-            for listener in _listeners_of(ctx, resource.name):
+        for listener in _listeners_of(ctx, resource.name) if resource.name != mesh else ():
+            is_open_to_all = not listener.calling_meshes and resource.spec.enabled_ca is not None
+            if (is_open_to_all and has_ca) or mesh in listener.calling_meshes:
                 listeners.setdefault((listener.hostname, listener.port), listener)
     return tuple(sorted(listeners.values()))
 
@@ -76,7 +81,10 @@ def _listeners(gateway: Resource[MeshGateway]) -> Iterator[CrossMeshListener]:
         if hostname in ("", ANY_HOST):
             hostname = f"internal.{gateway.display_name}.{gateway.mesh}.mesh"
         if listener.cross_mesh and ANY_HOST not in hostname:
-            yield CrossMeshListener(gateway.mesh, service, gateway.display_name, hostname, listener.port)
+            callers = named_meshes(gateway.labels)
+            yield CrossMeshListener(
+                gateway.mesh, service, gateway.display_name, hostname, listener.port, callers
+            )
 
 
 @derivation

@@ -3,7 +3,7 @@
 The proxies of another zone are not reached directly. Their address is the MeshZoneAddress of the mesh in that
 zone, or the public address of its ZoneIngresses, which also list the services known by tags. Traffic between
 zones is always mTLS, because a zone ingress routes by the server name only. A mesh may send all traffic that
-leaves a zone through its egresses (kind ZoneEgress), which then take the place of the zone ingresses.
+leaves a zone through its egresses, which then take the place of the zone ingresses.
 """
 
 from __future__ import annotations
@@ -229,10 +229,28 @@ def _at_ingresses(
 
 
 @derivation
+def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], ...]:
+    """Return (Dataplane, address, port) for each ready egress of a mesh in a zone."""
+    addresses = []
+    for key in ctx.lookup("by_label", "Dataplane", mesh, ZONE_EGRESS_LISTENER, "enabled"):
+        facts = dataplane_facts(ctx, mesh, key.name)
+        if facts is None or zone not in ("", facts.zone):
+            continue
+        for listener in facts.listeners:
+            if listener.kind == "ZoneEgress" and listener.ready:
+                addresses.append((key.name, listener.address, listener.port))
+    return tuple(addresses)
+
+
+@derivation
 def egress_addresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int], ...]:
-    """Return the (address, port) of the ZoneEgresses for a mesh's cross-zone traffic; empty if it uses none."""
+    """Return the (address, port) of the egresses for a mesh's cross-zone traffic; empty if it uses none."""
     settings = mesh_facts(ctx, mesh)
-    return zone_egresses(ctx, zone) if settings is not None and settings.zone_egress else ()
+    if settings is None or not settings.zone_egress:
+        return ()
+    if settings.ca:
+        return zone_egresses(ctx, zone)
+    return open_egresses(ctx, "Dataplane", mesh, egresses(ctx, mesh, zone))
 
 
 @derivation

@@ -8,7 +8,7 @@ and listeners that it configures.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
@@ -263,7 +263,7 @@ def _is_for_route(ctx: Context, kind: str, entry: Entry, route: str) -> bool:
 
 def _text_of_rule(kind: str, rule: Rule, config_index: int = 0) -> str:
     if kind == "MeshHTTPRoute":
-        confs = [{**config, "origins": _origins(rule, config)} for config in rule.configs]
+        confs = [{**config, **_origins(rule, config)} for config in rule.configs]
         is_of_gateway_api = any(GATEWAY_API_ROUTE in entry.source.meta.labels for entry in rule.entries)
         return text_of({"confs": confs} | ({"rejectsUnmatched": True} if is_of_gateway_api else {}))
     config = rule.configs[config_index]
@@ -272,18 +272,42 @@ def _text_of_rule(kind: str, rule: Rule, config_index: int = 0) -> str:
     return text_of(config)
 
 
-def _origins(rule: Rule, config: Mapping[str, Any]) -> dict[str, str]:
-    """Return the KRI of the highest-priority MeshHTTPRoute for each match in a config, by the match's hash.
+def _origins(rule: Rule, config: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the KRIs of the MeshHTTPRoutes that have each match of a config, by the match's hash.
 
     Routes for other host names are ignored, because they may have the same matches.
+
+    Returns:
+        Under "origins", the route with the highest priority; under "merged", the others in descending priority.
     """
     hostname = config.get("hostnames") or [""]
-    return {
-        hash_matches(found.get("matches") or []): entry.source.meta.kri
-        for entry in rule.entries
-        if hostname[0] in (entry.config.get("hostnames") or ("",))
-        for found in entry.config["rules"]
-    }
+    origins: dict[str, str] = {}
+    merged: dict[str, list[str]] = {}
+    for entry in rule.entries:
+        if hostname[0] not in (entry.config.get("hostnames") or ("",)):
+            continue
+        meta = entry.source.meta
+        for found in entry.config["rules"]:
+            matches = hash_matches(found.get("matches") or [])
+            # In the Gateway API, one of two equal rules wins as a whole.
+            if origins.get(matches, meta.kri) != meta.kri and GATEWAY_API_ROUTE not in meta.labels:
+                merged.setdefault(matches, []).insert(0, origins[matches])
+            origins[matches] = meta.kri
+    return {"origins": origins} | ({"merged": merged} if merged else {})
+
+
+def routes_with(config: Mapping[str, Any], matches: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
+    """Return the KRIs of the MeshHTTPRoutes that were merged into one rule of a config, in descending priority."""
+    key = hash_matches(matches)
+    return (config["origins"].get(key, ""), *config.get("merged", {}).get(key, ()))
+
+
+def config_of_routes(
+    ctx: Context, kind: str, mesh: str, names: Names, routes: Iterable[str], base: str
+) -> str:
+    """Return `config_of_route` for the first of these routes that a policy targets; "" if there is none."""
+    configs = (config_of_route(ctx, kind, mesh, names, route, base) for route in routes if route)
+    return next(filter(None, configs), "")
 
 
 def to_configs(

@@ -20,9 +20,11 @@ from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.external_access import has_egress, is_unreachable, may_connect
+from mesh.proxies.host_addresses import advertised_names
 from mesh.proxies.identity import services_of
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DIRECT, DIRECT_FROM, SERVICE_TAG, Resource, ResourceKey
+from mesh.wording import some_of
 from observe.diagnosis.calls.comparisons.delivery import undelivered, while_connecting
 from observe.diagnosis.calls.evidence import (
     ProbableCause,
@@ -218,6 +220,9 @@ def _zone_unreachable(symptom: Symptom) -> ProbableCause:
     if cause := _egress_down(symptom):
         return cause
     message = f"cannot be reached through the ingress of zone {symptom.zone}"
+    ingresses = (found for found in symptom.evidence.view.list("ZoneIngress") if found.zone == symptom.zone)
+    if names := sorted({name for ingress in ingresses for name in advertised_names(ingress)}):
+        message += f", which advertises the host name {some_of(names)}"
     problem = symptom.problem("zone-unreachable", message)
     return ProbableCause(
         problem, of_kinds(["ZoneIngress"], lambda noted: noted.versions[-1].zone == symptom.zone)

@@ -54,10 +54,29 @@ from tests.support.cp.worker import OPEN, Api, ApiFactory
 from tests.support.identity.documents import identity, inline, permission, root, trust
 from tests.support.kubernetes.custom_resources import CONNECTED, GLOBAL
 from tests.support.mesh.analysis.documents import NOON, insight
+from tests.support.mesh.gateways import mesh_gateway
 from tests.support.policies.binding import UNENFORCED, binding
 from tests.support.xds.model.other_zones import ingress
 
 Fault = Callable[[Api, pytest.MonkeyPatch], None]
+
+
+NAMED_INGRESS = decode(
+    {
+        "type": "ZoneIngress",
+        "name": "ingress-1",
+        "networking": {
+            "address": "10.0.0.1",
+            "port": 10001,
+            "advertisedAddress": "ingress.invalid",
+            "advertisedPort": 10001,
+        },
+    }
+)
+
+
+def skip_first_lookup(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("observe.diagnosis.analyzers.zones.LOOKUP_S_MAX", -1)
 
 
 class Example(NamedTuple):
@@ -322,6 +341,15 @@ EXAMPLES = {
     ),
     # The whole view.
     "check_denied_traffic": Example("traffic-denied", "no MeshTrafficPermission", SECURE, [WEB]),
+    "check_calling_meshes": Example(
+        "no-calling-mesh",
+        "which no mesh may call",
+        mesh_gateway("default", "edge", [{"port": 8080, "protocol": "HTTP", "crossMesh": True}]),
+        [identity()],
+    ),
+    "check_zone_egress": Example(
+        "egress-bypassed", "pass none", mesh(meshServices={"mode": "Exclusive"}, routing={"zoneEgress": True})
+    ),
     "check_egress": Example("no-egress", "start an egress", external(), [SECURE]),
     "check_identity_beside_mtls": Example("identity-change", "change to this identity", identity(), [SECURE]),
     "check_rate_limit_service": Example(
@@ -504,6 +532,12 @@ EXAMPLES = {
         "ingress-address-conflict",
         "--advertise",
         stored=[decode(ingress(zone, zone=zone)) for zone in ("east", "west")],
+    ),
+    "check_ingress_names": Example(
+        "ingress-name-unresolved",
+        "ingress.invalid, which does not resolve",
+        stored=[NAMED_INGRESS],
+        fault=skip_first_lookup,
     ),
     "check_zone_links": Example(
         "zone-disconnected", "is not connected to Global", stored=[ZONE], environ=GLOBAL

@@ -217,6 +217,8 @@ GATEWAYS: Variants = (
         {"port": 80, "protocol": "HTTP", "hostname": "*.b.test", "resources": {"connectionLimit": 7}}, HTTPS
     ),
     mesh_gateway({"port": 80, "protocol": "HTTP", "hostname": "b.test", "crossMesh": True}),
+    mesh_gateway({"port": 80, "protocol": "HTTP", "hostname": "b.test", "crossMesh": True})
+    | {"labels": {"calling-mesh.raftmesh.io/default": "true"}},
     mesh_gateway({"port": 444, "protocol": "TLS", "hostname": "b.test", "tls": {"mode": "PASSTHROUGH"}}),
 )
 

@@ -11,7 +11,7 @@ from mesh.proxies.identity import services_of
 from mesh.resource import Resource
 from raftmesh.cli.processes.dp_dataplane import parse_outbound
 from raftmesh.cli.processes.dp_flags import RunFlags
-from raftmesh.cli.processes.dp_service import ServiceFlags, check_flags, dataplane_of
+from raftmesh.cli.processes.dp_service import ServiceFlags, check_flags, dataplane_of, egress_of
 from tests.support.cli.arguments import parse_flags
 
 
@@ -78,3 +78,22 @@ def test_a_well_known_tcp_port_without_a_protocol_causes_a_warning(
     assert not caplog.text
     described(f"--port {port}")
     assert f"specify --port {port}/tcp" in caplog.text
+
+
+def egress(*flags: str) -> Resource:
+    arguments = ["dp", "run", "--proxy-type=egress", *flags]
+    return decode(egress_of(parse_flags(ServiceFlags, *arguments), parse_flags(RunFlags, *arguments)))
+
+
+def test_an_egress_is_a_dataplane_with_one_listener_and_an_identity() -> None:
+    dataplane = egress("--address", "10.0.0.1", "--listen-port", "10020")
+    assert not list(validate(dataplane))
+    (listener,) = dataplane.spec.networking.listeners
+    assert (listener.type, listener.address, listener.port) == ("ZoneEgress", "10.0.0.1", 10020)
+    assert services_of(dataplane) == ("zone-egress",)
+
+
+@pytest.mark.parametrize("flag", ["--port=8080", "--label=a=b", "--advertise=a.test"])
+def test_an_egress_rejects_the_flags_of_other_proxies(flag: str) -> None:
+    with pytest.raises(BadInput, match="do not apply to an egress"):
+        egress(flag)

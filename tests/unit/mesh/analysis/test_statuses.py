@@ -12,6 +12,7 @@ from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, pol
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.admission.defaults import default_policies
+from mesh.analysis.status.references import References
 from mesh.analysis.status.statuses import KINDS, Statuses
 from mesh.documents.codec import to_document
 from mesh.view import View
@@ -316,3 +317,31 @@ def test_policy_status_is_no_proxies_in_an_empty_mesh_even_when_counting_is_skip
     stored = resource(timeout("all"))
     context = replace(context_of(View.of([resource(mesh()), stored], 1)), counts_proxies=False)
     assert Statuses(context).status(stored).state == "NoProxies"
+
+
+@pytest.mark.parametrize(
+    ("zones", "advice"), [([], "there is no zone north"), (["north"], "proxies have IDs")]
+)
+def test_the_same_service_of_another_zone_is_never_suggested_as_a_caller(
+    zones: list[str], advice: str
+) -> None:
+    service = mesh_service("web")
+    service["spec"]["identities"] = [
+        {"type": "SpiffeID", "value": "spiffe://default.south.mesh.local/service/web"}
+    ]
+    permission = by_id("spiffe://default.north.mesh.local/service/web")
+    view = world(service, permission, *({"type": "Zone", "name": zone} for zone in zones))
+    (missing,) = References(view, "default", "").missing(view.list("MeshTrafficPermission")[0])
+    assert not missing.similar
+    assert advice in missing.hint
+
+
+def test_a_reference_to_a_missing_collector_is_reported() -> None:
+    reference = {"kind": "MeshOpenTelemetryBackend", "labels": {"app": "colector"}}
+    backends = [{"type": "OpenTelemetry", "openTelemetry": {"backendRef": reference}}]
+    trace = policy("MeshTrace", "spans", default={"backends": backends})
+    collector = policy("MeshOpenTelemetryBackend", "otel", endpoint={"address": "10.0.0.9"})
+    assert "did you mean app=collector?" in warnings_in(
+        world(trace, collector | {"labels": {"app": "collector"}})
+    )
+    assert "OpenTelemetry" not in warnings_in(world(trace, collector | {"labels": reference["labels"]}))

@@ -60,10 +60,15 @@ def shares(backends: Backends, origin: str, refs: Sequence[Mapping[str, Any]]) -
     A destination that does not exist keeps its share, which goes to a nonexistent cluster and gets status 500.
     """
     weights: dict[str, int] = {}
+    external = set()
     for ref in refs:
         cluster = _cluster(backends, origin, ref)
         weights[cluster] = weights.get(cluster, 0) + int(ref.get("weight", 1))
-    return tuple(Split(*pair) for pair in sorted(weights.items())) if any(weights.values()) else ()
+        if ref["kind"] == "MeshExternalService":
+            external.add(cluster)
+    if not any(weights.values()):
+        return ()
+    return tuple(Split(cluster, weight, cluster in external) for cluster, weight in sorted(weights.items()))
 
 
 def _cluster(backends: Backends, origin: str, ref: Mapping[str, Any]) -> str:

@@ -180,6 +180,8 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     hooks.GATEWAY_LISTENER.apply(draft, value)
     # Only for an Envoy that has started with this feature: a running one would drain its HTTPS connections.
     transparency.complete_gateway(draft, strips_timeouts=Counting.LEAN in value.counting)
+    for manager in hcm.managers(draft) if value.trusted_hops else ():
+        manager["xff_num_trusted_hops"] = value.trusted_hops
     if value.fails_over:
         for manager in hcm.managers(draft):
             hcm.insert_http_filter(manager, zone_failover.http_filter())

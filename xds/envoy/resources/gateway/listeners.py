@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.meshgateway import named_meshes, trusted_hops
 from mesh.policy.matching.proxy import gateway_for, item_of
 from xds.engine import Context, derivation
 from xds.envoy.resources.gateway.certificates import Certificate, certificates_of
@@ -30,10 +31,17 @@ class Entry(NamedTuple):
 
 
 class Gateway(NamedTuple):
-    """The display name and the listeners of the MeshGateway that a Dataplane serves."""
+    """The display name and the listeners of the MeshGateway that a Dataplane serves.
+
+    Attributes:
+        trusted_hops: The number of load balancers in front of it.
+        calling_meshes: The meshes that it names as the callers of its cross-mesh listeners.
+    """
 
     name: str
     entries: tuple[Entry, ...]
+    trusted_hops: int = 0
+    calling_meshes: tuple[str, ...] = ()
 
 
 @derivation
@@ -49,7 +57,9 @@ def served_gateway(ctx: Context, mesh: str, name: str) -> Gateway | None:
         return None
     listeners = (gateway.spec.get("conf") or {}).get("listeners") or ()
     common = {**tags, **(gateway.spec.get("tags") or {})}
-    return Gateway(gateway.meta.display_name, tuple(_entry(listener, common) for listener in listeners))
+    entries = tuple(_entry(listener, common) for listener in listeners)
+    labels = gateway.meta.labels
+    return Gateway(gateway.meta.display_name, entries, trusted_hops(labels), named_meshes(labels))
 
 
 def _entry(listener: Mapping[str, Any], common: Mapping[str, str]) -> Entry:

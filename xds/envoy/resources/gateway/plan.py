@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.policy.merging.merge import hash_matches
 from mesh.work import spend
 from xds.engine import Context
 from xds.envoy.policies import hooks
@@ -28,7 +27,7 @@ from xds.envoy.resources.gateway.encoding import (
     runtime_layer,
 )
 from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalize_hostname, specificity
-from xds.envoy.resources.gateway.listeners import Entry, served_gateway
+from xds.envoy.resources.gateway.listeners import Entry, Gateway, served_gateway
 from xds.envoy.resources.gateway.virtual_hosts import (
     ListenerRoutes,
     VirtualHost,
@@ -63,7 +62,7 @@ def gateway_items(
     if gateway is None:
         return
     destinations = Destinations(ctx, profile)
-    planner = _Planner(ctx, facts, client, profile, matched, destinations)
+    planner = _Planner(ctx, facts, client, profile, matched, destinations, gateway)
     limits = []
     for port, group in groupby(
         sorted(gateway.entries, key=lambda entry: entry.port), lambda entry: entry.port
@@ -72,7 +71,9 @@ def gateway_items(
         name = f"{gateway.name}:{entries[0].protocol}:{port}"
         if limit := max(entry.connection_limit for entry in entries):
             limits.append((name, limit))
-        if entries[0].cross_mesh and not _supports_cross_mesh(profile):
+        if entries[0].cross_mesh and not crossmesh.has_fitting_certificate(
+            profile.security, gateway.calling_meshes
+        ):
             continue
         listener, items = planner.listener(name, port, entries, proxy, source)
         if listener.leads_somewhere:
@@ -80,11 +81,6 @@ def gateway_items(
             yield from items
     yield from destinations.items()
     yield Item(RUNTIME, RUNTIME_LAYER, runtime_layer.query(tuple(limits)))
-
-
-def _supports_cross_mesh(profile: Profile) -> bool:
-    """Whether a gateway can authenticate itself to proxies of other meshes, and verify them."""
-    return profile.security is not None and not profile.security.spiffe
 
 
 class _ListenerPolicies(NamedTuple):
@@ -120,6 +116,7 @@ class _Planner:
     profile: Profile
     matched: Matched
     destinations: Destinations
+    gateway: Gateway
     # A cache of decoded MeshHTTPRoute configs by their JSON, because most listeners have the same routes.
     decoded: dict[str, Sequence[Mapping[str, Any]]] = field(default_factory=dict)
 
@@ -148,6 +145,8 @@ class _Planner:
             ),
             proxy=proxy,
             source=source,
+            # The callers of a cross-mesh listener are proxies, and their applications can set any header.
+            trusted_hops=0 if entries[0].cross_mesh else self.gateway.trusted_hops,
             certificates=tuple((entry.hostname, self._certificates(entry)) for entry in entries),
             hosts=tuple(filter(None, map(self._host_with_filters, entries))),
         )
@@ -156,8 +155,8 @@ class _Planner:
         ]
         if entries[0].cross_mesh and self.profile.security is not None:
             unified = self.profile.unified
-            opened, all_authorities = crossmesh.open_to_all(
-                self.ctx, self.facts.mesh, self.profile.security, unified=unified
+            opened, all_authorities = crossmesh.open_to(
+                self.ctx, self.facts.mesh, self.profile.security, self.gateway.calling_meshes, unified=unified
             )
             listener = replace(listener, security=opened)
             items.append(all_authorities)
@@ -242,27 +241,28 @@ class _Planner:
         for rule in config["rules"]:
             matches = rule.get("matches") or []
             default = rule.get("default") or {}
-            origin = config["origins"].get(hash_matches(matches), "")
+            kris = policy_config.routes_with(config, matches)
+            origin = kris[0]
             filters = default.get("filters") or []
             splits = shares(served.backends, origin, default.get("backendRefs") or ())
             mirrors = tuple(mirrors_of(served.backends, origin, filters))
             # A cluster has the algorithm of its destination, but Envoy takes the hash policies from the route.
             hashing = hashing_config(served.backends.configs_of(split.cluster) for split in splits)
-            configs = dict(hashing) | dict(self._configs_of_route(served, origin))
+            configs = dict(hashing) | dict(self._configs_of_routes(served, kris))
             yield routes.Rule(matches, filters, splits, mirrors, "", tuple(configs.items()))
 
-    def _configs_of_route(self, served: _ListenerPolicies, kri: str) -> KindConfigs:
-        """The configs of the policies for one MeshHTTPRoute."""
+    def _configs_of_routes(self, served: _ListenerPolicies, kris: Sequence[str]) -> KindConfigs:
+        """The configs of the policies for the MeshHTTPRoutes of one rule."""
         base = dict(served.policies)
         configs = (
             (
                 kind,
-                policy_config.config_of_route(
-                    self.ctx, kind, self.facts.mesh, names, kri, base.get(kind, "")
+                policy_config.config_of_routes(
+                    self.ctx, kind, self.facts.mesh, names, kris, base.get(kind, "")
                 ),
             )
             for kind, names in served.names
-            if kri and kind in hooks.ROUTE.kinds | hooks.GATEWAY_ROUTE.kinds
+            if kind in hooks.ROUTE.kinds | hooks.GATEWAY_ROUTE.kinds
         )
         return tuple((kind, text) for kind, text in configs if text)
 

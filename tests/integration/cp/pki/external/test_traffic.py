@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 import pytest
 import yaml
+from botocore.session import Session
 
 from chaos.waiting import eventually
 from cp.pki.certificates.x509 import KeyType, new_key
@@ -139,6 +140,31 @@ async def test_a_command_and_aws(tmp_path: Path) -> None:
             script.broken.unlink()
             await mesh.run("rollout", "resume")
             assert await mesh.accepts(script.pair, OLD_ID) and not await mesh.accepts(builtin, OLD_ID)
+
+
+@pytest.mark.long
+async def test_a_mesh_identity_moves_between_a_command_and_aws_and_back(tmp_path: Path) -> None:
+    script = Script(tmp_path)
+    with emulated_pca() as arn:
+        pca = Session().create_client("acm-pca", region_name="eu-west-1")
+        root = pca.get_certificate_authority_certificate(CertificateAuthorityArn=arn)["Certificate"]
+        (tmp_path / "aws.pem").write_text(root)
+        async with under_load(
+            mesh_with("command"), corp=script.settings, aws={"acmpca": {"arn": arn}}
+        ) as mesh:
+            await mesh.run("migrate-identity")
+            for kind, authority, file in (("command", "corp", "ca.pem"), ("acmpca", "aws", "aws.pem")):
+                before = await mesh.serials()
+                await mesh.run(
+                    "rotate-ca",
+                    f"--type={kind}",
+                    f"--authority={authority}",
+                    f"--cert-file={tmp_path / file}",
+                )
+                await mesh.renewed(before)
+                (identity,) = mesh.worker.live.view.list("MeshIdentity")
+                assert identity.spec.provider.extension.name == kind
+            await mesh.run("rotate-ca", "--type=builtin")
 
 
 def authority_of_guide(directory: Path) -> dict[str, Any]:

@@ -8,8 +8,9 @@ from dataclasses import replace
 import pytest
 
 from chaos.stored_resources import resource, view_of
+from cp.pki.certificates.issuer import backend_of_issuer
 from cp.pki.certificates.provisioned_cas import identity_cas
-from cp.pki.certificates.x509 import Pair
+from cp.pki.certificates.x509 import InvalidCa, Pair
 from cp.pki.controllers.identity_status import UNUSED_KEY_S, changes_of
 from mesh.proxies.identity import is_in_use, is_ready
 from mesh.resource import Resource
@@ -106,7 +107,7 @@ def test_an_identity_without_a_provider_is_partially_ready() -> None:
         ([identity(bundled=inline(root(age_s=3 * DAY_S)))], "has expired"),
         ([identity(bundled=inline(intermediate(with_root=False)))], "up to the root"),
         ([identity()], "'main-root-ca' does not exist"),
-        ([identity(provider={"type": "Extension", "extension": {"name": "x"}})], "no extensions"),
+        ([identity(provider={"type": "Extension", "extension": {"name": "x"}})], "must be one of vault"),
         ([identity(spiffeID={"trustDomain": '{{ label "team" }}'})], "team"),
         ([identity(bundled=inline(ROOT)), trust("other", ROOT.certificate, "main")], "another trust domain"),
     ],
@@ -138,3 +139,42 @@ def test_a_mesh_trust_is_deleted_with_its_identity_even_if_the_kri_is_unparsable
     view = judged(identity(bundled=inline(ROOT)) | {"labels": {label: "a_b"}})
     without, _ = view.with_changes(9, [(view.list("MeshIdentity")[0].key, None)])
     assert view.list("MeshTrust") and not reconciled(without).list("MeshTrust")
+
+
+def signed_by_vault(trust_domain: str = "", **config: str) -> Document:
+    extension = {
+        "name": "vault",
+        "config": {"authority": "corp", "roots": ROOT.certificate.decode()} | config,
+    }
+    document = identity()
+    document["spec"]["provider"] = {"type": "Extension", "extension": extension}
+    document["spec"]["spiffeID"] = {"trustDomain": trust_domain} if trust_domain else {}
+    return document
+
+
+def test_an_identity_with_an_external_ca_is_ready_and_its_roots_are_trusted() -> None:
+    view = judged(signed_by_vault())
+    assert ("Ready", "True", "Ready") in conditions(view)
+    (stored,) = view.list("MeshTrust")
+    assert (stored.spec.trust_domain, stored.spec.ca_bundles[0].pem.value) == (
+        DOMAIN,
+        ROOT.certificate.decode(),
+    )
+
+
+@pytest.mark.parametrize(
+    "domain",
+    ["other.east.mesh.local", "default.other.east.mesh.local", "other", "{{ .Zone }}.east.mesh.local"],
+)
+def test_an_external_ca_does_not_sign_for_the_trust_domain_of_another_mesh(domain: str) -> None:
+    assert ("Ready", "False", "Failure") in conditions(judged(signed_by_vault(domain)))
+
+
+def test_an_identity_cannot_keep_a_foreign_trust_domain_when_it_is_given_an_external_ca() -> None:
+    document = identity(spiffeID={"trustDomain": "other.east.mesh.local"})
+    document["spec"]["provider"]["bundled"] = inline(ROOT) | {"insecureAllowSelfSigned": True}
+    view = judged(document)
+    assert ("Ready", "True", "Ready") in conditions(view)
+    view = edited(view, signed_by_vault())
+    with pytest.raises(InvalidCa, match="trustDomain: must be default"):
+        backend_of_issuer(view, f"default/{document['name']}", lambda _: b"")

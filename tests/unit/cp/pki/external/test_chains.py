@@ -10,7 +10,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from cp.pki.external.chains import roots_of, verify_chain
+from cp.pki.certificates.x509 import Leaf
+from cp.pki.external.chains import check_svid, roots_of, verify_chain
 from cp.pki.external.interface import ExternalError
 from raftstore.net.certificate_parts import certificate_builder, common_name, key_usage, new_ec_key
 
@@ -82,3 +83,12 @@ def test_the_topmost_ca_certificate_of_a_bundle_becomes_the_trust_anchor() -> No
     assert roots_of(MIDDLE, NOW) == MIDDLE
     with pytest.raises(ExternalError, match="valid CA certificate"):
         roots_of(LEAF, NOW)
+
+
+def test_a_certificate_for_a_mesh_identity_needs_a_key_usage() -> None:
+    def verified(*extensions: Any) -> Leaf:
+        return verify_chain(made("leaf", "root", names(URI), *extensions), KEYS["leaf"], [URI], ROOT, NOW)
+
+    check_svid(verified(key_usage("digital_signature")))
+    with pytest.raises(ExternalError, match="must have the extension keyUsage"):
+        check_svid(verified())

@@ -57,7 +57,11 @@ def test_the_prometheus_listener_forwards_scrapes_to_the_merged_metrics_unix_soc
         "path": "/metrics",
         "headers": [{"name": ":method", "stringMatch": {"exact": "GET"}}],
     }
-    assert route["route"] == {"cluster": "_kuma:metrics:hijacker", "prefixRewrite": "/meshmetric"}
+    assert route["route"] == {
+        "cluster": "_kuma:metrics:hijacker",
+        "prefixRewrite": "/meshmetric",
+        "timeout": "120s",
+    }
     assert scraped(sidecar) == {"pipe": {"path": "/run/web/kuma-mh-web-default.sock"}}
     assert scraped(measured(PROMETHEUS, metricsSocketPath="/mh")) == {"pipe": {"path": "/mh"}}
 
@@ -89,7 +93,7 @@ def test_an_otel_metrics_backend_gets_a_unix_socket_listener_and_a_collector_clu
     sidecar = measured(OTEL)
     name = "_kuma:metrics:opentelemetry:otel.test-4317"
     assert sidecar.listener(name)["address"] == {"pipe": {"path": "/run/web/kuma-otel-otel.test-4317.sock"}}
-    assert sidecar.config[CLUSTER][name]["type"] == "STRICT_DNS"
+    assert sidecar.config[CLUSTER][name]["type"] == "LOGICAL_DNS"
 
 
 def test_runner_metrics_configuration_is_served_with_an_etag() -> None:

@@ -120,7 +120,7 @@ def test_a_json_format_for_a_tcp_backend_is_nested_as_an_object_in_the_log_envel
 def test_an_otel_log_backend_gets_a_collector_cluster_and_expanded_attributes_and_body() -> None:
     sidecar = Sidecar(to(KIND, backends(OTEL)))
     name = "meshaccesslog:opentelemetry:0"
-    assert sidecar.config[CLUSTER][name]["type"] == "STRICT_DNS"
+    assert sidecar.config[CLUSTER][name]["type"] == "LOGICAL_DNS"
     config = logs(sidecar, TCP_OUT)[0]["typedConfig"]
     assert config["commonConfig"]["grpcService"]["envoyGrpc"]["clusterName"] == name
     assert config["attributes"]["values"] == [{"key": "kuma.mesh", "value": {"stringValue": "default"}}]

@@ -156,7 +156,7 @@ def test_an_otel_backend_in_a_per_caller_log_rule_gets_a_collector_cluster() -> 
     otel = {"backends": [{"type": "OpenTelemetry", "openTelemetry": {"endpoint": "otel.test:4317"}}]}
     sidecar = Sidecar(ruled("MeshAccessLog", (WEB, otel)))
     assert not sidecar.failures
-    assert sidecar.cluster("meshaccesslog:opentelemetry:0")["type"] == "STRICT_DNS"
+    assert sidecar.cluster("meshaccesslog:opentelemetry:0")["type"] == "LOGICAL_DNS"
 
 
 @pytest.mark.parametrize(

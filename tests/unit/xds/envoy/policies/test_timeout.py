@@ -101,3 +101,23 @@ def test_a_timeout_for_one_meshservice_does_not_affect_other_clusters() -> None:
 @pytest.mark.envoy
 def test_envoy_accepts_inbound_and_outbound_timeouts(tmp_path: Path) -> None:
     Sidecar(to("MeshTimeout", CONF), rules("MeshTimeout", CONF, name="q")).validate(tmp_path)
+
+
+def test_a_route_keeps_its_timeout_when_another_route_has_the_same_match() -> None:
+    def timeout(name: str, duration: str) -> dict[str, object]:
+        return to(
+            "MeshTimeout",
+            {"http": {"requestTimeout": duration}},
+            {"kind": "MeshHTTPRoute", "name": name},
+            name,
+        )
+
+    header = {
+        "type": "RequestHeaderModifier",
+        "requestHeaderModifier": {"set": [{"name": "a", "value": "b"}]},
+    }
+    routes = route("route-1", prefix("/slow", filters=[header])), route("route-2", prefix("/slow"))
+    first, *_ = Sidecar(*routes, timeout("route-2", "1s")).routes(HTTP_OUT)
+    assert (first["route"]["timeout"], len(first["requestHeadersToAdd"])) == ("1s", 1)
+    first, *_ = Sidecar(*routes, timeout("route-2", "1s"), timeout("route-1", "2s")).routes(HTTP_OUT)
+    assert first["route"]["timeout"] == "2s"

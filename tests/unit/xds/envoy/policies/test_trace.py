@@ -44,7 +44,7 @@ def test_a_zipkin_backend_configures_collector_sampling_and_tags_on_http_listene
     tracing = sidecar.manager(HTTP_IN)["tracing"]
     assert (tracing["overallSampling"], tracing["randomSampling"]) == ({"value": 50.0}, {"value": 12.5})
     assert [tag["tag"] for tag in tracing["customTags"]] == ["kuma.mesh", "env", "v"]
-    assert sidecar.cluster("meshtrace:zipkin")["type"] == "STRICT_DNS"
+    assert sidecar.cluster("meshtrace:zipkin")["type"] == "LOGICAL_DNS"
     assert "tracing" not in sidecar.manager(TCP_OUT)
 
 

@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
-from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, mesh_trust
 from mesh.kinds.base import required
 from mesh.kinds.security.revoked_instances import Instance, revocation_list_name
+from tests.support.identity.documents import identity, root
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.ecds.access import is_revoked
@@ -220,3 +221,53 @@ def test_a_revocation_by_the_owner_of_another_mesh_reaches_the_gateway_without_d
     assert (
         any(is_revoked(before.access[name], access) for name, access in after.split.access.items()) == drains
     )
+
+
+def with_identities(*callers: str) -> list[dict[str, Any]]:
+    """Return `world` with a MeshIdentity in each mesh, and a gateway that names these meshes."""
+    documents = [document for document in world() if document["type"] not in ("Mesh", "Secret")]
+    documents[0]["labels"] = {f"calling-mesh.raftmesh.io/{caller}": "true" for caller in callers}
+    for name in ("default", "other"):
+        domain = f"{name}.east.mesh.local"
+        ready = [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]
+        issuer = identity(spiffeID={"path": "/service/{{ .Service }}"})
+        issuer |= {"mesh": name, "status": {"conditions": ready, "trustDomain": domain}}
+        pem = root(name).certificate.decode()
+        documents += [mesh(name), issuer, mesh_trust("own", domain, pem, mesh=name)]
+        # An owner can write this for any domain.
+        documents.append(mesh_trust("claimed", "third.east.mesh.local", pem, mesh=name))
+    return documents
+
+
+def trusted_domains(found: dict[str, Any], socket: dict[str, Any]) -> list[str]:
+    name = socket["typedConfig"]["commonTlsContext"]["combinedValidationContext"][
+        "validationContextSdsSecretConfig"
+    ]
+    validator = found[SECRET][name["name"]]["validationContext"]["customValidatorConfig"]
+    return [domain["name"] for domain in validator["typedConfig"]["trustDomains"]]
+
+
+def test_each_side_of_a_named_gateway_trusts_only_the_own_domains_of_the_other_mesh() -> None:
+    documents = with_identities("other")
+    gateway = config(documents, "edge-1", "default")
+    (chain,) = gateway[LISTENER]["edge:HTTP:8080"]["filterChains"]
+    assert trusted_domains(gateway, chain["transportSocket"]) == ["other.east.mesh.local"]
+
+    caller = client(documents, **DNS)
+    assert HOST in records(caller)
+    assert len(outbounds(caller)) == 1
+    (socket,) = (
+        cluster["transportSocket"] for name, cluster in caller[CLUSTER].items() if name.startswith("edge")
+    )
+    assert trusted_domains(caller, socket) == ["default.east.mesh.local"]
+    assert {"exact": "spiffe://default.east.mesh.local/service/edge"} in names(socket)[1]
+
+
+def test_a_mesh_that_a_gateway_does_not_name_is_not_told_of_it() -> None:
+    caller = client(with_identities("third"), **DNS)
+    assert HOST not in records(caller)
+    assert not outbounds(caller)
+
+
+def test_a_gateway_with_an_identity_that_names_no_mesh_stays_closed() -> None:
+    assert "edge:HTTP:8080" not in config(with_identities(), "edge-1", "default").get(LISTENER, {})
