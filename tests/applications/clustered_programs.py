@@ -175,7 +175,11 @@ sentinel failover-timeout main 15000
         )
         # A peer that cannot be reached has further flags, such as `s_down`.
         flags = re.findall(r"(?m)^flags\n(.*)", peers)
-        return is_linked and flags == ["slave", "slave", "sentinel", "sentinel"]
+        # A Sentinel that still takes a replica for a primary demotes it after a partition, also without a mesh.
+        roles = re.findall(r"(?m)^role-reported\n(.*)", peers)
+        return (
+            is_linked and flags == ["slave", "slave", "sentinel", "sentinel"] and roles == ["slave", "slave"]
+        )
 
     async def by_role(self) -> Sequence[SystemdMachine]:
         primary = await self._primary_address(self.members[0])
