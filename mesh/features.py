@@ -47,6 +47,7 @@ class Feature(Gate):
     DRAINS = 5, "draining an instance"
     DIRECT_ACCESS = 5, "learning the services that hosts call by address"
     FORMER_KEYS = 5, "accepting the tokens of both a former and a new Global"
+    FAULT_HEADERS = 6, "limiting a fault to requests with a header"
 
 
 FEATURE_OF_KIND: dict[str, Feature] = {}

@@ -25,6 +25,7 @@ from kds.rules.sources import Sources
 from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
+from mesh.kinds.traffic.meshfaultinjection import matches_headers
 from mesh.kinds.zone import ZONE as ZONE_KIND
 from mesh.kinds.zone import Zone
 from mesh.naming import copy_name, hashed_name
@@ -233,6 +234,8 @@ def _copy_for_zone(resource: Resource, abilities: Abilities, hashes_names: bool)
     if token_keys.is_private(resource) and not (resource.kind == "Secret" and abilities.is_kuma):
         public = token_keys.public_key(resource)
         return public if isinstance(public, Withheld) else replace(public, labels=_labelled(public, "global"))
+    if matches_headers(resource) and not abilities.has_fault_headers:
+        return Withheld(resource.key, "spec.rules: the zone cannot limit a fault to requests with a header")
     copy = accepted_by_zones(resource) if abilities.is_kuma and kind.is_policy else resource
     copy = copy if isinstance(copy, Withheld) else rewritten(copy, abilities)
     if isinstance(copy, Withheld):
@@ -247,6 +250,8 @@ def _copy_for_zone(resource: Resource, abilities: Abilities, hashes_names: bool)
 def _copy_for_global(
     resource: Resource, zone: str, abilities: Abilities, name_parts: tuple[str, str]
 ) -> Resource | Withheld:
+    if abilities.is_kuma and matches_headers(resource):
+        return Withheld(resource.key, "spec.rules: Kuma cannot limit a fault to requests with a header")
     display_name, namespace = name_parts
     resource = redact_resource(
         resource, stays_valid=True

@@ -80,7 +80,7 @@ PLAIN_FIELDS: Mapping[type, str] = {
     mesh.DpCert: "rotation requestTimeout",
     mesh.Mesh: (
         "compatibility mtls tracing logging metrics networking routing constraints "
-        "skipCreatingInitialPolicies meshServices"
+        "skipCreatingInitialPolicies meshServices protocolSelection"
     ),
     mesh.MeshServices: "mode",
     mesh.Mtls: "enabledBackend backends skipValidation",
@@ -138,6 +138,7 @@ PLAIN_FIELDS: Mapping[type, str] = {
     meshfaultinjection.Delay: "value percentage",
     meshfaultinjection.Fault: "abort delay responseBandwidth",
     meshfaultinjection.From: "targetRef default",
+    meshfaultinjection.RequestMatch: "spiffeID sni headers",
     meshfaultinjection.MeshFaultInjection: "targetRef from to rules",
     meshfaultinjection.PolicyConfig: "http",
     meshfaultinjection.ResponseBandwidth: "limit percentage",

@@ -2102,6 +2102,13 @@ spec:
                       both (`Everywhere`). `ReachableBackends` has both too, but a transparent proxy gets only the MeshServices
                       in its `reachableBackends`. One of: Disabled, Everywhere, Exclusive, ReachableBackends.'
                     x-kubernetes-preserve-unknown-fields: true
+              protocolSelection:
+                description: 'The protocol of a Kubernetes Service''s port that has neither `appProtocol` nor an annotation.
+                  With `Declared`, the default, it is TCP. With `PortName`, a name such as `http` or `grpc-api` gives it.
+                  The mesh `default` of a new installation, and a mesh that `raftmesh mesh init` creates, have `PortName`.
+                  Once a mesh has proxies or a MeshIdentity, a write that omits the field keeps its value. One of: Declared,
+                  PortName.'
+                x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -2772,10 +2779,11 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     matches:
-                      description: The clients that the rule applies to; one of the entries must match. By default, all clients.
+                      description: The clients and requests that the rule applies to; one of the entries must match. By default,
+                        all.
                       type: array
                       items:
-                        description: A condition on inbound traffic. If both fields are set, both must match.
+                        description: A condition on inbound requests. All fields that are set must match.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
@@ -2801,6 +2809,25 @@ spec:
                               value:
                                 description: The server name.
                                 type: string
+                          headers:
+                            description: Conditions on the request's headers, all of which must match. Kuma does not have
+                              this field.
+                            type: array
+                            items:
+                              description: A condition on an HTTP header.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                type:
+                                  description: 'How the header is matched. `Present` and `Absent` take no `value`. One of:
+                                    Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
+                                  type: string
+                                name:
+                                  description: The header's name, in lower case.
+                                  type: string
+                                value:
+                                  description: The exact value, prefix or RE2 regular expression to match.
+                                  type: string
                     default:
                       description: The faults to inject.
                       type: object

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
+from typing import Annotated
 
 import msgspec
 
@@ -12,7 +13,7 @@ from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Int32, IntOrString, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import REQUESTS, Match, TargetRef
+from mesh.kinds.policy_structs import REQUESTS, HeaderMatch, Match, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -94,14 +95,24 @@ class From(Model):
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
+class RequestMatch(Match):
+    """A condition on inbound requests. All fields that are set must match.
+
+    Attributes:
+        headers: Conditions on the request's headers, all of which must match. Kuma does not have this field.
+    """
+
+    headers: Annotated[tuple[HeaderMatch, ...], msgspec.Meta(max_length=16)] | None = None
+
+
 class Rule(Model, kw_only=True):
     """The faults for inbound requests.
 
     Attributes:
-        matches: The clients that the rule applies to; one of the entries must match. By default, all clients.
+        matches: The clients and requests that the rule applies to; one of the entries must match. By default, all.
     """
 
-    matches: tuple[Match, ...] | None = None
+    matches: tuple[RequestMatch, ...] | None = None
     default: PolicyConfig
 
 
@@ -142,8 +153,36 @@ def validate(resource: Resource[MeshFaultInjection], reader: Reader) -> Errors:
         yield from policy_checks.target_ref(outlet.target_ref, f"spec.to[{index}].targetRef", ("Mesh",))
         yield from _faults(outlet.default.http or (), f"spec.to[{index}].default.http")
     for index, rule in enumerate(spec.rules):
-        yield from policy_checks.matches(rule.matches, f"spec.rules[{index}]")
+        for position, match in enumerate(rule.matches or ()):
+            yield from _match(match, f"spec.rules[{index}].matches[{position}]")
         yield from _faults(rule.default.http or (), f"spec.rules[{index}].default.http")
+
+
+def matches_headers(resource: Resource) -> bool:
+    """Return whether a resource is a MeshFaultInjection with a condition on headers.
+
+    Kuma and raftmesh 0.5.0 would drop that condition, and inject the fault into other requests, too.
+    """
+    rules = resource.spec.rules if isinstance(resource.spec, MeshFaultInjection) else ()
+    return any(match.headers for rule in rules for match in rule.matches or ())
+
+
+def _match(match: RequestMatch, path: str) -> Errors:
+    if match.spiffe_id is None and match.sni is None and not match.headers:
+        yield FieldError(path, "must specify at least one of 'spiffeID' or 'sni'")
+    yield from policy_checks.identity(match.spiffe_id, match.sni, path)
+    for index, header in enumerate(match.headers or ()):
+        if header.type in ("Present", "Absent") and header.value:
+            yield FieldError(f"{path}.headers[{index}].value", policy_checks.NOT_DEFINED)
+        elif header.type not in ("Present", "Absent") and not header.value:
+            yield FieldError(f"{path}.headers[{index}].value", policy_checks.MUST_BE_SET)
+
+
+def _pattern_warnings(resource: Resource[MeshFaultInjection]) -> Iterator[str]:
+    for index, rule in enumerate(resource.spec.rules):
+        for position, match in enumerate(rule.matches or ()):
+            path = f"spec.rules[{index}].matches[{position}].headers"
+            yield from policy_checks.unusable_conditions(match.headers, path)
 
 
 def _faults(faults: Sequence[Fault], path: str) -> Errors:
@@ -177,6 +216,7 @@ KIND = PolicyKind(
     to_of_gateways=True,
     by_caller=True,
     protocols={"default.http": REQUESTS},
+    pattern_warnings=_pattern_warnings,
     validate=validate,
     warn=partial(
         policy_checks.warnings,

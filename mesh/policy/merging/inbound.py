@@ -24,7 +24,10 @@ FROM_AS_RULES = frozenset(policies_with(lambda kind: kind.from_is_rules))
 """The policy kinds whose `from` can only target the whole mesh, and is therefore equivalent to `rules`."""
 
 Match = Mapping[str, Any]
-"""A condition on a client's identity or server name: `{spiffeID?: {type, value}, sni?: {type, value}}`."""
+"""A condition on a client's identity or server name: `{spiffeID?: {type, value}, sni?: {type, value}}`.
+
+In a MeshFaultInjection, it may also have `headers`.
+"""
 
 
 @dataclass(frozen=True, eq=False)
@@ -96,11 +99,15 @@ def match_rank(match: Match) -> tuple[Any, ...]:
     """Return the key that sorts client matches from the most to the least specific.
 
     Exact SPIFFE IDs come first, then prefixes with the longest first, then matches without an ID. In a tie, a match
-    with a server name comes first.
+    with a server name comes first, and then one with more conditions on headers.
     """
     spiffe, sni = match.get("spiffeID"), match.get("sni")
     identity = (2, 0, "") if spiffe is None else _spiffe_rank(spiffe)
-    return (*identity, (1, "") if sni is None else (0, sni.get("value", "")))
+    headers = sorted(
+        (header["name"], header.get("type") or "Exact", header.get("value") or "")
+        for header in match.get("headers") or ()
+    )
+    return (*identity, (1, "") if sni is None else (0, sni.get("value", "")), -len(headers), tuple(headers))
 
 
 def _spiffe_rank(spiffe: Mapping[str, str]) -> tuple[int, int, str]:

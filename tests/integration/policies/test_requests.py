@@ -152,6 +152,35 @@ async def test_meshfaultinjection_aborts_requests_before_they_reach_the_targeted
     await reaches(mesh, 200, mesh.ports.v1)
 
 
+@pytest.mark.parametrize(
+    ("condition", "faulted"),
+    [
+        ({"value": "tester"}, {"tester"}),
+        ({"type": "RegularExpression", "value": "t.*r"}, {"tester"}),
+        ({"type": "Absent"}, {""}),
+    ],
+)
+async def test_meshfaultinjection_can_be_limited_to_requests_with_a_header(
+    mesh: Services, condition: dict[str, str], faulted: set[str]
+) -> None:
+    async def users_with_faults() -> set[str]:
+        replies = {user: await mesh.request(mesh.ports.v1, end_user=user) for user in ("tester", "testers")}
+        replies[""] = await mesh.request(mesh.ports.v1)
+        return {user for user, reply in replies.items() if reply.status != 200}
+
+    async def has_ended() -> bool:
+        return not await users_with_faults()
+
+    rule = {
+        "matches": [{"headers": [{"name": "end-user", **condition}]}],
+        "default": {"http": [{"abort": {"httpStatus": 418, "percentage": 100}}]},
+    }
+    async with mesh.policy("MeshFaultInjection", {**AT_V1, "rules": [rule]}):
+        await eventually(users_with_faults, "the fault is injected")
+        assert await users_with_faults() == faulted
+    await eventually(has_ended, "the fault has ended")
+
+
 async def test_meshfaultinjection_delays(mesh: Services) -> None:
     app: App = mesh.apps["v1"]
     conf = {"http": [{"delay": {"value": "300ms", "percentage": 100}}]}

@@ -19,7 +19,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.kinds.policy_structs import Match, SpiffeIDMatch
+from mesh.formats import regexes
+from mesh.kinds.policy_structs import HeaderMatch, Match, SpiffeIDMatch
+from mesh.kinds.traffic.meshfaultinjection import RequestMatch
 from mesh.registry import PolicyKind
 from mesh.resource import ConfigT
 from mesh.work import spend
@@ -36,6 +38,7 @@ LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 LUA_FILTER = "envoy.filters.http.lua"
 CEL = "envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter"
 CEL_FILTER = "envoy.access_loggers.extension_filters.cel"
+HEADER_INPUT = "envoy.type.matcher.v3.HttpRequestHeaderMatchInput"
 NAMESPACE = "kuma.callers"
 ANY_CLIENT = Match()
 
@@ -70,7 +73,7 @@ def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
     # The earlier matches as sorted (SPIFFE ID, position), by their server name ("": any), and all of them under None.
     earlier: dict[str | None, list[tuple[str, int]]] = defaultdict(list)
     for position, rule in enumerate((msgspec.json.decode(text) if text else {}).get("rules") or ()):
-        match = None if rule.get("match") is None else msgspec.convert(rule["match"], Match)
+        match = _match_in(rule)
         spiffe = (match or ANY_CLIENT).spiffe_id or ANY_ID
         sni = match.sni.value if match and match.sni else ""
         lists = (earlier[""], earlier[sni]) if sni else (earlier[None],)
@@ -81,6 +84,12 @@ def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
         for name in () if match is None else (None, sni):
             insort(earlier[name], (spiffe.value, position))
     return rules
+
+
+def _match_in(rule: Mapping[str, Any]) -> Match | None:
+    if (match := rule.get("match")) is None:
+        return None
+    return msgspec.convert(match, RequestMatch if match.get("headers") else Match)
 
 
 def _covered(spiffe: SpiffeIDMatch, earlier: Sequence[tuple[str, int]]) -> Iterator[int]:
@@ -100,8 +109,8 @@ def only_for(rule: Rule, name: str, type_name: str, fields: Draft, mesh: str) ->
     Args:
         mesh: The mesh's name if its own CA issues the certificates, otherwise ""; see `permission.predicate`.
     """
-    skipped = [] if rule.match is None else [{"not_matcher": predicate(rule.match, mesh)}]
-    skipped += [predicate(match, mesh) for match in rule.earlier]
+    skipped = [] if rule.match is None else [{"not_matcher": _request_predicate(rule.match, mesh)}]
+    skipped += [_request_predicate(match, mesh) for match in rule.earlier]
     if not skipped:
         return named_extension(rule.kri, type_name, fields)
     matchers = [{"predicate": who, "on_match": {"action": named_extension("skip", SKIP)}} for who in skipped]
@@ -110,6 +119,29 @@ def only_for(rule: Rule, name: str, type_name: str, fields: Draft, mesh: str) ->
         "xds_matcher": {"matcher_list": {"matchers": matchers}},
     }
     return named_extension(rule.kri, WITH_MATCHER, wrapped)
+
+
+def _request_predicate(match: Match, mesh: str) -> Draft:
+    """Return a condition on the client and, if the match has any, on the headers of its request."""
+    conditions = [predicate(match, mesh)] if match.spiffe_id or match.sni else []
+    if isinstance(match, RequestMatch):
+        conditions += map(_header_predicate, match.headers or ())
+    return conditions[0] if len(conditions) == 1 else {"and_matcher": {"predicate": conditions}}
+
+
+def _header_predicate(header: HeaderMatch) -> Draft:
+    value: Draft
+    if header.type in ("Exact", "Prefix"):
+        value = {header.type.lower(): header.value}
+    else:
+        # No pattern matches a missing header.
+        pattern = regexes.for_envoy(header.value or "") if header.type == "RegularExpression" else ".*"
+        value = {"safe_regex": {"google_re2": {}, "regex": pattern}}
+    source = named_extension(
+        "envoy.matching.inputs.request_headers", HEADER_INPUT, {"header_name": header.name}
+    )
+    condition = {"single_predicate": {"input": source, "value_match": value}}
+    return {"not_matcher": condition} if header.type == "Absent" else condition
 
 
 # --- metadata ------------------------------------------------------------------------------------

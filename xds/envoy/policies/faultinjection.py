@@ -32,7 +32,6 @@ FAULT_FILTER = "envoy.filters.http.fault"
 COMPOSITE = "envoy.extensions.filters.http.composite.v3.Composite"
 COMPOSITE_FILTER = "envoy.filters.http.composite"
 EXECUTE = "envoy.extensions.filters.http.composite.v3.ExecuteFilterAction"
-HEADER_INPUT = "envoy.type.matcher.v3.HttpRequestHeaderMatchInput"
 TAGS_HEADER = "x-kuma-tags"
 # Envoy refuses a listener with a fault that ends requests with an informational status, so such faults are omitted.
 STATUS_MIN = 200
@@ -148,7 +147,7 @@ def _first_match(rules: Sequence[tuple[Subset, Sequence[Json]]]) -> Iterator[Dra
 
 def _predicate(tags: Subset) -> Draft:
     header = named_extension(
-        "envoy.matching.inputs.request_headers", HEADER_INPUT, {"header_name": TAGS_HEADER}
+        "envoy.matching.inputs.request_headers", callers.HEADER_INPUT, {"header_name": TAGS_HEADER}
     )
     value = {"safe_regex": {"google_re2": {}, "regex": _pattern(tags)}}
     return {"single_predicate": {"input": header, "value_match": value}}

@@ -42,6 +42,7 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneIngressInsight": "zone-proxies-stop",
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
+    Feature.FAULT_HEADERS: "MeshFaultInjection",
     Feature.FORMER_KEYS: "zone-moves-to-a-new-global",
     Feature.DRAINS: "drain-outlives-the-control-plane",
 }
