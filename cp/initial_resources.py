@@ -28,7 +28,7 @@ from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens,
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict
 from cp.write.provisioning import Absent, Need
-from mesh.admission.defaults import default_access, default_mesh, hostname_generators
+from mesh.admission.defaults import BY_PORT_NAME, default_access, default_mesh, hostname_generators
 from mesh.documents.codec import to_document
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.mesh import MESH
@@ -88,7 +88,8 @@ def initial_documents(config: Config) -> Iterator[dict[str, Any]]:
     if not defaults.skip_mesh_creation:
         # A Kuma 3.0 mesh always uses MeshServices exclusively, so it needs no mode.
         mode = "Disabled" if defaults.compatibility == "3.0" else defaults.mesh_services_mode
-        yield to_document(default_mesh(mode=mode))
+        may_have_pods = config.on_kubernetes or config.mode == "global"
+        yield to_document(default_mesh(mode=mode)) | (BY_PORT_NAME if may_have_pods else {})
     if not defaults.skip_hostname_generators:
         for generator in hostname_generators(config.mode, on_kubernetes=config.on_kubernetes):
             yield to_document(generator) | {"labels": {ORIGIN: config.mode}}

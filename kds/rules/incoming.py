@@ -132,15 +132,17 @@ class FromGlobal:
         """Do nothing, because no quota applies to Global."""
 
     def _with_kuma_version(self, mesh: Mesh, stored: Resource | None) -> Mesh:
-        """Return a received Mesh spec with its `compatibility` field filled in, which Kuma does not send.
+        """Return a received Mesh spec with raftmesh's own fields filled in, which Kuma does not send.
 
         A Kuma 3.0 Mesh has no settings such as mTLS. Their stored values are kept, since no user has changed them.
         """
         if mesh.compatibility is not None:
             return mesh
         if self.version < (3,):
-            version = stored.spec.compatibility if stored is not None else None
-            return msgspec.structs.replace(mesh, compatibility=version)
+            own = stored.spec if stored is not None else Mesh()
+            return msgspec.structs.replace(
+                mesh, compatibility=own.compatibility, protocol_selection=own.protocol_selection
+            )
         if stored is None:
             services = mesh.mesh_services or MeshServices(mode="Exclusive")
             return msgspec.structs.replace(mesh, compatibility="3.0", mesh_services=services)

@@ -132,14 +132,14 @@ def _with_target_ref(policy: Resource) -> Resource:
 
 
 def _mesh(mesh: Mesh, abilities: Abilities) -> Mesh:
-    """Convert a Mesh spec for Kuma: remove `compatibility`, and make the MeshServices mode Exclusive explicit.
+    """Convert a Mesh spec for Kuma: remove raftmesh's own fields, and make the mode Exclusive explicit.
 
     Kuma 3.0 supports no other mode, and to Kuma 2.14 a missing mode means Disabled.
     """
     services = mesh.mesh_services
     if mesh.mesh_services_mode == "Exclusive" or (services is not None and abilities.is_3_0):
         services = MeshServices(mode="Exclusive")
-    return msgspec.structs.replace(mesh, compatibility=None, mesh_services=services)
+    return msgspec.structs.replace(mesh, compatibility=None, protocol_selection=None, mesh_services=services)
 
 
 def _dataplane_3_0(dataplane: Dataplane) -> Dataplane:

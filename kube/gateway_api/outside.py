@@ -10,6 +10,7 @@ from kube.api.endpoint_slices import SLICES, EndpointSlice, EndpointState
 from kube.api.objects import SERVICE, Json, Watch
 from kube.pods.objects import Service, ServicePort, service_of
 from kube.pods.protocols import protocol_of
+from kube.pods.translators import context_of
 from kube.source.translation import Inputs
 from mesh.kinds.checks import is_ip, is_port
 from mesh.records import OUTSIDE_BACKEND
@@ -39,7 +40,8 @@ def outside_backend(inputs: Inputs, service: Service, port: ServicePort) -> Reso
     slices = inputs.lookup(SLICES, service.namespace, "service", service.name)
     # A dual-stack Service lists each pod in both families.
     endpoints = _usable(slices, "IPv4", port) or _usable(slices, "IPv6", port)
-    value = OutsideBackend(protocol_of(service, port) or "tcp", tuple(sorted(endpoints)[:ENDPOINTS_MAX]))
+    protocol = protocol_of(context_of(inputs, service.namespace), service, port)
+    value = OutsideBackend(protocol or "tcp", tuple(sorted(endpoints)[:ENDPOINTS_MAX]))
     return OUTSIDE_BACKEND.resource(value, f"{service.name}.{service.namespace}.{port.port}")
 
 

@@ -86,6 +86,7 @@ class Backends:
     Attributes:
         resolved: The condition `ResolvedRefs` for the references that were resolved so far.
         records: The endpoints of those of them that are outside the mesh.
+        awaited: Why a backend of a route for Services cannot get requests until its protocol is declared, or "".
     """
 
     def __init__(
@@ -102,6 +103,7 @@ class Backends:
         self.mesh = mesh
         self.resolved = RESOLVED
         self.records: dict[ResourceKey, Resource] = {}
+        self.awaited = ""
         self._parents = parents
 
     def resolve(self, ref: BackendRef, *, by_tags: bool = False) -> Json | None:
@@ -118,7 +120,9 @@ class Backends:
                 f"no ReferenceGrant in namespace {namespace} allows the reference to the Service {ref.name}"
             )
         elif isinstance(found := self._find(namespace, ref, by_tags=by_tags), Missing):
-            reason, message = found
+            reason, message = found.reason, found.message
+            if found.awaits_protocol and self._parents:
+                self.awaited = self.awaited or message
         else:
             return found
         if self.resolved.ok:
@@ -260,6 +264,9 @@ class ServicePolicies(Policies):
 
     def resources(self) -> Iterator[Resource]:
         forms = {by_tags: self._runs(by_tags=by_tags) for by_tags in uses_tags(self._parents[0].mode)}
+        # Services are declared one after the other. Until the last, the route would fail requests that work without it.
+        if self.backends.awaited:
+            raise rules.Unsupported(self.backends.awaited)
         for number, (timeout, _) in enumerate(next(iter(forms.values()))):
             to = [
                 {"targetRef": ref, "rules": runs[number][1]}

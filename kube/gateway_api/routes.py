@@ -82,6 +82,8 @@ def translate(kind: str, route: Route, inputs: Inputs) -> Translation:
         groups += _for_services(kind, route, inputs, parents)
     if inputs.config.runtime.kubernetes.gateways:
         groups += _for_gateways(kind, route, inputs, parents)
+    # A parent that is rejected already is in no group, and the route has no effect for it.
+    rejection = next((parent.accepted.message for parent in parents if not parent.accepted.ok), "")
 
     resources: dict[ResourceKey, Resource] = {}
     kept: list[ResourceKey] = []
@@ -102,7 +104,7 @@ def translate(kind: str, route: Route, inputs: Inputs) -> Translation:
         kept=kept,
         events=[Event(_UNSUPPORTED, refusal)] if refusal else (),
         author=route.author,
-        refusal=refusal or _missing_grant(parents),
+        refusal=refusal or rejection or _missing_grant(parents),
         detail=parents,
     )
 

@@ -9,13 +9,14 @@ from kube.api.objects import Json
 from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR, outside_backend
 from kube.pods.context import Context
 from kube.pods.objects import Service, ServicePort
-from kube.pods.protocols import protocol_of
+from kube.pods.protocols import is_declared, protocol_of, was_tcp
 from kube.pods.services import is_ignored
 from kube.pods.translators import SERVICES, context_of
 from kube.source.translation import Inputs
 from mesh.kinds.mesh import MeshServicesMode
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.services.port_protocols import declaring_command
 from mesh.records import OUTSIDE_BACKEND
 from mesh.resource import MESH, Resource, section_of
 
@@ -51,10 +52,15 @@ class Target(NamedTuple):
 
 
 class Missing(NamedTuple):
-    """The reason and the message of the `ResolvedRefs` condition for an unresolved reference."""
+    """The reason and the message of the `ResolvedRefs` condition for an unresolved reference.
+
+    Attributes:
+        awaits_protocol: Whether the port is only TCP because its protocol is not declared, or not in effect yet.
+    """
 
     reason: Literal["BackendNotFound", "UnsupportedProtocol"]
     message: str
+    awaits_protocol: bool = False
 
 
 class GatewayBackend(NamedTuple):
@@ -101,7 +107,7 @@ def find_service(
         return Missing("BackendNotFound", f"{named} is not in a mesh; give it the label {MESH}")
     if not service.cluster_ip:
         return Missing("UnsupportedProtocol", f"{named} is headless; routes need a cluster IP")
-    ports = _ports(service, port, port_name, REQUESTS)
+    ports = _ports(context, service, port, port_name, REQUESTS)
     if isinstance(ports, Missing):
         return ports
     return Target(namespace, name, ports, context.mesh_name(service), mode)
@@ -120,7 +126,7 @@ def find_gateway_backend(
     service = inputs.get(SERVICES, namespace, name) or inputs.get(SERVICES_WITHOUT_SELECTOR, namespace, name)
     if service is None:
         return Missing("BackendNotFound", f"{named} does not exist, or has the type ExternalName")
-    ports = _ports(service, port, "", protocols)
+    ports = _ports(context, service, port, "", protocols)
     if isinstance(ports, Missing):
         return ports
 
@@ -154,7 +160,7 @@ def other_mesh(target: Target) -> Missing:
 
 
 def _ports(
-    service: Service, port: int, port_name: str, protocols: Collection[str]
+    context: Context, service: Service, port: int, port_name: str, protocols: Collection[str]
 ) -> tuple[ServicePort, ...] | Missing:
     named = f"the Service {service.namespace}/{service.name}"
     ports = [
@@ -162,12 +168,22 @@ def _ports(
     ]
     if not ports:
         return Missing("BackendNotFound", f"{named} has no TCP port {port_name or port}")
-    ports = [listed for listed in ports if not protocols or protocol_of(service, listed) in protocols]
-    if not ports:
-        which = f"port {port_name or port}" if port_name or port else "each port"
-        remedy = f"set appProtocol to {' or '.join(sorted(protocols))}"
-        return Missing("UnsupportedProtocol", f"{which} of {named} has another protocol; {remedy}")
-    return tuple(ports)
+    if not protocols:
+        return tuple(ports)
+    fitting = [listed for listed in ports if protocol_of(context, service, listed) in protocols]
+    # A route that reached callers before the new protocol does would fail their requests.
+    if usable := tuple(listed for listed in fitting if not was_tcp(context, service, listed)):
+        return usable
+    which = f"port {port_name or port}" if port_name or port else "each port"
+    if fitting:
+        return Missing(
+            "UnsupportedProtocol", f"{which} of {named} is changing its protocol", awaits_protocol=True
+        )
+    protocol = "http" if "http" in protocols else "grpc"
+    command = declaring_command(service.name, service.namespace, ports[0].port, protocol)
+    remedy = f"set appProtocol to {' or '.join(sorted(protocols))}, as in {command}"
+    message = f"{which} of {named} has another protocol; {remedy}"
+    return Missing("UnsupportedProtocol", message, awaits_protocol=not is_declared(service, ports[0]))
 
 
 def _is_in_mesh(context: Context, service: Service, mode: MeshServicesMode | None) -> bool:

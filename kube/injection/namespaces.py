@@ -25,9 +25,11 @@ from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context
 from kube.pods.differences import differences
 from kube.pods.objects import Service, service_of
+from kube.pods.protocols import is_declared, protocol_of
 from kube.pods.services import is_ignored
 from kube.pods.unmeshed import RUNNING, grouped, strict_ports
 from mesh.kinds.mesh import MESH, Mesh
+from mesh.kinds.services.port_protocols import declaring_command, protocol_by_name, unseen_requests
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.targetref import match_proxy
 from mesh.proxies.coverage import has_mtls, proxy_for
@@ -122,8 +124,24 @@ def _of_service(context: Context, service: Service, pods: list[AnyPod]) -> Itera
     if _lacks_permission(context, service, pods):
         message = "no MeshTrafficPermission selects its pods, so with a sidecar they refuse all mTLS callers; apply one"
         yield finding("permissions", "error", message)
+    yield from (finding("protocol", "warning", message) for message in _undeclared(context, service))
     if service.cluster_ip:
         yield from (finding("fields", "warning", event.message) for event in differences(context, service))
+
+
+def _undeclared(context: Context, service: Service) -> Iterator[str]:
+    """Yield a message for each port that is TCP only because nothing gives it a protocol."""
+    for port in service.ports:
+        if is_declared(service, port) or protocol_of(context, service, port):
+            continue
+        if protocol := protocol_by_name(port.name):
+            command = declaring_command(service.name, service.namespace, port.port, protocol)
+            yield (
+                f"the port named {port.name} is TCP, so its requests are not seen, because this mesh does not take "
+                f"protocols from names; run {command}"
+            )
+        else:
+            yield f"{unseen_requests(service.name, service.namespace, port.port)}; otherwise, declare it as tcp"
 
 
 def _strict(context: Context, service: Service, pods: Sequence[AnyPod]) -> str:

@@ -53,7 +53,7 @@ def with_implied_ports(context: Context, pod: Pod, services: Sequence[Service]) 
         return list(services)
     protocols = {port.number: "" for port in pod.ports if port.container != SIDECAR}
     for served in ports_of(pod, services):
-        protocols[served.target.number] = protocol_of(served.service, served.port)
+        protocols[served.target.number] = protocol_of(context, served.service, served.port)
     numbers = protocols.keys() - context.excluded_inbound_ports(Annotations(pod.annotations))
     ports = tuple(ServicePort(number, number, app_protocol=protocols[number]) for number in sorted(numbers))
     return [replace(service, ports=ports) if service.is_portless else service for service in services]

@@ -1,16 +1,82 @@
-"""The protocol of a port of a Service."""
+"""The protocol of a port of a Service (ADR 320). Pure.
+
+A caller that expects TCP reaches an HTTP listener, but not the reverse. So while a port's protocol changes, its pods
+serve HTTP for longer than its callers use it.
+"""
 
 from __future__ import annotations
 
+from kube.pods.context import Context
 from kube.pods.objects import Service, ServicePort
+from kube.source.transitions import Stage
 from mesh.kinds import checks
+from mesh.kinds.policy_structs import REQUESTS
+from mesh.kinds.services.port_protocols import protocol_by_name
 
 OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kubernetes.io/wss": "tcp"}
 """The values of `appProtocol` that Kubernetes defines, and our names for them."""
 
 
-def protocol_of(service: Service, port: ServicePort) -> str:
-    """Return a Service port's protocol from `appProtocol`, else from Kuma's annotation; "" if neither is supported."""
-    given = (port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", ""))
-    names = (OF_KUBERNETES.get(protocol, protocol.lower()) for protocol in given)
+def is_declared(service: Service, port: ServicePort) -> bool:
+    """Return whether `appProtocol` or an annotation names any protocol for a port, even one that is not supported."""
+    return any(_declarations(service, port))
+
+
+def protocol_of(context: Context, service: Service, port: ServicePort) -> str:
+    """Return a port's protocol from `appProtocol`, Kuma's annotation or its name; "" if none gives a supported one."""
+    mesh = context.mesh(service)
+    return _protocol(service, port, uses_names=mesh is not None and mesh.uses_port_names)
+
+
+def protocol_of_callers(context: Context, service: Service, port: ServicePort) -> str:
+    """Return the protocol with which callers use a port now. A new one waits until the pods serve it."""
+    switch = context.switch(service.name)
+    if switch is None or switch.stage is Stage.SWITCHED:
+        return protocol_of(context, service, port)
+    former = _protocol_at(context, switch.former, port.port)
+    return protocol_of(context, service, port) if former is None else former
+
+
+def was_tcp(context: Context, service: Service, port: ServicePort) -> bool:
+    """Return whether a port carried no requests before a change of its Service that is still in progress."""
+    switch = context.switch(service.name)
+    former = None if switch is None else _protocol_at(context, switch.former, port.port)
+    return former is not None and former not in REQUESTS
+
+
+def protocol_of_pods(context: Context, service: Service, port: ServicePort) -> str:
+    """Return the protocol with which pods serve a port now. A port that ceases to be HTTP waits for its callers."""
+    switch = context.switch(service.name)
+    if switch is None:
+        return protocol_of(context, service, port)
+    newest = _protocol_at(context, context.service(service.name) or service, port.port)
+    candidates = (newest, _protocol_at(context, switch.former, port.port))
+    of_requests = (protocol for protocol in candidates if protocol is not None and protocol in REQUESTS)
+    return next(of_requests, protocol_of(context, service, port))
+
+
+def changes_protocol(old: Service, new: Service) -> bool:
+    """Return whether an update of a Service may turn a port from TCP to HTTP or back, in any mesh."""
+    former = {port.port: port for port in old.ports}
+    for uses_names in (False, True):
+        for port in new.ports:
+            was = _protocol(old, former.get(port.port, port), uses_names=uses_names)
+            if (was in REQUESTS) != (_protocol(new, port, uses_names=uses_names) in REQUESTS):
+                return True
+    return False
+
+
+def _protocol_at(context: Context, service: Service, number: int) -> str | None:
+    """Return the protocol of the port with a number; None if the Service has no such port."""
+    return next((protocol_of(context, service, port) for port in service.ports if port.port == number), None)
+
+
+def _declarations(service: Service, port: ServicePort) -> tuple[str, str]:
+    return port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", "")
+
+
+def _protocol(service: Service, port: ServicePort, *, uses_names: bool) -> str:
+    if not is_declared(service, port):
+        return protocol_by_name(port.name) if uses_names else ""
+    names = (OF_KUBERNETES.get(protocol, protocol.lower()) for protocol in _declarations(service, port))
     return next((name for name in names if name and not checks.protocol_error(name)), "")

@@ -13,7 +13,7 @@ from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.differences import undeclared_ports, unlisted_ports
 from kube.pods.objects import Pod, Service
 from kube.pods.ports import ServedPort, has_own_service_tag, inbound_ports, ports_of, with_implied_ports
-from kube.pods.protocols import protocol_of
+from kube.pods.protocols import protocol_of_callers, protocol_of_pods
 from kube.pods.services import (
     ZONE_PROXY_TYPE,
     is_ignored,
@@ -42,6 +42,7 @@ from mesh.kinds.proxies.dataplane_networking import (
 from mesh.kinds.proxies.pods import (
     EXCLUDED_PORT,
     INSTANCE_TAG,
+    OWNER,
     POD_UID,
     RESERVED_PORT,
     SERVICE_ACCOUNT,
@@ -65,6 +66,7 @@ from mesh.resource import (
 
 NO_PROXY = "NoProxy"
 _HTTP = ("grpc", "http2", "http")
+_LABEL_CHARS_MAX = 63
 
 
 class _Refused(Exception):
@@ -132,6 +134,7 @@ class _Derivation:
         else:
             kind, mesh_name, spec = "Dataplane", context.mesh_name(pod), self._dataplane(mesh)
             own[WORKLOAD] = context.workload(pod.labels, pod.service_account)
+            own |= {OWNER: pod.owner} if 0 < len(pod.owner) <= _LABEL_CHARS_MAX else {}
             own |= {PROXYLESS: "true"} if is_on(pod.annotations.get(PROXYLESS)) else {}
             own |= {} if context.has_tags(mesh) else self._of_node
             own |= {f"{EXCLUDED_PORT}{port}": "true" for port in self._excluded_ports(mesh)}
@@ -229,7 +232,7 @@ class _Derivation:
             tags |= {} if service.cluster_ip else {INSTANCE_TAG: pod.name}
             # Without tags, callers cannot tell the Services of a port apart, so these must agree.
             deciding = [served_port] if has_tags else sharing
-            yield self._inbound(
+            inbound = self._inbound(
                 served_port.target.number,
                 service_tag(service.name, pod.namespace, served_port.port.port),
                 tags,
@@ -237,6 +240,19 @@ class _Derivation:
                 protocols[served_port.target.number],
                 served_port.target.name,
             )
+            yield self._for_callers_by_tags(inbound, served_port)
+
+    def _for_callers_by_tags(self, inbound: Inbound, served: ServedPort) -> Inbound:
+        """Tag an inbound as TCP while its protocol changes, if callers take the protocol from that tag."""
+        context, mesh = self._context, self._context.mesh(self._pod)
+        if mesh is None or mesh.mesh_services_mode == "Exclusive" or inbound.protocol not in _HTTP:
+            return inbound
+        newest = context.service(served.service.name) or served.service
+        port = next((port for port in newest.ports if port.port == served.port.port), served.port)
+        is_called_as_tcp = protocol_of_callers(context, newest, port) not in _HTTP
+        if not is_called_as_tcp or protocol_of_pods(context, newest, port) not in _HTTP:
+            return inbound
+        return replace(inbound, tags={**(inbound.tags or {}), PROTOCOL_TAG: "tcp"})
 
     def _without_service(self) -> Inbound:
         pod = self._pod
@@ -271,7 +287,10 @@ class _Derivation:
         HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse.
         """
         sharing = [port for port in sharing if port.is_active] or sharing
-        given = {protocol_of(served.service, served.port) or "tcp": served.service.name for served in sharing}
+        given = {
+            protocol_of_pods(self._context, served.service, served.port) or "tcp": served.service.name
+            for served in sharing
+        }
         protocol = next((name for name in _HTTP if name in given), next(iter(given)))
         if len(given) > 1:
             listed = " and ".join(f"{name} by {service}" for name, service in given.items())

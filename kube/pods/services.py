@@ -13,8 +13,8 @@ from kube.pods.annotations import GATEWAY, INJECTION, SWITCHES, is_on, role_of
 from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.differences import differences
-from kube.pods.objects import Pod, Service
-from kube.pods.protocols import OF_KUBERNETES, protocol_of
+from kube.pods.objects import Pod, Service, ServicePort
+from kube.pods.protocols import OF_KUBERNETES, protocol_of, protocol_of_callers
 from kube.pods.unmeshed import PODS_MAX, grouped, has_proxies, left_out
 from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
@@ -266,7 +266,7 @@ def _mesh_service(
             name=section_of(port.name, port.port),
             port=port.port,
             target_port=port.target,
-            app_protocol=protocol_of(service, port) or port.app_protocol or "tcp",
+            app_protocol=_app_protocol(context, service, port),
         )
         for port in service.ports
     )
@@ -278,6 +278,12 @@ def _mesh_service(
         MeshService(selector=selector, ports=tuple(ports)),
         MeshServiceStatus(vips=tuple(Vip(ip=address) for address in addresses)),
     )
+
+
+def _app_protocol(context: Context, service: Service, port: ServicePort) -> str:
+    """Return the `appProtocol` of a MeshService's port. An unsupported one is copied, as in Kuma, and means TCP."""
+    is_unsupported = port.app_protocol and not protocol_of(context, service, port)
+    return port.app_protocol if is_unsupported else protocol_of_callers(context, service, port) or "tcp"
 
 
 def _name_for(service: Service, pod: Pod) -> str:

@@ -14,6 +14,7 @@ from kube.pods.annotations import role_of
 from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context, Derived
 from kube.pods.objects import Node, Pod, Service, node_of, pod_of, service_of
+from kube.pods.protocols import changes_protocol
 from kube.pods.proxies import NO_PROXY, derive_pod
 from kube.pods.readiness import is_endpoint
 from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
@@ -74,16 +75,16 @@ def _services_of(pod: Pod, inputs: Inputs) -> list[Service]:
 
 
 def is_switch(old: Service, new: Service) -> bool:
-    """Return whether a Service update changes its selector or a target port, and so must be applied in stages.
+    """Return whether a Service update changes its selector, a target port or a protocol, and so needs stages.
 
-    Sidecars may have yet to open the new ports. Headless Services and those of zone proxies are never staged.
+    Sidecars may have yet to open the new ports, or to speak the new protocol.
     """
-    # The callers of these follow the name server or kube-proxy, which do not wait.
-    if not new.cluster_ip or ZONE_PROXY_TYPE in new.labels:
-        return False
     targets = {port.port: port.target for port in old.ports}
     is_retargeted = any(targets.get(port.port, port.target) != port.target for port in new.ports)
-    return is_retargeted or old.selector != new.selector
+    if is_retargeted or old.selector != new.selector:
+        # The callers of headless Services and zone proxies follow the name server or kube-proxy, which do not wait.
+        return bool(new.cluster_ip) and ZONE_PROXY_TYPE not in new.labels
+    return changes_protocol(old, new)
 
 
 def translate_service(service: Service, inputs: Inputs) -> Translation:
@@ -108,6 +109,8 @@ def _is_worth_waiting(former: Service, new: Service, inputs: Inputs) -> bool:
     """Return whether to stage a Service's change: sidecars must open new ports, and old pods can serve meanwhile."""
     pods = list(inputs.values(PODS, new.namespace))
     new_pods = [pod for pod in pods if new.selects(pod)]
+    if new_pods and changes_protocol(former, new):
+        return True
     if new_pods and former.ports == new.ports and all(map(former.selects, new_pods)):
         return False
     old_pods = [pod for pod in pods if former.selects(pod)]

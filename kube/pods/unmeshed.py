@@ -114,7 +114,7 @@ def _group_of(
         if (target := pod.port(port.target)) is not None:
             own = {SERVICE_TAG: service_tag(service.name, service.namespace, port.port)}
             own[SERVICE_PORT] = str(port.port)
-            own[PROTOCOL_TAG] = protocol_of(service, port) or "tcp"
+            own[PROTOCOL_TAG] = protocol_of(context, service, port) or "tcp"
             ports.append(UnmeshedPort(port.port, target.container_port, target.name, _sorted(tags | own)))
     return UnmeshedGroup(_sorted(labels), tuple(ports))
 

@@ -98,6 +98,8 @@ def admit_document(
     resource = replace(complete(decoded, control_plane, previous), status=status)
     if MESH.owns(resource) and resource.spec.compatibility is None:
         resource = _with_kuma_version(resource, previous, control_plane)
+    if MESH.owns(resource) and previous is not None:
+        resource = _with_protocol_selection(resource, previous, before)
     try:
         errors = list(_name_errors(decoded, control_plane))
         errors += () if is_labelled else labels.check(decoded, control_plane)
@@ -152,6 +154,19 @@ def _with_kuma_version(
     """
     version = control_plane.compatibility if previous is None else previous.spec.compatibility
     return replace(mesh, spec=msgspec.structs.replace(mesh.spec, compatibility=version))
+
+
+def _with_protocol_selection(mesh: Resource[Mesh], previous: Resource[Mesh], reader: Reader) -> Resource:
+    """Keep the stored `protocolSelection` of a mesh that is in use, if a document omits it (ADR 320).
+
+    A document that replaces the unused mesh of a new installation, such as one from Kuma, gets the default.
+    """
+    stored = previous.spec.protocol_selection
+    if mesh.spec.protocol_selection is not None or stored is None:
+        return mesh
+    if not (reader.list("MeshIdentity", mesh.name) or reader.list("Dataplane", mesh.name)):
+        return mesh
+    return replace(mesh, spec=msgspec.structs.replace(mesh.spec, protocol_selection=stored))
 
 
 def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[FieldError]:

@@ -24,6 +24,9 @@ NO_TIMEOUT = "0s"
 RESPONSE_TIMEOUT = "1m"
 """How long a new mesh waits for response headers, unless a user sets a request timeout."""
 
+BY_PORT_NAME = {"protocolSelection": "PortName"}
+"""The field that a new mesh gets if it can have pods: on Kubernetes, and on Global (ADR 320)."""
+
 
 def default_mesh(name: str = DEFAULT_MESH, mode: MeshServicesMode = "Disabled") -> Resource:
     """Return the mesh that is created at the first start. In mode Disabled it has no `meshServices`, as in Kuma."""

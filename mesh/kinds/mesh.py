@@ -205,6 +205,7 @@ class MeshServices(Model):
 
 
 KumaVersion = Literal["2.14", "3.0"]
+ProtocolSelection = Literal["Declared", "PortName"]
 
 
 class Mesh(Model):
@@ -217,6 +218,10 @@ class Mesh(Model):
         skip_creating_initial_policies: The policy kinds for which a new mesh gets no default policies, or `*` for all.
         mesh_services: The representation of services. By default, the mode is `Disabled` with `compatibility` 2.14 and
             `Exclusive` with 3.0.
+        protocol_selection: The protocol of a Kubernetes Service's port that has neither `appProtocol` nor an
+            annotation. With `Declared`, the default, it is TCP. With `PortName`, a name such as `http` or `grpc-api`
+            gives it. The mesh `default` of a new installation, and a mesh that `raftmesh mesh init` creates, have
+            `PortName`. Once a mesh has proxies or a MeshIdentity, a write that omits the field keeps its value.
     """
 
     compatibility: KumaVersion | None = None
@@ -229,6 +234,7 @@ class Mesh(Model):
     constraints: Constraints | None = None
     skip_creating_initial_policies: tuple[str, ...] = ()
     mesh_services: MeshServices | None = None
+    protocol_selection: ProtocolSelection | None = None
 
     @property
     def enabled_ca(self) -> CertificateAuthorityBackend | None:
@@ -263,6 +269,11 @@ class Mesh(Model):
         """The way transparent proxies load their destinations, unless their Dataplanes override it."""
         outbound = self.networking.outbound if self.networking else None
         return (outbound.loading if outbound else None) or "All"
+
+    @property
+    def uses_port_names(self) -> bool:
+        """Whether the name of a Kubernetes Service's port gives its protocol, if nothing declares one."""
+        return self.protocol_selection == "PortName"
 
     @property
     def zone_egress(self) -> bool:

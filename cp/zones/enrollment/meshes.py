@@ -23,6 +23,7 @@ from mesh.admission.defaults import ALL_POLICIES, default_mesh
 from mesh.documents.codec import DEFAULT_MESH, decode, to_document
 from mesh.documents.federation import KINDS_TO_RENAME
 from mesh.kinds.mesh import Mesh
+from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.security.meshidentity import origin_of
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.kinds.security.rollout import RECORD, rollout_of
@@ -50,7 +51,7 @@ def make_offer(reader: Reader, *, prefer_global: bool) -> Offer:
     """Collect the resources of a standalone zone that Global owns after the join."""
     # A zone that only replaces its token has its meshes from Global already.
     meshes = () if GLOBAL_LINK.stored(reader) else reader.list("Mesh")
-    resources = list(meshes)
+    resources = [_with_protocol_selection(reader, mesh) for mesh in meshes]
     for mesh in meshes:
         for kind in ("Secret", *KINDS_TO_RENAME):
             resources += [stored for stored in reader.list(kind, mesh.name) if _is_part_of(mesh, stored)]
@@ -167,6 +168,13 @@ def _is_part_of(mesh: Resource[Mesh], resource: Resource) -> bool:
     return mesh.spec.enabled_ca is not None and resource.name.startswith(ca_prefixes)
 
 
+def _with_protocol_selection(reader: Reader, mesh: Resource) -> Resource:
+    """Spell out the default `protocolSelection` of a mesh with pods, so that Global's cannot replace it unasked."""
+    if mesh.spec.protocol_selection is not None or not any(map(is_pod, reader.list("Dataplane", mesh.name))):
+        return mesh
+    return replace(mesh, spec=msgspec.structs.replace(mesh.spec, protocol_selection="Declared"))
+
+
 def _is_untouched(reader: Reader, mesh: Resource[Mesh], zone: str) -> bool:
     """Return whether a mesh is still as a new Global has created it, and no other zone can have received it."""
     if mesh.name != DEFAULT_MESH or mesh.created_ms != mesh.modified_ms:
@@ -177,7 +185,9 @@ def _is_untouched(reader: Reader, mesh: Resource[Mesh], zone: str) -> bool:
 
 
 def _has_default_settings(mesh: Resource[Mesh]) -> bool:
-    settings = msgspec.structs.replace(mesh.spec, compatibility=None, mesh_services=None)
+    settings = msgspec.structs.replace(
+        mesh.spec, compatibility=None, mesh_services=None, protocol_selection=None
+    )
     return bool(settings == default_mesh().spec)
 
 
@@ -189,6 +199,8 @@ def _add_copies(review: Review, reader: Reader, resources: Sequence[Resource]) -
         if resource.kind == "Mesh":
             # The zone keeps its own policies, and may have deleted default ones on purpose.
             spec = msgspec.structs.replace(resource.spec, skip_creating_initial_policies=(ALL_POLICIES,))
+            if stored is not None and spec.protocol_selection is None:
+                spec = msgspec.structs.replace(spec, protocol_selection=stored.spec.protocol_selection)
             review.copies.append(replace(resource, spec=spec))
         elif stored is None:
             review.copies.append(resource)
@@ -270,4 +282,9 @@ def _differing_fields(offered: Resource, stored: Resource) -> list[str]:
     ours = msgspec.to_builtins(stored.spec)
     theirs = msgspec.to_builtins(offered.spec)
     names = (ours.keys() | theirs.keys()) - {"skipCreatingInitialPolicies"}
+    # A zone omits this field only if it has no pods, so that no value changes anything for it.
+    if "protocolSelection" not in theirs:
+        names.discard("protocolSelection")
+    elif theirs["protocolSelection"] == "Declared":
+        ours.setdefault("protocolSelection", "Declared")
     return sorted(name for name in names if (ours.get(name) or None) != (theirs.get(name) or None))

@@ -22,6 +22,8 @@ from mesh.resource import (
 
 POD_UID = "raftmesh.io/pod-uid"
 """The label with the pod's UID on its Dataplane, ZoneIngress or ZoneEgress. Only that pod's token admits the proxy."""
+OWNER = "raftmesh.io/owner"
+"""The label on a pod's Dataplane with the name of its Deployment, StatefulSet, DaemonSet, CronJob or Job."""
 EXCLUDED_PORT = "raftmesh.io/excluded-port-"
 """The prefix of a label on a pod's Dataplane, followed by an inbound port whose connections bypass the proxy."""
 SERVICE_ACCOUNT = "k8s.kuma.io/service-account"
@@ -35,6 +37,7 @@ RESERVED_PORT = 49151
 """The port of the placeholder inbound that gives a service name to a pod without a Service. Nothing listens on it."""
 
 _SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]{1,5}))?")
+_TAG_IN_TEXT = re.compile(r"(?<![^\s(])[a-z0-9.-]{1,253}_[a-z0-9-]{1,63}_svc(?:_[0-9]{1,5})?\b")
 
 
 def is_pod(proxy: Resource) -> bool:
@@ -79,6 +82,28 @@ def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
     """Split a tag `<name>_<namespace>_svc[_<port>]` into name, namespace and port (0 if absent); None for others."""
     match = _SERVICE_TAG.fullmatch(tag)
     return None if match is None else (match["name"], match["namespace"], int(match["port"] or 0))
+
+
+def readable_name(service: str) -> str:
+    """Return NAME.NAMESPACE for the service tag of a pod. Any other name is returned unchanged."""
+    parts = parse_service_tag(service)
+    return service if parts is None else f"{parts[0]}.{parts[1]}"
+
+
+def readable_address(service: str) -> str:
+    """Return NAME.NAMESPACE:PORT for the service tag of a Service's port. Any other name is as in `readable_name`."""
+    parts = parse_service_tag(service)
+    return f"{readable_name(service)}:{parts[2]}" if parts and parts[2] else readable_name(service)
+
+
+def with_readable_names(text: str) -> str:
+    """Return a message with NAME.NAMESPACE in place of pods' service tags, except in quotes, IDs and selectors."""
+    return _TAG_IN_TEXT.sub(lambda match: readable_name(match[0]), text)
+
+
+def owner_name(labels: Mapping[str, str]) -> str:
+    """Return OWNER.NAMESPACE for a pod's Dataplane with these labels, such as the name of its Deployment; else ""."""
+    return f"{labels[OWNER]}.{namespace_in(labels)}" if OWNER in labels and POD_UID in labels else ""
 
 
 def workload_name(labels: Mapping[str, str]) -> str:

@@ -64,7 +64,9 @@ def _is_stored(target: Client, resource: Resource) -> bool:
 def _spec(resource: Resource) -> Any:
     """Return the spec without the fields that a control plane sets when it creates a mesh."""
     if MESH.owns(resource):
-        return msgspec.structs.replace(resource.spec, compatibility=None, mesh_services=None)
+        return msgspec.structs.replace(
+            resource.spec, compatibility=None, mesh_services=None, protocol_selection=None
+        )
     return resource.spec
 
 

@@ -206,7 +206,8 @@ def _document(resource: Resource, computed: frozenset[str]) -> dict[str, Any]:
         computed: The labels to omit.
     """
     if MESH_KIND.owns(resource):
-        spec = msgspec.structs.replace(resource.spec, compatibility=None)  # only raftmesh has this field
+        # Only raftmesh has these fields.
+        spec = msgspec.structs.replace(resource.spec, compatibility=None, protocol_selection=None)
         resource = replace(resource, spec=spec)
     labels = {name: value for name, value in resource.labels.items() if name not in computed}
     document = to_document(replace(resource, labels=labels))

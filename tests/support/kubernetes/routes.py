@@ -13,6 +13,7 @@ from kube.api.objects import Ref
 from kube.api.reference_grants import GROUP, REFERENCE_GRANT
 from kube.gateway_api import gateways, routes
 from kube.gateway_api.objects import CONTROLLER_NAME, GATEWAY, GATEWAY_CLASS, ROUTES
+from kube.pods.translators import SWITCHES
 from kube.source.graph import Graph, Source
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -115,11 +116,14 @@ def translated(objects: Iterable[Json], reader: Reader, **environ: str) -> Trans
     config = settings(**environ)
     translators = (*routes.translators(config), *gateways.translators(config))
     graph = Graph(config)
-    for watch in {watch for translator in translators for watch in (translator.watch, *translator.reads)}:
+    watches = {watch for translator in translators for watch in (translator.watch, *translator.reads)}
+    for watch in (*watches, SWITCHES):
         graph.objects[watch] = cache = Objects(watch)
         cache.replace("", {})
     for obj in objects:
         ref = Ref(obj["metadata"].get("namespace", ""), obj["metadata"]["name"])
+        if "transition" in obj:
+            graph.objects[SWITCHES].put(ref, "", obj["transition"])
         for watch, cache in graph.objects.items():
             is_selected = not watch.labels or watch.labels in obj["metadata"].get("labels", ())
             if watch.kind.kind == obj["kind"] and is_selected:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from mesh.indexes import inbound_addresses
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.proxies.pods import POD_UID, SERVICE_NAME, is_of_service
+from mesh.kinds.proxies.pods import OWNER, POD_UID, SERVICE_NAME, is_of_service
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE, is_generated
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
@@ -107,7 +107,7 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     facts = dataplane_facts(ctx, mesh, name)
     if facts is None or not _has_labels(selector.labels, facts.labels):
         return ()
-    labels = tuple((key, value) for key, value in facts.labels if key not in (DISPLAY_NAME, POD_UID))
+    labels = tuple((key, value) for key, value in facts.labels if key not in (DISPLAY_NAME, OWNER, POD_UID))
     unreachable = is_unreachable(ctx, "Dataplane", mesh, name)
     taken = _taken_ports(ctx, mesh, name) if unreachable else ()
     endpoints: list[Endpoint] = []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from mesh.proxies.unreachable import is_unreachable
+from mesh.resource import PROTOCOL_TAG
 from xds.engine import Context, derivation
 from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.other_zones import remote_protocols
@@ -56,6 +57,9 @@ def _protocols_at(ctx: Context, mesh: str, name: str, service: str) -> tuple[tup
     facts = dataplane_facts(ctx, mesh, name)
     inbounds = facts.inbounds if facts is not None else ()
     unreachable = is_unreachable(ctx, "Dataplane", mesh, name)
-    return tuple(
-        {(inbound.protocol, unreachable): None for inbound in inbounds if inbound.service == service}
+    own = [inbound for inbound in inbounds if inbound.service == service]
+    # While the protocol of a pod's port changes, it serves HTTP, but its tag tells callers to use TCP (ADR 320).
+    is_changing = (
+        facts is not None and facts.is_pod and any((PROTOCOL_TAG, "tcp") in inbound.tags for inbound in own)
     )
+    return tuple({("tcp" if is_changing else inbound.protocol, unreachable): None for inbound in own})

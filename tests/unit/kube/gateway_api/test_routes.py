@@ -11,9 +11,10 @@ from chaos.builders import mesh
 from chaos.stored_resources import view_of
 from kube.api.reference_grants import GROUP
 from kube.gateway_api.objects import is_of_service
+from kube.source.transitions import Stage
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.producers import confine_spec
-from tests.support.kubernetes.derived import Json, namespace, pod, service, zone_of
+from tests.support.kubernetes.derived import Json, namespace, pod, service, switching, zone_of
 from tests.support.kubernetes.routes import Translated, grant, parent, route, translated
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import node, rendered
@@ -27,6 +28,7 @@ OBJECTS = [
     service("web", "10.96.0.2"),
     service("next", "10.96.0.3"),
     service("db", "10.96.0.4", ports=[{"port": 5432}]),
+    service("cache", "10.96.0.8", ports=[{"port": 6379, "appProtocol": "tcp"}]),
     service("pay", "10.96.0.5", {"namespace": "bank"}),
     service("headless", "None"),
     service("other", "10.96.0.6", {"labels": {"kuma.io/mesh": "other"}}),
@@ -194,7 +196,7 @@ def test_a_grpcroute_method_match_becomes_a_path_match(method: Json, path: tuple
         (to("gone"), [], "BackendNotFound"),
         (to("next", port=81), [], "BackendNotFound"),
         (to("other"), [], "BackendNotFound"),
-        (to("db", port=5432), [], "UnsupportedProtocol"),
+        (to("cache", port=6379), [], "UnsupportedProtocol"),
         (to("bucket", group="example.com", kind="Bucket"), [], "InvalidKind"),
         (to("pay", namespace="bank"), [], "RefNotPermitted"),
         (to("gone", namespace="bank"), [], "RefNotPermitted"),
@@ -311,3 +313,20 @@ def test_policies_generated_from_a_producer_route_are_valid_for_cross_zone_sync(
 
 def test_a_parent_of_the_kind_service_needs_no_group() -> None:
     assert is_of_service(parent("web", group=GROUP)) and not is_of_service(parent("web", group="example.com"))
+
+
+@pytest.mark.parametrize(
+    ("parent_name", "text"),
+    [("db", "kubectl patch service db -n shop"), ("absent", "does not exist"), ("headless", "is headless")],
+)
+def test_a_route_without_an_effect_is_reported(parent_name: str, text: str) -> None:
+    result = of(route("r", rule("/", to("web")), parents=[parent(parent_name)]))
+    assert not result.resources and text in result.refusals["r"]
+
+
+@pytest.mark.parametrize("stage", [None, *Stage])
+def test_a_route_waits_until_the_protocol_of_its_backend_is_in_effect(stage: Stage | None) -> None:
+    undeclared = service("next", "10.96.0.3", ports=[{"port": 80}])
+    backend = undeclared if stage is None else switching(undeclared, service("next", "10.96.0.3"), stage)
+    result = of(backend, route("r", rule("/", to("next"))))
+    assert not result.resources and "shop/next" in result.refusals["r"]

@@ -302,3 +302,17 @@ def test_doctor_reports_strict_mtls_sidecars_only_if_namespace_injection_is_off(
     documents = exclusive(mtls=MTLS), ALLOW_ALL
     assert errors([pod()], *documents, injection="enabled") == []
     assert [check for check, _ in errors([pod()], *documents)] == ["mtls"]
+
+
+@pytest.mark.parametrize(("selection", "unseen"), [("Declared", [80, 81]), ("PortName", [81])])
+def test_doctor_gives_the_command_for_each_port_that_would_be_tcp(selection: str, unseen: list[int]) -> None:
+    ports = [{"name": "http", "port": 80}, {"name": "api", "port": 81}, {"port": 82, "appProtocol": "tcp"}]
+    context = Context(settings(), view_of([exclusive(protocolSelection=selection)], ZONE), Meta("shop"), str)
+    found = review(
+        context, [service_of(service(ports=ports))], msgspec.convert([unmeshed_pod()], list[AnyPod])
+    )
+    messages = [finding.message for finding in found.findings if finding.check == "protocol"]
+    assert len(messages) == len(unseen)
+    assert all(
+        f'"port":{port},"appProtocol":"http"' in text for port, text in zip(unseen, messages, strict=True)
+    )

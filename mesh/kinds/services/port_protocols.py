@@ -1,0 +1,43 @@
+"""The protocol that a port's name implies, and what users are told about ports that stay TCP (ADR 320). Pure."""
+
+from __future__ import annotations
+
+import json
+
+from mesh.kinds.proxies.pods import parse_service_tag
+
+# The longer prefix comes first. Browsers send gRPC-Web over HTTP/1.1.
+_BY_PREFIX = {"grpc-web": "http", "grpc": "grpc", "http2": "http2", "http": "http"}
+
+
+def protocol_by_name(port_name: str) -> str:
+    """Return the protocol of a port that is named PROTOCOL or PROTOCOL-SUFFIX, as in Istio; "" for other names."""
+    for prefix, protocol in _BY_PREFIX.items():
+        if port_name == prefix or port_name.startswith(f"{prefix}-"):
+            return protocol
+    return ""
+
+
+def declaring_command(name: str, namespace: str, port: int, protocol: str = "http") -> str:
+    """Return the kubectl command that sets the `appProtocol` of a Service's port."""
+    patch = json.dumps({"spec": {"ports": [{"port": port, "appProtocol": protocol}]}}, separators=(",", ":"))
+    return f"kubectl patch service {name} -n {namespace} -p '{patch}'"
+
+
+def unseen_requests(name: str, namespace: str, port: int) -> str:
+    """Return a sentence which says that the requests to a TCP port are not seen, and how to declare its protocol.
+
+    Args:
+        name: The name of the service, or its `kuma.io/service` tag.
+        namespace: Its Kubernetes namespace; "" if it has none, or if the tag contains it.
+        port: The service's port; 0 if it is unknown.
+    """
+    if parts := parse_service_tag(name):
+        name, namespace, port = parts
+    if namespace and port:
+        subject = f"{name}.{namespace}:{port}"
+        remedy = f"run {declaring_command(name, namespace, port)}"
+    else:
+        subject = f"{name}:{port}" if port else name
+        remedy = f"give its proxies --port {port or 'PORT'}/http, or set that protocol in its resource"
+    return f"{subject} is TCP, so its requests are not seen. If it speaks HTTP, {remedy} (for gRPC, use grpc)"
