@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from cp.runtime.settings.schema import Config
-from kube.api.objects import NAMESPACES, Json, Watch
+from kube.api.objects import NAMESPACES, Event, Json, Watch
 from kube.api.reference_grants import GRANTS, GROUP
 from kube.gateway_api.attachment import ROUTE_TAG, mesh_of_gateway, supported_kinds
 from kube.gateway_api.certificates import Certificate, secrets_watch
@@ -88,6 +88,9 @@ SUPPORTED_FEATURES = (
 )
 """The features in the status of a GatewayClass, in the required order. The conformance suite tests each."""
 _ADDRESSES_MAX = 16
+_DISABLED = (
+    "Gateways are turned off, so it and its routes have no effect; set the chart's value gateways=true"
+)
 
 
 class Checked(NamedTuple):
@@ -196,14 +199,14 @@ def report(gateway: Gateway, refusals: Mapping[ResourceKey, str], inputs: Inputs
 
     old_listeners = {entry.get("name"): entry for entry in old.get("listeners") or ()}
     status = {
-        "conditions": with_conditions(old.get("conditions"), (checked.accepted, programmed), generation),
+        "conditions": _conditions(old, (checked.accepted, programmed), generation),
         "addresses": [{"type": kind, "value": value} for kind, value in service.addresses[:_ADDRESSES_MAX]],
         "listeners": [
             _listener_status(listener, programmed, old_listeners.get(listener.spec.name, {}), generation)
             for listener in checked.listeners
         ],
     }
-    return _patch(old, status)
+    return _patch(gateway, status)
 
 
 def _programmed(checked: Checked, problem: str, service: Provided, deployment: Provided) -> Condition:
@@ -238,13 +241,23 @@ def _listener_status(listener: CheckedListener, of_gateway: Condition, old: Json
         "name": listener.spec.name,
         "supportedKinds": [{"group": GROUP, "kind": kind} for kind in supported_kinds(listener.spec)],
         "attachedRoutes": listener.route_count,
-        "conditions": with_conditions(old.get("conditions"), conditions, generation),
+        "conditions": _conditions(old, conditions, generation),
     }
 
 
-def _patch(old: Json, status: Json) -> Patch | None:
-    is_current = all((old.get(field) or []) == value for field, value in status.items())
-    return None if is_current else Patch({"status": status})
+def _conditions(old: Json, own: Sequence[Condition], generation: int) -> list[Json]:
+    """Return the conditions of a status with new values for our own types. Those of other controllers stay."""
+    entries = old.get("conditions") or []
+    updated = {entry["type"]: entry for entry in with_conditions(entries, own, generation)}
+    # Each condition keeps its position, so that two controllers do not reorder the list in turns.
+    return list(({entry["type"]: entry for entry in entries} | updated).values())
+
+
+def _patch(obj: Gateway | GatewayClass, status: Json) -> Patch | None:
+    if all((obj.status.get(field) or []) == value for field, value in status.items()):
+        return None
+    # A patch replaces whole lists. With the version, it fails if another controller has added a condition since.
+    return Patch({"metadata": {"resourceVersion": obj.metadata.resource_version}, "status": status})
 
 
 def translate_class(gateway_class: GatewayClass, inputs: Inputs) -> Translation:
@@ -260,16 +273,23 @@ def report_class(
     accepted = Condition("Accepted", False, "InvalidParameters", problem) if problem else ACCEPTED
     old = gateway_class.status
     status = {
-        "conditions": with_conditions(old.get("conditions"), [accepted], gateway_class.metadata.generation),
+        "conditions": _conditions(old, [accepted], gateway_class.metadata.generation),
         "supportedFeatures": [{"name": feature} for feature in SUPPORTED_FEATURES],
     }
-    return _patch(old, status)
+    return _patch(gateway_class, status)
+
+
+def _report_disabled(gateway: Gateway, inputs: Inputs) -> Translation:
+    """Reject a Gateway whose class names this controller, because the settings do not enable Gateways."""
+    if inputs.get(CLASSES, "", gateway.spec.gateway_class_name) is None:
+        return Translation()
+    return Translation(refusal=_DISABLED, events=[Event("GatewaysDisabled", _DISABLED)])
 
 
 def translators(config: Config) -> list[Translator[Any]]:
-    """Return the translators of GatewayClasses and Gateways; none unless the settings enable them."""
+    """Return the translators of GatewayClasses and Gateways. If they are turned off, Gateways are only reported."""
     if not config.runtime.kubernetes.gateways:
-        return []
+        return [Translator(watch=GATEWAYS, translate=_report_disabled, reads=(CLASSES,))]
     reads: Sequence[Watch[Any]] = (
         CLASSES,
         NAMESPACES,

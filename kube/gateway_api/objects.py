@@ -75,10 +75,13 @@ class Status(Fields, frozen=True):
     parents: tuple[dict[str, Any], ...] = ()
 
 
-class RouteMeta(Meta, frozen=True):
-    """A route's metadata, with its `resourceVersion`, because other controllers also write `status.parents`."""
+class VersionedMeta(Meta, frozen=True):
+    """An object's metadata with its `resourceVersion`, because other controllers also write its status."""
 
     resource_version: str = ""
+
+
+class RouteMeta(VersionedMeta, frozen=True):
     managed_fields: tuple[dict[str, Any], ...] = ()
 
 
@@ -196,6 +199,7 @@ class GatewaySpec(Fields, frozen=True):
 
 
 class Gateway(ApiObject, frozen=True):
+    metadata: VersionedMeta = VersionedMeta()
     spec: GatewaySpec = GatewaySpec()
     status: dict[str, Any] = {}
 
@@ -206,6 +210,7 @@ class ClassSpec(Fields, frozen=True):
 
 
 class GatewayClass(ApiObject, frozen=True):
+    metadata: VersionedMeta = VersionedMeta()
     spec: ClassSpec = ClassSpec()
     status: dict[str, Any] = {}
 

@@ -76,9 +76,9 @@ rules:
   - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], verbs: [list, watch]}
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
   - {nonResourceURLs: [/openid/v1/jwks, /.well-known/openid-configuration], verbs: [get]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [get, list, watch]}
   {{- end }}
   {{- if .Values.gateways }}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [get, list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status], verbs: [patch]}
   {{- end }}
 ---
@@ -110,11 +110,11 @@ rules:
   - {apiGroups: [""], resources: [configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [raftmesh-ca], verbs: [get, list, watch, patch, update]}
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [httproutes, grpcroutes, referencegrants]
+    resources: [gateways, httproutes, grpcroutes, referencegrants]
     verbs: [get, list, watch]
   - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch]}
   {{- if .Values.gateways }}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, tlsroutes, tcproutes], verbs: [get, list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [tlsroutes, tcproutes], verbs: [get, list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gateways/status, tlsroutes/status, tcproutes/status], verbs: [patch]}
   - {apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, update]}
   {{- end }}

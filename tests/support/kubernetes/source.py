@@ -114,6 +114,7 @@ class Scene:
         kinds = [
             "nodes",
             "namespaces",
+            "gatewayclasses",
             *(watch.kind.plural for watch in api_server_calls.WATCHES),
             *(each.plural for each in CUSTOM_KINDS.values() if not each.namespaced),
         ]

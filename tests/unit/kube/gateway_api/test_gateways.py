@@ -348,8 +348,11 @@ def test_the_gateways_of_other_controllers_are_left_alone(environ: Json) -> None
     assert translated([*WORKLOADS, *theirs], view_of([MESH]), **environ) == ([], {}, [], {})
 
 
-def test_gateways_are_left_alone_unless_the_setting_enables_them() -> None:
-    assert of(gateway(listener()), to("web"), environ={}) == ([], {}, [], {})
+def test_gateways_are_only_reported_unless_the_setting_enables_them() -> None:
+    foreign = gateway(listener(), name="foreign", gatewayClassName="other")
+    result = of(gateway(listener()), foreign, to("web"), environ={})
+    assert (result.resources, result.patches) == ([], {})
+    assert list(result.refusals) == ["edge"] and "gateways=true" in result.refusals["edge"]
 
 
 # --- listeners and certificates ------------------------------------------------------------------
@@ -516,9 +519,20 @@ def test_a_gateway_is_programmed_when_clients_can_reach_it(
 def test_a_current_status_is_not_written_again() -> None:
     patches = of(gateway(listener()), *READY).patches
     assert patches["edge"]["status"]["addresses"] == [{"type": "Hostname", "value": "edge.example.com"}]
-    assert not of(
-        gateway(listener()) | patches["edge"], gateway_class() | patches["raftmesh"], *READY
-    ).patches
+    edge = gateway(listener()) | {"status": patches["edge"]["status"]}
+    assert not of(edge, gateway_class() | {"status": patches["raftmesh"]["status"]}, *READY).patches
+
+
+def test_the_conditions_of_other_controllers_stay() -> None:
+    foreign = {"type": "example.com/Audited", "status": "True", "observedGeneration": 7}
+    status = {"conditions": [foreign]}
+    edge = gateway(listener()) | {"status": status | {"listeners": [{"name": "http", **status}]}}
+    edge["metadata"]["resourceVersion"] = "12"
+    patches = of(edge, gateway_class() | {"status": status}, *READY).patches
+    of_gateway = patches["edge"]["status"]
+    for written in (of_gateway, of_gateway["listeners"][0], patches["raftmesh"]["status"]):
+        assert written["conditions"][0] == foreign and "Accepted" in by_type(written)
+    assert patches["edge"]["metadata"] == {"resourceVersion": "12"}
 
 
 @pytest.mark.parametrize(
