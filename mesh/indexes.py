@@ -99,6 +99,12 @@ def _by_host(dataplane: Resource) -> Iterable[Parts]:
         yield dataplane.mesh, networking.address
 
 
+def _by_pod_address(dataplane: Resource) -> Iterable[Parts]:
+    networking = dataplane.spec.networking
+    if networking is not None and is_pod(dataplane):
+        yield dataplane.mesh, networking.address
+
+
 def _by_workload(dataplane: Resource) -> Iterable[Parts]:
     if workload := workload_name(dataplane.labels):
         yield dataplane.mesh, workload
@@ -267,6 +273,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("dataplane_by_outbound_tag", ("mesh", "tag", "value"), _DATAPLANE, _by_outbound_tag),
             Index("dataplane_by_address", ("mesh", "address", "port"), _DATAPLANE, inbound_addresses),
             Index("dataplane_by_host", ("mesh", "address"), _DATAPLANE, _by_host),
+            Index("pod_by_address", ("mesh", "address"), _DATAPLANE, _by_pod_address),
             Index("dataplane_by_workload", ("mesh", "name"), _DATAPLANE, _by_workload),
             Index(
                 "by_headless_address", ("mesh", "address"), _DATAPLANE | {"MeshService"}, _by_headless_address

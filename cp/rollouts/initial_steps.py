@@ -24,6 +24,7 @@ from mesh.formats.go_templates import TemplateError
 from mesh.formats.pem import certificates_in
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, is_cross_mesh
+from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.security.meshidentity import (
     bundled_of,
     ca_secret_names,
@@ -34,7 +35,7 @@ from mesh.kinds.security.rollout import BACK, MIGRATE, ROTATE, Issuer, Rollout, 
 from mesh.kinds.security.secrets import SECRET
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import intended_identity, needs_identity
-from mesh.proxies.identity import PATH_BY_SERVICE, is_domain_of, trust_domain
+from mesh.proxies.identity import PATH_BY_ACCOUNT, PATH_BY_SERVICE, is_domain_of, path_template, trust_domain
 from mesh.records import LINK_STATUS
 from mesh.resource import DISPLAY_NAME, UNNAMED_ZONE, WORKLOAD, Resource
 from raftmesh_api.rollouts import NewCA, RolloutType, StartRollout
@@ -146,11 +147,26 @@ def _migration(state: MeshState, request: StartRollout) -> Rollout | None:
     identity = None if request.to_identity is None else _requested_identity(state, request.to_identity)
     if not request.from_identity:
         return to_identity(state, identity, keep_mtls=request.keep_mtls)
-    if identity is None:
-        raise _refusal("toIdentity: required to replace a MeshIdentity")
     if request.keep_mtls:
         raise _refusal("keepMtls: has no effect when a MeshIdentity is replaced; remove it")
+    if identity is None:
+        return _to_accounts(state, request.from_identity)
     return between_identities(state, request.from_identity, identity)
+
+
+def _to_accounts(state: MeshState, name: str) -> Rollout:
+    """Build the rollout to a copy of a MeshIdentity that names pods by their ServiceAccounts. Hosts keep their IDs."""
+    identity = _identity(state, name, "fromIdentity")
+    bundled = bundled_of(identity)
+    if path_template(identity) != PATH_BY_SERVICE or bundled is None or bundled.ca is not None:
+        raise _refusal(
+            "toIdentity: required to replace a MeshIdentity, "
+            f"unless it has a generated CA and the path {PATH_BY_SERVICE}"
+        )
+    rotated = _rotate_identity(state, identity, NewCA())
+    (copy,) = rotated.new.identities
+    spec = copy["spec"] | {"spiffeID": copy["spec"]["spiffeID"] | {"path": PATH_BY_ACCOUNT}}
+    return Rollout(MIGRATE, rotated.old, Issuer(identities=(copy | {"spec": spec},)))
 
 
 def _requested_identity(state: MeshState, document: Document) -> Document:
@@ -497,13 +513,14 @@ def _new(state: MeshState, identity: Document) -> Document:
 def _default_identity(state: MeshState, proxies: list[Resource]) -> Document:
     """Return a MeshIdentity with a generated CA that selects all proxies.
 
-    Its SPIFFE IDs name workloads, as in Kuma. If one of `proxies` has no workload label, they name services instead.
+    Its SPIFFE IDs name workloads, as in Kuma. If one of `proxies` has no workload label, they name the
+    services of hosts and the ServiceAccounts of pods instead.
     """
     spec: Document = {
         "selector": {"dataplane": {"matchLabels": {}}},
         "provider": {"type": "Bundled", "bundled": _GENERATED},
     }
     if any(WORKLOAD not in proxy.labels for proxy in proxies):
-        spec["spiffeID"] = {"path": PATH_BY_SERVICE}
+        spec["spiffeID"] = {"path": PATH_BY_ACCOUNT if any(map(is_pod, proxies)) else PATH_BY_SERVICE}
     name = _successor("identity-0", lambda candidate: _is_taken(state, candidate))
     return {"type": "MeshIdentity", "mesh": state.mesh, "name": name, "spec": spec}

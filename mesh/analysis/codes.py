@@ -17,7 +17,12 @@ class Code(NamedTuple):
 
 _RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
 _ROTATE = "replace it with raftmesh mesh rotate-ca"
-_APPLICATION_LOG = "see the log of the application; the mesh delivered these calls"
+BY_PATH = "raftmesh tap SERVICE --by-path"
+"""The command that names the failing path or gRPC method. Diagnostics replace SERVICE with their service."""
+_APPLICATION_LOG = (
+    f"find the failing path or method with `{BY_PATH}`, and see the log of the application; "
+    "the mesh delivered these calls"
+)
 _REPLACE = (
     "replace its token file with a new token from raftmesh generate, because it cannot reconnect with "
     "an expired one; the new token is shown after it reconnects (raftmesh docs security/tokens#renewal)"
@@ -492,6 +497,16 @@ CODES: dict[str, Code] = {
         "warning",
         "set `networking.outbound.loading: OnDemand` in the Mesh; see `raftmesh docs traffic/on-demand`",
     ),
+    "identity-follows-services": Code(
+        "warning", "give pods the identities of their ServiceAccounts with raftmesh mesh migrate-identity"
+    ),
+    "port-names-ignored": Code(
+        "warning",
+        "declare each port that speaks what its name says, and then set protocolSelection: PortName in the Mesh for "
+        "future Services; raftmesh doctor namespace NAME lists all commands",
+    ),
+    "requests-not-seen": Code("info", "if a port speaks HTTP or gRPC, set its appProtocol to http or grpc"),
+    "account-shared": Code("info", "give each workload a ServiceAccount of its own"),
     "no-outlier-detection": Code("info", "run raftmesh mesh update-defaults"),
     "ignored-field": Code("info", "correct or remove the field"),
     "selects-by-tag": Code("info", "select Dataplanes by their labels"),

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import get_args
 
-from mesh.analysis.codes import CODES
+from mesh.analysis.codes import BY_PATH, CODES
 from mesh.resource import Resource
 from raftmesh_api.problems import Diagnostic, Severity
 
@@ -35,6 +35,9 @@ def diagnostic(
         detail: Further information, such as Envoy's error message.
     """
     severity, remedy = CODES[code]
+    if service and BY_PATH in remedy:
+        mesh = "" if subject[1] in ("", "default") else f" --mesh {subject[1]}"
+        remedy = remedy.replace(BY_PATH, BY_PATH.replace("SERVICE", service) + mesh)
     return Diagnostic(severity, code, *subject, message, detail, remedy, service, instances)
 
 

@@ -11,7 +11,7 @@ evaluates the policy (`mesh.policy.matching.proxy.item_of`), because its Global 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from mesh.confinement.costs import MIB, costs_of, estimate_bytes
@@ -122,6 +122,22 @@ def in_own_namespace(policy: Meta, target: Mapping[str, Any]) -> Mapping[str, An
     if policy.role is not Role.PRODUCER or not policy.namespace or not labels or K8S_NAMESPACE in labels:
         return target
     return {**target, "labels": {**labels, K8S_NAMESPACE: policy.namespace}}
+
+
+def out_of_namespace(policy: Meta, target: Mapping[str, Any], candidates: Iterable[Mapping[str, str]]) -> str:
+    """Return why a producer policy cannot select a service that has all labels of its reference; "" if none has.
+
+    Args:
+        candidates: The labels of each service of the reference's kind.
+    """
+    if in_own_namespace(policy, target) is target:
+        return ""
+    if not any(target["labels"].items() <= labels.items() for labels in candidates):
+        return ""
+    return (
+        f"one with these labels exists, but a route in the namespace {policy.namespace} only selects the services of "
+        "that namespace; move the route to the system namespace"
+    )
 
 
 def may_configure_tag(policy: Meta, target: Mapping[str, Any]) -> bool:

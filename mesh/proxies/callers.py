@@ -5,16 +5,21 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from mesh.kinds.proxies.pods import is_pod, workload_name
+from mesh.errors import closest
+from mesh.kinds.proxies.pods import OWNER, is_pod, owner_name, parse_service_tag, readable_name, workload_name
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.kinds.services.meshservice import MESH_SERVICE, MeshService
 from mesh.naming import domain_prefix, service_id
 from mesh.proxies.identity import (
+    PATH_BY_ACCOUNT,
     PATH_BY_SERVICE,
+    POD_PATH,
     TRUSTED_ZONE,
+    account_in,
     announced_ids,
     identity_for,
     is_in_use,
+    path_template,
     services_of,
     shared_trust_name,
     trust_domain,
@@ -22,7 +27,11 @@ from mesh.proxies.identity import (
 )
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import K8S_NAMESPACE, SERVICE_TAG, Resource
+
+ACCOUNT_PREFIX = "serviceaccount/"
+"""Begins a caller that is given as `serviceaccount/NAME.NAMESPACE`, and so need not run yet."""
+_BY_ACCOUNT = f"For a pod, you can also name its account, as {ACCOUNT_PREFIX}NAME.NAMESPACE"
 
 
 class UnknownService(Exception):
@@ -48,27 +57,73 @@ def caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
     if listed:
         return sorted(listed)
     # A caller without a port has no MeshService.
-    templates = [identity.spec.spiffe_id for identity in MESH_IDENTITY.list(reader, mesh)]
-    if not all(template and template.path == PATH_BY_SERVICE for template in templates):
+    paths = {_future_path(identity, service) for identity in MESH_IDENTITY.list(reader, mesh)}
+    if "" in paths:
         raise UnknownService(
             f"zone {zone!r} has no MeshService {service!r} with an identity; start it, or allow its SPIFFE ID, "
-            f"which begins with {prefixes[0]}, in a MeshTrafficPermission"
+            f"which begins with {prefixes[0]}, in a MeshTrafficPermission. {_BY_ACCOUNT}"
         )
-    return [f"{prefix}service/{service}" for prefix in prefixes]
+    return [prefix + path for prefix in prefixes for path in sorted(paths or {f"service/{service}"})]
+
+
+def full_name(reader: Reader, mesh: str, name: str) -> str:
+    """Add the namespace to the name of a local Service or Deployment. Other names are returned unchanged.
+
+    Raises:
+        UnknownService: Several namespaces have the name.
+    """
+    known = _known_names(reader, mesh)
+    matches = sorted(other for other in known if other.rpartition(".")[0] == name)
+    if name in known or not matches:
+        return name
+    if len(matches) > 1:
+        raise UnknownService(f"{name!r} is in several namespaces; use {' or '.join(matches[:5])}")
+    return matches[0]
+
+
+def _known_names(reader: Reader, mesh: str) -> set[str]:
+    """Return the names of the local services and workloads."""
+    names = {
+        ".".join(filter(None, (service.display_name, service.namespace)))
+        for service in MESH_SERVICE.list(reader, mesh)
+        if service.origin != "global"
+    }
+    for proxy in reader.list("Dataplane", mesh):
+        names.update((*map(readable_name, services_of(proxy)), owner_name(proxy.labels)))
+    return names - {""}
+
+
+def _proxies_named(reader: Reader, mesh: str, name: str) -> list[Resource]:
+    """Return the local proxies of a service; if there is none of that name, those of a Deployment or a workload."""
+    dataplanes = reader.list("Dataplane", mesh)
+    proxies = [proxy for proxy in dataplanes if name in services_of(proxy)]
+    for resource in _services_named(reader, mesh, name):
+        if resource.origin != "global":
+            proxies += dataplanes_of(reader, resource)
+    proxies += (proxy for proxy in dataplanes if not is_pod(proxy) and name == workload_name(proxy.labels))
+    return (
+        proxies
+        or [proxy for proxy in dataplanes if name == owner_name(proxy.labels)]
+        or [proxy for proxy in dataplanes if name in map(readable_name, services_of(proxy))]
+        or [proxy for proxy in dataplanes if name == workload_name(proxy.labels)]
+    )
+
+
+def sharing_accounts(reader: Reader, mesh: str, service: str, zone: str, ids: Collection[str]) -> list[str]:
+    """Return the other workloads, as OWNER.NAMESPACE, whose pods have the ServiceAccount of one of a service's IDs."""
+    accounts = set(filter(account_in, ids))
+    if not accounts or service.startswith(ACCOUNT_PREFIX):
+        return []
+    own = {proxy.name for proxy in _proxies_named(reader, mesh, service)}
+    others = (proxy for proxy in reader.list("Dataplane", mesh) if proxy.name not in own)
+    sharing = (proxy for proxy in others if not accounts.isdisjoint(announced_ids(reader, proxy, zone)))
+    return sorted({owner_name(proxy.labels) or proxy.name for proxy in sharing})
 
 
 def local_caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
     """Return the SPIFFE IDs of a service in the local zone. It need not run yet. Raises UnknownService."""
-    proxies = [
-        proxy
-        for proxy in reader.list("Dataplane", mesh)
-        if service in (*services_of(proxy), workload_name(proxy.labels))
-    ]
-    for resource in _services_named(reader, mesh, service):
-        if resource.origin != "global":
-            proxies += dataplanes_of(reader, resource)
     ids: set[str] = set()
-    for proxy in proxies:
+    for proxy in _proxies_named(reader, mesh, service):
         ids.update(announced_ids(reader, proxy, zone))
         if identity_for(reader, proxy) is None:
             # A certificate of Mesh.mtls has one ID for each service of its proxy.
@@ -122,19 +177,39 @@ def future_ids(reader: Reader, mesh: str, service: str, zone: str) -> set[str]:
     """Return the SPIFFE IDs that a local service without proxies will get. Raises UnknownService."""
     ids = set()
     for identity in MESH_IDENTITY.list(reader, mesh):
-        template = identity.spec.spiffe_id
-        if not is_in_use(identity) or template is None or template.path != PATH_BY_SERVICE:
+        path = _future_path(identity, service)
+        if not is_in_use(identity) or not path:
+            similar = closest(service, _known_names(reader, mesh))
             raise UnknownService(
-                f"no proxy of {service!r} has an identity in mesh {mesh!r}; check the name, or start it first"
+                f"no proxy of {service!r} has an identity in mesh {mesh!r}; check the name, or start it first. "
+                + (f"Did you mean {similar}?" if similar else _BY_ACCOUNT)
             )
-        ids.add(f"{domain_prefix(trust_domain(identity, zone))}service/{service}")
+        ids.add(domain_prefix(trust_domain(identity, zone)) + path)
+    if not ids and service.startswith(ACCOUNT_PREFIX):
+        raise UnknownService(f"mesh {mesh!r} has no MeshIdentity, so it does not name pods by their account")
     return ids or {service_id(mesh, service)}
+
+
+def _future_path(identity: Resource, service: str) -> str:
+    """Return the path, without its first slash, that an identity gives to a caller; "" if only its proxy can tell."""
+    template = path_template(identity)
+    if service.startswith(ACCOUNT_PREFIX):
+        account, _, namespace = service.removeprefix(ACCOUNT_PREFIX).rpartition(".")
+        is_by_account = template in ("", POD_PATH, PATH_BY_ACCOUNT)
+        return f"ns/{namespace}/sa/{account}" if is_by_account and account and namespace else ""
+    # A name with a namespace is that of pods, and does not tell their account.
+    is_of_host = "." not in service and parse_service_tag(service) is None
+    is_by_service = template == PATH_BY_SERVICE or (template == PATH_BY_ACCOUNT and is_of_host)
+    return f"service/{service}" if is_by_service else ""
 
 
 def server_target(reader: Reader, mesh: str, service: str, zone: str) -> dict[str, Any]:
     """Return the targetRef that selects a service's proxies in a zone ("" for all zones). Raises UnknownService."""
     named = _services_named(reader, mesh, service)
     targets = [_target_of(resource.spec) for resource in named if not zone or resource.origin != "global"]
+    if not targets and any(service == owner_name(proxy.labels) for proxy in reader.list("Dataplane", mesh)):
+        owner, _, namespace = service.rpartition(".")
+        return {"kind": "Dataplane", "labels": {OWNER: owner, K8S_NAMESPACE: namespace}}
     if not targets or not all(targets):
         raise UnknownService(
             f"no MeshService {service!r} selects proxies here; start the service, and run this in its zone"

@@ -21,10 +21,13 @@ TRUST_DOMAIN = "{{ .Mesh }}.{{ .Zone }}.mesh.local"
 PATH = "/workload/{{ .Workload }}"
 POD_PATH = "/ns/{{ .Namespace }}/sa/{{ .ServiceAccount }}"
 PATH_BY_SERVICE = "/service/{{ .Service }}"
+PATH_BY_ACCOUNT = "{{ if .ServiceAccount }}" + POD_PATH + "{{ else }}" + PATH_BY_SERVICE + "{{ end }}"
+"""The path of `raftmesh mesh init`: a pod is named by its ServiceAccount, and a host by its service (ADR 321)."""
 # On a MeshTrust that Global maintains by itself: the zone whose CA it shares.
 TRUSTED_ZONE = "raftmesh.io/trusted-zone"
 # SPIFFE-ID.md, 2.2 and 2.3.
 _PATH = re.compile(r"(/(?!\.\.?(/|$))[a-zA-Z0-9._-]+)+")
+_OF_ACCOUNT = re.compile(r"spiffe://[^/]+/ns/(?P<namespace>[^/]+)/sa/(?P<account>[^/]+)")
 ID_CHARS_MAX = 2048
 
 
@@ -131,8 +134,11 @@ def shared_trust_name(domain: str, zone: str) -> str:
 def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) -> str:
     """Return the SPIFFE ID that an identity gives to a proxy. Raises TemplateError."""
     labels = dataplane.labels
-    default = POD_PATH if labels.get(ENV) == KUBERNETES and dataplane.namespace else PATH
-    template = (identity.spec.spiffe_id.path if identity.spec.spiffe_id else None) or default
+    is_on_kubernetes = labels.get(ENV) == KUBERNETES and bool(dataplane.namespace)
+    template = path_template(identity) or (POD_PATH if is_on_kubernetes else PATH)
+    # In a zone without Kubernetes, a host could give itself the labels of an account, and so escape a denial.
+    if template == PATH_BY_ACCOUNT and not is_on_kubernetes:
+        template = PATH_BY_SERVICE
     fields = {
         "TrustDomain": trust_domain(identity, zone),
         "Mesh": dataplane.mesh,
@@ -157,6 +163,17 @@ def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:
         return spiffe_id(identity, dataplane, zone)
     except TemplateError:
         return ""
+
+
+def path_template(identity: Resource[MeshIdentity]) -> str:
+    """Return the template for the path of a MeshIdentity's SPIFFE IDs; "" if it has the default."""
+    return (identity.spec.spiffe_id.path if identity.spec.spiffe_id else None) or ""
+
+
+def account_in(uri: str) -> str:
+    """Return ACCOUNT.NAMESPACE for the SPIFFE ID of a ServiceAccount; "" for any other ID."""
+    match = _OF_ACCOUNT.fullmatch(uri)
+    return f"{match['account']}.{match['namespace']}" if match else ""
 
 
 def services_of(dataplane: Resource[Dataplane]) -> tuple[str, ...]:

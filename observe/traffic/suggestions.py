@@ -14,8 +14,10 @@ from mesh.documents.json_form import plain
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.kinds.proxies.pods import is_pod, workload_name
+from mesh.kinds.proxies.pods import OWNER, SERVICE_NAME, is_pod, owner_name, readable_name, workload_name
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import fnv1a64, service_id
+from mesh.proxies.identity import account_in
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from mesh.view import View
 from observe.traffic.coverage import format_names
@@ -70,10 +72,12 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
                 }
                 wanted |= backends
                 if not backends:
-                    lost.append(f"{source.name} to {target}")
+                    lost.append(f"{readable_name(source.name)} to {target}")
             limited = _limited(dataplane, sorted(filter(None, wanted)), reach.view)
             if is_pod(dataplane):
-                of_pods[f"annotate the pod template of {source.name} with {_annotations(limited)}"] = None
+                of_pods[
+                    f"annotate the pod template of {readable_name(source.name)} with {_annotations(limited)}"
+                ] = None
             else:
                 items.append(limited)
     notes = [f"omitted because they are not reachable now: calls from {format_names(lost)}"] if lost else []
@@ -144,11 +148,11 @@ def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied
                 for caller in callers
                 for upstream in {way[1] for way in ways}
             ):
-                denied.append(f"{source.name} to {target}")
+                denied.append(f"{readable_name(source.name)} to {target}")
                 if not with_denied:
                     continue
             if not servers:
-                unknown.append(f"{source.name} to {target}")
+                unknown.append(f"{readable_name(source.name)} to {target}")
             for server in servers:
                 name, selector = _selector(server, reach.view)
                 selectors[name] = selector
@@ -162,7 +166,7 @@ def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied
 
 
 def _permission_notes(
-    reach: Reachability, mesh: str, own: Mapping[str, object], denied: list[str], unknown: list[str]
+    reach: Reachability, mesh: str, own: Mapping[str, set[str]], denied: list[str], unknown: list[str]
 ) -> Iterator[str]:
     if denied:
         yield f"omitted because they are denied now, for some proxies or all: calls from {format_names(denied)}"
@@ -172,6 +176,7 @@ def _permission_notes(
         )
     if not any(caller.uris for caller in reach.paths.callers.values()):
         yield f"permissions have no effect until mTLS is enabled in mesh {mesh!r}"
+    yield from _account_notes(reach, mesh, set().union(*own.values()))
     others = [policy for policy in reach.view.list(PERMISSION, mesh) if own and policy.name not in own]
     if staying := [policy.name for policy in others if policy.spec.rules]:
         yield f"these permissions continue to allow traffic until they are deleted: {format_names(staying)}"
@@ -180,6 +185,23 @@ def _permission_notes(
             "these permissions use `from`, and lose their effect where a suggested one applies: "
             f"{format_names(replaced)}"
         )
+
+
+def _account_notes(reach: Reachability, mesh: str, allowed: set[str]) -> Iterator[str]:
+    """Yield which workloads the allowed ServiceAccounts stand for, and which of them cannot be told apart."""
+    workloads: dict[str, set[str]] = {}
+    for source, callers in reach.callers.items():
+        for uri in {uri for caller in callers.values() for uri in caller.uris} & allowed:
+            if source.mesh == mesh and (account := account_in(uri)):
+                workloads.setdefault(account, set()).add(readable_name(source.name))
+    for account, names in sorted(workloads.items()):
+        if len(names) > 1:
+            yield (
+                f"{format_names(names)} share the ServiceAccount {account}, so each may make the calls of the others; "
+                "to prevent that, give them accounts of their own"
+            )
+        elif names != {account}:
+            yield f"the ServiceAccount {account} is that of {format_names(names)}"
 
 
 def _identity(source: Source, caller: Caller) -> str:
@@ -192,6 +214,8 @@ def _selector(server: Server, view: View) -> tuple[str, Json]:
     """The name and the targetRef of the policy for an inbound, which also selects later proxies of its service."""
     facts, dataplane = server.inbound.facts, view.get(*server.key)
     assert dataplane is not None, "the paths are those of this view"
+    if is_pod(dataplane) and (of_pods := _pod_selector(dataplane, facts.section, view)):
+        return of_pods
     if facts.service and (labels := _labels_of(dataplane, facts.service, view)):
         is_only = len(required(dataplane.spec.networking).inbound) == 1
         name = facts.service if is_only else f"{facts.service}.{facts.section}"
@@ -205,6 +229,24 @@ def _selector(server: Server, view: View) -> tuple[str, Json]:
     which: Json = {"labels": {WORKLOAD: workload, **namespace}} if workload else {"name": dataplane.name}
     name = _name(f"{workload_name(dataplane.labels) or dataplane.name}.{facts.section}")
     return name, {"kind": "Dataplane", **which, "sectionName": facts.section}
+
+
+def _pod_selector(dataplane: Resource[Dataplane], section: str, view: View) -> tuple[str, Json] | None:
+    """Return the name and the targetRef for a pod's port; None if neither a MeshService nor an owner is known.
+
+    It selects by the pod's labels, because its service tags change when Services are added or deleted.
+    """
+    inbounds = required(dataplane.spec.networking).inbound
+    tags = next((inbound.tags or {} for inbound in inbounds if inbound.section == section), {})
+    name = f"{tags.get(SERVICE_NAME)}.{dataplane.namespace}"
+    service = MESH_SERVICE.get(view, dataplane.mesh, name)
+    labels = dict(service.spec.selector.dataplane_tags or {}) if service and service.spec.selector else {}
+    if not labels:
+        name = owner_name(dataplane.labels)
+        labels = {OWNER: dataplane.labels.get(OWNER, ""), K8S_NAMESPACE: dataplane.namespace}
+    if not name:
+        return None
+    return _name(f"{name}.{section}"), {"kind": "Dataplane", "labels": labels, "sectionName": section}
 
 
 def _labels_of(dataplane: Resource[Dataplane], service: str, view: View) -> dict[str, str]:

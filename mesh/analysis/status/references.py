@@ -18,10 +18,18 @@ from mesh.policy.matching.destination import REAL_KINDS, Destination, describe_r
 from mesh.policy.matching.proxy import has_tags, item_of
 from mesh.policy.matching.targetref import find_route, is_referenced
 from mesh.policy.merging.subset import subset_of
+from mesh.policy.producers import out_of_namespace
 from mesh.policy.values import Item, TargetRef, elements, target_of
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.external_access import stand_in
-from mesh.proxies.identity import identities_selecting, services_of, valid_id, zone_of_domain, zone_of_proxy
+from mesh.proxies.identity import (
+    account_in,
+    identities_selecting,
+    services_of,
+    valid_id,
+    zone_of_domain,
+    zone_of_proxy,
+)
 from mesh.proxies.selection import dataplanes_of
 from mesh.proxies.types import EGRESS_SERVICE
 from mesh.reader import Reader
@@ -141,7 +149,11 @@ class References:
         elif ref["kind"] not in REAL_KINDS or self._needs_no_resource(route, ref):
             return
         elif not (resolved := backends_of(self._reader, route, ref)):
-            yield from () if self._is_pending(ref) else [self._absent(ref, path)]
+            candidates = (service.labels for service in self._reader.list(ref["kind"], self._mesh))
+            if reason := out_of_namespace(route.meta, ref, candidates):
+                yield Missing(path, f"{describe_ref(ref)}, which it may not select", "", hint=reason)
+            elif not self._is_pending(ref):
+                yield self._absent(ref, path)
         elif missing := list(self._port(ref, resolved, ref.get("sectionName") or ref.get("port"), path)):
             yield from missing
         elif all(map(self._is_empty, resolved)):
@@ -385,7 +397,9 @@ def _spiffe_matches(policy: Item) -> Iterator[tuple[str, Role, Mapping[str, str]
 
 def _workload(match: Mapping[str, str]) -> str:
     """Return the last path segment of a matcher's SPIFFE ID, or "" if it names only a trust domain."""
-    return match["value"].removeprefix("spiffe://").partition("/")[2].rpartition("/")[2]
+    # The accounts of different namespaces often have the same name.
+    last = match["value"].removeprefix("spiffe://").partition("/")[2].rpartition("/")[2]
+    return account_in(match["value"]) or last
 
 
 def _tags_of(ref: TargetRef) -> dict[str, str]:

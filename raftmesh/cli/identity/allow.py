@@ -18,11 +18,14 @@ from mesh.policy.matching.proxy import item_of
 from mesh.proxies.callers import (
     UnknownService,
     caller_ids,
+    full_name,
     indistinguishable_callers,
     indistinguishable_servers,
     local_caller_ids,
     server_target,
+    sharing_accounts,
 )
+from mesh.proxies.identity import account_in
 from mesh.resource import ORIGIN, SERVICE_TAG
 from mesh.view import View
 from raftmesh.cli.command import command
@@ -41,9 +44,11 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
 
 @command("allow")
 @click.argument(
-    "caller", metavar="SERVICE[@ZONE]", help="the calling service, and its zone if that is another one"
+    "caller",
+    metavar="SERVICE[@ZONE]",
+    help="the calling service, Deployment or serviceaccount/NAME.NAMESPACE, and its zone if that is another one",
 )
-@click.option("--to", "server", metavar="SERVICE", help="the called service (default: all)")
+@click.option("--to", "server", metavar="SERVICE", help="the called service or Deployment (default: all)")
 @click.option("--remove", is_flag=True, help="remove this permission, also from the policies of `suggest`")
 @mesh_option()
 @safeguard_options
@@ -76,7 +81,10 @@ def allow(
         grant = _resolve(client, mesh=mesh, caller=caller, server=server or "", remove=remove)
     except UnknownService as error:
         raise CommandError(str(error)) from None
-    call = f"{', '.join(grant.ids)} call {server or 'all services'}"
+    callers = ", ".join(grant.ids)
+    if any(map(account_in, grant.ids)):
+        callers = f"{grant.caller} ({callers})"
+    call = f"{callers} call {grant.server or 'all services'}"
     if remove:
         written = _write(client, _removal(client, grant), safeguards, reason or f"no longer allow {caller}")
         lines = [f'{PERMISSION} "{result.name}" no longer lets {call}' for result in written.results]
@@ -115,7 +123,7 @@ class _Grant:
         name = self.caller.replace("@", "-of-")
         if self.server or "@" not in self.caller:
             name += f"-to-{self.server or 'all'}"
-        return name.replace("_", "-")
+        return name.replace("_", "-").replace("/", "-")
 
 
 def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: bool) -> _Grant:
@@ -128,7 +136,11 @@ def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: boo
         )
     own_zone = "" if mode == "global" else client.request(GET_GLOBAL_LINK).zone
     view = _view_of(client, mesh)
+    if own_zone:
+        server = server and full_name(view, mesh, server)
     if zone in ("", own_zone):
+        service = full_name(view, mesh, service)
+        caller = f"{service}@{zone}" if zone else service
         ids = local_caller_ids(view, mesh, service, own_zone)
     else:
         ids = caller_ids(view, mesh, service, zone)
@@ -167,6 +179,12 @@ def _confirm_side_effects(grant: _Grant, *, yes: bool) -> None:
         effects.append(
             f"this also allows the calls of {', '.join(callers)}, because the services of one proxy share its "
             f"identity; to allow only {service}, give it a host of its own"
+        )
+    if workloads := sharing_accounts(grant.view, grant.mesh, service, grant.zone, grant.ids):
+        accounts = ", ".join(filter(None, map(account_in, grant.ids)))
+        effects.append(
+            f"this also allows the calls of {', '.join(workloads)}, because they share the ServiceAccount {accounts} "
+            f"with {service}; to allow only {service}, give it a ServiceAccount of its own"
         )
     if servers := indistinguishable_servers(grant.view, grant.mesh, grant.server):
         effects.append(

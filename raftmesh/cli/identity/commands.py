@@ -53,7 +53,7 @@ mesh_group.add_command(rollout_group)
     default="",
     metavar="NAME",
     shell_complete=complete_names("meshidentity"),
-    help="move from this MeshIdentity to the one of -f",
+    help="move from this MeshIdentity to the one of -f; without -f, to a copy that names pods by their accounts",
 )
 @click.option("--keep-mtls", is_flag=True, help="leave Mesh.mtls enabled, e.g. for a ZoneEgress")
 @pass_flags(StartFlags)
@@ -71,6 +71,9 @@ def migrate(
     connection: Connection,
 ) -> None:
     """Move all proxies from Mesh.mtls to a MeshIdentity, or back."""
+    # It loads all kinds, which the other commands of this module do not need.
+    from raftmesh.cli.identity.accounts import migrate_to_accounts
+
     exclusive({"--back": back, "--from": source, "--keep-mtls": keep_mtls})
     exclusive({"--back": back, "--file": file})
     request = StartRollout(
@@ -79,8 +82,10 @@ def migrate(
         to_identity=_identity_in(file, mesh) if file else None,
         keep_mtls=keep_mtls,
     )
+    client = connection.client()
     with narration(output):
-        outcome = start_or_continue(connection.client(), mesh, request, flags)
+        is_to_accounts = source and not file and not flags.abort
+        outcome = (migrate_to_accounts if is_to_accounts else start_or_continue)(client, mesh, request, flags)
     show(output, {"mesh": mesh, "outcome": outcome})
 
 

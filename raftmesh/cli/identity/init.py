@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from mesh.proxies.identity import PATH_BY_SERVICE, new_cluster_domain
+from mesh.admission.defaults import BY_PORT_NAME
+from mesh.proxies.identity import PATH_BY_ACCOUNT, PATH_BY_SERVICE, new_cluster_domain
 from mesh.resource import DISPLAY_NAME, ORIGIN, UNNAMED_ZONE
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
@@ -28,8 +29,6 @@ _POLL_S = 0.2
 _IDENTITY_READY_S = 60.0
 _IDENTITY_SPEC: dict[str, Any] = {
     "selector": {"dataplane": {"matchLabels": {}}},
-    # The default path needs the label kuma.io/workload, which many Dataplanes lack.
-    "spiffeID": {"path": PATH_BY_SERVICE},
     "provider": {
         "type": "Bundled",
         "bundled": {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True},
@@ -57,7 +56,9 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     """
     client = connection.client()
     _wait_until_ready(client, wait_s)
-    mode = client.call("GET", "/config").body["mode"]
+    settings = client.call("GET", "/config").body
+    mode = settings["mode"]
+    may_have_pods = settings["environment"] == "kubernetes" or mode == "global"
     if allow_all and mode == "global":
         raise CommandError(
             "--allow-all: does not apply to a global control plane, because each zone has its own trust domain; "
@@ -67,7 +68,8 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     try:
         stored = client.get("Mesh", mesh).document
     except NotFound:
-        documents.append({"type": "Mesh", "name": mesh, "meshServices": {"mode": "Exclusive"}})
+        new_mesh = {"type": "Mesh", "name": mesh, "meshServices": {"mode": "Exclusive"}}
+        documents.append(new_mesh | (BY_PORT_NAME if may_have_pods else {}))
     else:
         if identities := client.list("MeshIdentity", mesh=mesh):
             if mode == "global" and all(label_of(identity, ORIGIN) == "zone" for identity in identities):
@@ -81,7 +83,8 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
                 show(output, {"written": False}, f'nothing to do: mesh "{mesh}" already has mTLS')
             return
         _require_unused(client, stored)
-    spec, domain = _identity_spec(client, mesh)
+    # The default path needs the label kuma.io/workload, which many Dataplanes lack.
+    spec, domain = _identity_spec(settings, mesh, PATH_BY_ACCOUNT if may_have_pods else PATH_BY_SERVICE)
     advice = _trust_advice(client, mode, mesh)
     # A zone that has joined Global requires this label.
     labels = {ORIGIN: mode}
@@ -90,8 +93,11 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     client.transact(creations, reason=reason or "initialization of the mesh")
     if allow_all:
         _allow_all(client, mesh, reason)
+    names = f"its services are spiffe://{domain}/service/NAME"
+    if may_have_pods:
+        names += ", and its pods …/ns/NAMESPACE/sa/ACCOUNT"
     lines = [
-        f'mesh "{mesh}" has mTLS; its services are spiffe://{domain}/service/NAME',
+        f'mesh "{mesh}" has mTLS; {names}',
         _ALLOWED if allow_all else _DENIED,
     ]
     if advice:
@@ -163,15 +169,14 @@ def _main_identity_name(client: Client, mesh: str) -> str:
     return min(names, default="main")
 
 
-def _identity_spec(client: Client, mesh: str) -> tuple[dict[str, Any], str]:
+def _identity_spec(settings: dict[str, Any], mesh: str, path: str) -> tuple[dict[str, Any], str]:
     """Return the spec of the mesh's identity, and its trust domain as it is shown to the user."""
-    settings = client.call("GET", "/config").body
     zone = "ZONE" if settings["mode"] == "global" else settings["multizone"]["zone"]["name"]
     if zone != UNNAMED_ZONE:
-        return _IDENTITY_SPEC, f"{mesh}.{zone}.mesh.local"
+        return _IDENTITY_SPEC | {"spiffeID": {"path": path}}, f"{mesh}.{zone}.mesh.local"
     # All unnamed clusters would have the same trust domain, and could not be federated without changing it.
     domain = new_cluster_domain(mesh)
-    return _IDENTITY_SPEC | {"spiffeID": _IDENTITY_SPEC["spiffeID"] | {"trustDomain": domain}}, domain
+    return _IDENTITY_SPEC | {"spiffeID": {"path": path, "trustDomain": domain}}, domain
 
 
 def _require_unused(client: Client, mesh: dict[str, Any]) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 
 from msgspec.structs import replace
@@ -16,12 +16,13 @@ from msgspec.structs import replace
 from mesh.analysis.analyzers.denied_traffic import denies_everything
 from mesh.analysis.diagnostic import diagnostic
 from mesh.analysis.proxy_state import stopped_ports
+from mesh.kinds.proxies.pods import is_pod, readable_name
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.external_access import has_egress, is_unreachable, may_connect
 from mesh.proxies.host_addresses import advertised_names
-from mesh.proxies.identity import services_of
+from mesh.proxies.identity import PATH_BY_SERVICE, identity_for, path_template, services_of
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DIRECT, DIRECT_FROM, SERVICE_TAG, Resource, ResourceKey
 from mesh.wording import some_of
@@ -345,6 +346,25 @@ def _no_route(symptom: Symptom) -> ProbableCause:
 # --- permissions -----------------------------------------------------------------------------------
 
 
+def _renamed_caller(symptom: Symptom, policies: Sequence[Resource]) -> str:
+    """Return an explanation if a permission names a calling pod by another of its Services than its identity does."""
+    view = symptom.evidence.view
+    allowed = {
+        text.rpartition("/")[2] for policy in policies for text in _strings(item_of(policy).spec.get("rules"))
+    }
+    for pod in filter(is_pod, symptom.callers):
+        identity = identity_for(view, pod)
+        if identity is None or path_template(identity) != PATH_BY_SERVICE:
+            continue
+        own, *others = services_of(pod) or ("",)
+        if own not in allowed and (former := sorted(allowed.intersection(others))):
+            return (
+                f"the caller is allowed as {former[0]}, but the Service {readable_name(own)} has changed its identity; "
+                f"delete that Service, and then run raftmesh mesh migrate-identity --from {identity.display_name}"
+            )
+    return ""
+
+
 def _denied(symptom: Symptom) -> ProbableCause:
     evidence, mesh = symptom.evidence, symptom.target.mesh
     if evidence.once(("denied", mesh), lambda: denies_everything(mesh, evidence.view)):
@@ -379,6 +399,9 @@ def _denied(symptom: Symptom) -> ProbableCause:
         if symptom.failure.policy in (permission.name, permission.display_name)
     ]:
         suspects = of_resources(*denying)
+    elif renamed := _renamed_caller(symptom, policies):
+        # The permissions are as they should be, and have worked.
+        return ProbableCause(symptom.problem("permission-denied", "is denying calls", f"{detail}; {renamed}"))
     return ProbableCause(
         symptom.problem("permission-denied", "is denying calls", detail), suspects, True, covers=covers
     )

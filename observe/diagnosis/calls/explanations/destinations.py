@@ -19,6 +19,7 @@ from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
 from mesh.policy.matching.targetref import matched
 from mesh.policy.metadata import Role
+from mesh.policy.producers import out_of_namespace
 from mesh.policy.values import target_of
 from mesh.proxies.external_access import stand_in
 from mesh.proxies.layout import destinations_of, ports_of
@@ -528,7 +529,10 @@ def _missing_backends(evidence: Evidence, route: Resource, rule: Json) -> str:
             Target(backend.kind, backend.mesh, backend.display_name, backend.namespace, port, backend.zone)
             for backend in services
         )
-        faults.append(_fault(evidence, route.mesh, ref, services) or min(map(of_protocol, targets)))
+        labels = (service.labels for service in evidence.view.list(ref["kind"], route.mesh))
+        confined = "" if services else out_of_namespace(item_of(route).meta, ref, labels)
+        fault = confined and f"it may not select the {ref['kind']} {_name_in(ref)}: {confined}"
+        faults.append(fault or _fault(evidence, route.mesh, ref, services) or min(map(of_protocol, targets)))
     return faults[0] if faults and all(faults) else ""
 
 

@@ -52,6 +52,7 @@ from tests.support.cli.running import Cli
 from tests.support.cp.auth import access
 from tests.support.cp.worker import OPEN, Api, ApiFactory
 from tests.support.identity.documents import identity, inline, permission, root, trust
+from tests.support.kubernetes import derived
 from tests.support.kubernetes.custom_resources import CONNECTED, GLOBAL
 from tests.support.mesh.analysis.documents import NOON, insight
 from tests.support.mesh.gateways import mesh_gateway
@@ -202,6 +203,8 @@ VAULT = {"enabledBackend": "v", "backends": [{"name": "v", "type": "vault", "con
 COPIED_TOKEN = IssuedToken(
     "t", "dataplane", NOW_S, NOW_S + 86_400, mesh="default", name="web", renewed_twice_s=NOW_S
 )
+NAMED_PORT = derived.service(ports=[{"name": "http", "port": 80, "targetPort": 8080}])
+PODS = derived.zone_of([derived.namespace(), derived.pod(), NAMED_PORT], [mesh()]).view.list("Dataplane")
 
 EXAMPLES = {
     # Documents.
@@ -460,6 +463,12 @@ EXAMPLES = {
         stored=[
             record_of(Failure(ResourceKey("MeshService", "default", "web"), "planted", reporter=GENERATORS))
         ],
+    ),
+    "check_tcp_ports": Example("port-names-ignored", "kubectl patch service web", stored=PODS),
+    "check_pod_identities": Example(
+        "identity-follows-services",
+        "--from main",
+        stored=[*PODS, identity(spiffeID={"path": "/service/{{ .Service }}"})],
     ),
     "check_controllers": Example("controllers-stalled", "generators", fault=stall_controller),
     "check_keys": Example("keys", "cluster rotate-keys", stored=[REPLICA_URLS.resource({}, "cp-9")]),

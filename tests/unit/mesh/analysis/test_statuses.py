@@ -345,3 +345,13 @@ def test_a_reference_to_a_missing_collector_is_reported() -> None:
         world(trace, collector | {"labels": {"app": "collector"}})
     )
     assert "OpenTelemetry" not in warnings_in(world(trace, collector | {"labels": reference["labels"]}))
+
+
+def test_a_backend_outside_the_namespace_of_a_route_is_not_said_to_be_missing() -> None:
+    backend = {"kind": "MeshService", "labels": {"kuma.io/display-name": "backend"}, "port": 80}
+    written = resource(route(backend))
+    in_shop = {"k8s.kuma.io/namespace": "shop", "kuma.io/policy-role": "producer"}
+    view = world(mesh_service("backend") | {"labels": {"kuma.io/display-name": "backend"}})
+    missing = References(view, "default", "").missing(replace(written, labels={**written.labels, **in_shop}))
+    (of_backend,) = (found for found in missing if "backendRefs" in found.path)
+    assert "move the route to the system namespace" in of_backend.hint

@@ -50,6 +50,7 @@ UNGUARDED_MODULES = {
     "without --guard, one deletion is the same request as kumactl's": "resources/delete.py",
     "it writes the identity that the zones already use, as a part of the plan that it shows": "operations/confirm.py",
     A_GUARD: "resources/writing/safeguards.py",
+    "it lists the callers' new IDs before a rollout, and removes unused ones after it": "identity/accounts.py",
 }
 UNGUARDED_ROUTES = {
     NO_RESOURCES: "/cluster/.*|/silences.*",

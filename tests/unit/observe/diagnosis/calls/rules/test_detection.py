@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.builders import dataplane, policy
+from chaos.builders import TRANSPARENT, dataplane, policy
 from chaos.traffic_reports import DENIED, REFUSED
 from tests.support.diagnosis.simulated_site import CALLERS, SERVERS, Behavior, Call, Logged, Site, responds
+from tests.support.identity.documents import identity
 from tests.support.mesh.gateways import mesh_gateway
 
 pytestmark = pytest.mark.slow
@@ -232,3 +233,16 @@ def test_fault_injection_is_only_blamed_for_the_delay_that_it_causes(fault: obje
     site = Site(1, policy("MeshFaultInjection", "chaos", rules=[{"default": {"http": [fault]}}]))
     after_fault(site, always(SLOW))
     assert [problem.code for problem in site.problems()] == [code]
+
+
+def test_a_service_that_has_renamed_its_pods_is_blamed_instead_of_the_permission() -> None:
+    pods = [dataplane(name, service="web", networking=TRANSPARENT) for name in CALLERS]
+    for pod in pods:
+        pod["labels"] = {"raftmesh.io/pod-uid": pod["name"]}
+        pod["networking"]["inbound"].append({"port": 81, "tags": {"kuma.io/service": "a_shop_svc_80"}})
+    by_service = identity(spiffeID={"path": "/service/{{ .Service }}"})
+    site = Site(0, *pods, by_service)
+    site.run(45, (USERS, always(responds(403, details=DENIED))))
+    (problem,) = (found for found in site.problems() if found.code == "permission-denied")
+    assert "the Service a.shop has changed its identity" in problem.detail
+    assert "migrate-identity --from main" in problem.detail
