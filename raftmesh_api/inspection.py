@@ -181,6 +181,35 @@ class TappedRequest(Model, frozen=True, kw_only=True):
     reason: Text = ""
 
 
+class PathSummary(Model, frozen=True, kw_only=True):
+    """The tapped requests with one method and path, in a table of `raftmesh tap --by-path` (event type `paths`).
+
+    Attributes:
+        destination: The called service and its port.
+        method: The HTTP method, or "gRPC".
+        path: The path or the gRPC method, with `{id}` in place of IDs; "(other)" for those that exceed the limit.
+        errors: The requests that got no response, a 5xx, or a gRPC status that `raftmesh top` counts as an error.
+        last_error: The outcome of the latest of them, such as "503" or "UNKNOWN".
+        p50_ms: The median duration of the latest requests.
+    """
+
+    direction: Literal["inbound", "outbound"]
+    destination: str
+    method: str
+    path: str
+    requests: int
+    errors: int
+    last_error: str
+    p50_ms: float
+    p99_ms: float
+
+
+class PathTable(Model, frozen=True):
+    """All requests since a tap began, by path, with the most errors first."""
+
+    items: list[PathSummary]
+
+
 class TapStatus(Model, frozen=True):
     """How much traffic the live stream of `raftmesh tap` covers (event type `status`).
 

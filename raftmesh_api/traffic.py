@@ -126,6 +126,7 @@ class TrafficEdge(Flow, frozen=True, kw_only=True):
 
     Attributes:
         seen_by: "destination" if the caller's zone has not reported, so that the numbers are the server's.
+        unseen: For a TCP port of a service, a sentence which says that requests are not seen, and how to change that.
     """
 
     source: Caller
@@ -133,6 +134,7 @@ class TrafficEdge(Flow, frozen=True, kw_only=True):
     requested: tuple[RequestedDestination, ...] = ()
     seen_by: str = ""
     estimated: bool = False
+    unseen: str = ""
 
 
 class InboundTraffic(Flow, frozen=True, kw_only=True):

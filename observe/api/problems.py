@@ -23,8 +23,11 @@ from cp.http_errors import bad_parameter
 from cp.limits import DIAGNOSTICS_MAX
 from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
 from mesh.documents.codec import rfc3339
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.pods import with_readable_names
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
+from mesh.view import View
 from observe.api.topology import evaluation_time_ms
 from observe.diagnosis.calls.explanations.destinations import routed_to
 from observe.diagnosis.calls.selection import Selection
@@ -80,8 +83,19 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
             problems
         )
     problems = list(with_silences(problems, view, time_ms / 1000, is_global=context.config.mode == "global"))
-    listed = [replace(problem, id=problem_id(problem)) for problem in problems[:DIAGNOSTICS_MAX]]
+    listed = [_as_listed(problem, view) for problem in problems[:DIAGNOSTICS_MAX]]
     return Diagnosis(len(problems), listed, _status(problems), rfc3339(time_ms))
+
+
+def _as_listed(problem: Diagnostic, view: View) -> Diagnostic:
+    """Return a problem with its ID. In a mesh that has only MeshServices, its text names pods as these do."""
+    problem = replace(problem, id=problem_id(problem))
+    mesh = MESH.get(view, "", problem.mesh)
+    if mesh is None or mesh.spec.mesh_services_mode != "Exclusive":
+        return problem
+    return replace(
+        problem, message=with_readable_names(problem.message), detail=with_readable_names(problem.detail)
+    )
 
 
 async def visible_problems(request: web.Request, context: Context) -> list[Diagnostic]:

@@ -1,7 +1,7 @@
 """`GET /meshes/{mesh}/tap`: the requests of a service's proxies, as server-sent events (docs/observability/tap.md).
 
-The events are `status` (observe/tap/session.py), `request` (messages.py), and `end` with a `reason`. A stream
-that ends without `end` has lost its replica. Nothing is kept, so it cannot be resumed.
+The events are `status` (observe/tap/session.py), `request` (messages.py) or `paths` (paths.py), and `end`
+with a `reason`. A stream that ends without `end` has lost its replica. Nothing is kept, so it cannot be resumed.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import logging
 import re
 import time
 import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from aiohttp import web
@@ -21,22 +21,29 @@ from cp.api.context import Context
 from cp.api.encoding.sse_messages import encode_message
 from cp.api.requests.auth import user_of, while_authenticated
 from cp.api.requests.consistency import synced_view
-from cp.api.requests.parameters import seconds
+from cp.api.requests.parameters import flag, seconds
 from cp.api.requests.quota import Quota
 from cp.api.routing import route
-from cp.api.schemas import DURATION, NUMBER, TEXT, describe_media, query
+from cp.api.schemas import DURATION, FLAG, NUMBER, TEXT, describe_media, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
 from cp.zones.queries.sending import ZoneQueries
+from mesh.analysis.service_names import find_service, is_owned_by
+from mesh.errors import closest
 from mesh.formats.durations import format_s
-from mesh.kinds.proxies.pods import name_in_zone
+from mesh.kinds.policy_structs import REQUESTS
+from mesh.kinds.proxies.pods import RESERVED_PORT, name_in_zone, readable_address, readable_name
+from mesh.kinds.services.port_protocols import unseen_requests
 from mesh.resource import ResourceKey
+from mesh.view import View
 from observe.diagnosis.diagnostician import topology_for
 from observe.tap import messages
 from observe.tap.messages import Batch, Filter, Poll, merge
+from observe.tap.paths import Paths
 from observe.tap.session import TOO_MANY, Session
 from observe.tap.taps import TAP, Taps
-from raftmesh_api.inspection import STATUS_MAX, TEXT_CHARS_MAX
+from raftmesh_api.inspection import STATUS_MAX, TEXT_CHARS_MAX, TappedRequest
+from raftmesh_api.topology import ServiceSummary
 from raftmesh_api.transport.limits import WATCH_BOOKMARK_S
 
 log = logging.getLogger(__name__)
@@ -54,15 +61,17 @@ class _Readers(Quota):
     right=Right.TAP,
     scope=Scope.MESH,
     tag="inspection",
-    responses={"200": describe_media("text/event-stream", "the events status, request and end")},
+    responses={"200": describe_media("text/event-stream", "the events status, request or paths, and end")},
     parameters=(
-        query("service", TEXT, "the service whose proxies are tapped") | {"required": True},
+        query("service", TEXT, "the service or Deployment whose proxies are tapped") | {"required": True},
         query("from", TEXT, "only inbound requests of this caller"),
         query("to", TEXT, "only outbound requests to this destination"),
         query("status", TEXT, "only these statuses: 503, 5xx or 400-599; 0 is no response"),
+        query("errors", FLAG, "only failed requests, including gRPC errors"),
+        query("byPath", FLAG, "send a table of the requests so far by path, instead of each request"),
         query("method", TEXT, "only this method"),
         query("path", TEXT, "only paths with this prefix"),
-        query("rate", NUMBER, "requests per second, at most 100 (default: 20)"),
+        query("rate", NUMBER, "requests per second, at most 100 (default: 20; with byPath, 100)"),
         query("duration", DURATION, "at most 1h (default: 5m)"),
     ),
 )
@@ -97,7 +106,12 @@ class _Reader:
         service = request.query.get("service", "")
         if not 0 < len(service) <= _SERVICE_CHARS_MAX:
             raise bad_parameter("service", "must be the name of a service")
-        wanted, rate = _filter(request.query), _rate(request.query)
+        self._paths = Paths() if flag(request, "byPath", otherwise=False) else None
+        wanted = _filter(request.query, only_errors=flag(request, "errors", otherwise=False))
+        rate = _rate(request.query, messages.RATE_DEFAULT if self._paths is None else messages.RATE_MAX)
+        # The name that the user gave, if it is that of a Deployment. The service may have other pods, too.
+        self._deployment = ""
+        self._tcp_warnings: list[str] = []
         self._poll = Poll(uuid.uuid4().hex, mesh, service, {}, wanted, rate, self._user.name[:256])
         self._session = Session(self._poll, time.monotonic())
         self.shown = 0
@@ -113,30 +127,37 @@ class _Reader:
         if await self._proxies() is None:
             detail = f"service: mesh {poll.mesh[:253]!r} has no service {poll.service!r} with proxies"
             where = "" if context.config.mode == "global" else " in this zone"
-            raise Problem(404, "Not Found", f"{detail}{where}; to see the calls to it, tap a caller")
+            services = (await topology_for(context, synced_view(context).view)).services
+            names = {readable_name(service.name) for service in services if service.mesh == poll.mesh}
+            similar = closest(poll.service, names - {poll.service})
+            hint = f"did you mean {similar}?" if similar else "to see the calls to it, tap a caller"
+            raise Problem(404, "Not Found", f"{detail}{where}; {hint}")
         if context.config.mode != "global" and (refusal := context.services.get(Taps).refusal()):
             raise Problem(409, "Conflict", refusal)
         if len(context.services.get(Taps)) >= messages.TAPS_MAX:
             raise Problem(429, "Too many requests", TOO_MANY, headers={"Retry-After": "5"})
 
     async def _complete_names(self) -> None:
-        """Qualify the service and destination names with their namespace, where that is unambiguous."""
+        """Replace the names that the user gave with those of the services, where that is unambiguous."""
         poll = self._poll
         topology = await topology_for(self._context, synced_view(self._context).view)
         services = [service for service in topology.services if service.mesh == poll.mesh]
-
-        def full(name: str) -> str:
-            names = {
-                service.name
-                for service in services
-                if name in (service.name, service.name.removesuffix(f".{service.namespace}"))
-            }
-            return names.pop() if len(names) == 1 else name
-
+        proxies = [proxy for proxy in topology.proxies.values() if proxy.mesh == poll.mesh]
+        service, owned = find_service(poll.service, services, proxies)
+        self._deployment = poll.service if owned else ""
         name, colon, port = poll.filter.destination.partition(":")
-        wanted = msgspec.structs.replace(poll.filter, destination=full(name) + colon + port)
-        self._poll = msgspec.structs.replace(poll, service=full(poll.service), filter=wanted)
+        destination, _ = find_service(name, services, proxies)
+        # A pod's service tag has a port, but only one that the user has given limits the tap.
+        shown = readable_address(name) if name == destination else readable_name(destination)
+        caller, _ = find_service(poll.filter.caller, services, proxies)
+        wanted = msgspec.structs.replace(
+            poll.filter, caller=readable_name(caller), destination=shown + colon + port
+        )
+        self._poll = msgspec.structs.replace(poll, service=service, filter=wanted)
         self._session = Session(self._poll, time.monotonic())
+        for summary in services:
+            if summary.name in (service, destination):
+                self._tcp_warnings += _tcp_warnings(topology.view, summary)
 
     async def follow(self, response: web.StreamResponse, duration_s: float) -> str:
         """Write events. Returns why the tap is over; "" if the client has left, or the worker stops."""
@@ -149,7 +170,9 @@ class _Reader:
                     polls = self._session.polls(await self._proxies() or (), time.monotonic())
                     batches, now = await self._send(polls), time.monotonic()
                     requests, status = self._session.received(batches, now)
-                    events = [_event("request", request) for request in requests]
+                    warnings = list(dict.fromkeys([*status.warnings, *self._tcp_warnings]))
+                    status = msgspec.structs.replace(status, warnings=warnings)
+                    events = self._events(requests)
                     if status != last_status or now >= status_due:
                         last_status, status_due = status, now + WATCH_BOOKMARK_S
                         events.insert(0, _event("status", status))
@@ -161,6 +184,12 @@ class _Reader:
         except Problem as problem:
             return problem.detail or problem.title
         return ""
+
+    def _events(self, requests: Sequence[TappedRequest]) -> list[bytes]:
+        if self._paths is None:
+            return [_event("request", request) for request in requests]
+        self._paths.add(requests)
+        return [_event("paths", self._paths.table())] if requests else []
 
     async def stop(self) -> None:
         """Stop the proxies' request logging now, without waiting for the lease to expire."""
@@ -182,6 +211,8 @@ class _Reader:
         keys = [ResourceKey("Dataplane", poll.mesh, name) for service in services for name in service.proxies]
         if not (keys := [key for key in keys if key in topology.proxies]):
             return None
+        if self._deployment:
+            keys = [key for key in keys if is_owned_by(topology.proxies[key], self._deployment)]
         is_global = self._context.config.mode == "global"
         return [
             (row.zone, name_in_zone(topology.sources[key][0]) if is_global else key.name)
@@ -206,11 +237,25 @@ class _Reader:
         }
 
 
+def _tcp_warnings(view: View, service: ServiceSummary) -> list[str]:
+    """Return a warning for each port of a service whose requests cannot be tapped, because it is TCP."""
+    if service.type == "MeshService" and (declared := view.get(service.type, service.mesh, service.resource)):
+        ports = (port.port for port in declared.spec.ports if port.app_protocol not in REQUESTS)
+        warnings = [unseen_requests(declared.display_name, declared.namespace, port) for port in ports]
+    else:
+        proxy = view.get("Dataplane", service.mesh, service.proxies[0]) if service.proxies else None
+        inbounds = proxy.spec.networking.inbound if proxy and proxy.spec.networking else ()
+        own = (inbound for inbound in inbounds if inbound.service == service.name)
+        ports = (inbound.port for inbound in own if inbound.app_protocol not in REQUESTS)
+        warnings = [unseen_requests(service.name, "", port) for port in ports if port != RESERVED_PORT]
+    return warnings[: messages.WARNINGS_MAX]
+
+
 def _event(name: str, body: object) -> bytes:
     return encode_message(name, 0, msgspec.json.encode(body))
 
 
-def _filter(parameters: Mapping[str, str]) -> Filter:
+def _filter(parameters: Mapping[str, str], *, only_errors: bool) -> Filter:
     """Parse the tap's request filter from the query parameters. Raises Problem."""
     texts = {name: parameters.get(name, "") for name in ("from", "to", "method", "path")}
     for name, text in texts.items():
@@ -221,7 +266,9 @@ def _filter(parameters: Mapping[str, str]) -> Filter:
     if not re.fullmatch(r"(/[^?#;]*)?", texts["path"]):
         raise bad_parameter("path", "must begin with a slash, and cannot have a query or parameters")
     lowest, highest = _statuses(parameters.get("status") or f"0-{STATUS_MAX}")
-    return Filter(texts["from"], texts["to"], texts["method"].upper(), texts["path"], lowest, highest)
+    return Filter(
+        texts["from"], texts["to"], texts["method"].upper(), texts["path"], lowest, highest, only_errors
+    )
 
 
 def _statuses(text: str) -> tuple[int, int]:
@@ -235,8 +282,8 @@ def _statuses(text: str) -> tuple[int, int]:
     )
 
 
-def _rate(parameters: Mapping[str, str]) -> int:
-    text = parameters.get("rate") or str(messages.RATE_DEFAULT)
+def _rate(parameters: Mapping[str, str], default: int) -> int:
+    text = parameters.get("rate") or str(default)
     if not re.fullmatch(r"[0-9]{1,3}", text) or not 1 <= int(text) <= messages.RATE_MAX:
         raise bad_parameter("rate", f"must be a number from 1 to {messages.RATE_MAX}")
     return int(text)

@@ -14,6 +14,7 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta
 
 from cp.write.impact import Resources, node_metadata
+from mesh.kinds.proxies.pods import with_readable_names
 from mesh.proxies import reauthorization
 from mesh.proxies.installed_hosts import old_envoys
 from mesh.resource import Resource, ResourceKey
@@ -131,8 +132,9 @@ def announce_drains(
 
 
 def _announcement(sentence: _Sentence, ends: _Ends) -> Announcement:
-    callers = format_names(ends.callers)
-    subject = sentence.subject.format(callers=callers, destinations=format_names(ends.destinations))
+    callers = format_names(set(map(with_readable_names, ends.callers)))
+    destinations = format_names(set(map(with_readable_names, ends.destinations)))
+    subject = sentence.subject.format(callers=callers, destinations=destinations)
     if sentence.subject == _INBOUND and callers:
         subject += f" (known callers: {callers})"
     message = f"{subject} would be closed when the drain time ends, because {_BECAUSE[sentence.reason]}"

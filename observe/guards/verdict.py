@@ -13,6 +13,7 @@ from typing import NamedTuple, get_args
 from msgspec.structs import replace
 
 from mesh.formats.durations import format_latency
+from mesh.kinds.proxies.pods import readable_name
 from mesh.records.guards import Call
 from observe.drains.counts import format_drained
 from observe.guards import limits
@@ -142,7 +143,7 @@ def _count_once(evidence: Sequence[Evidence]) -> Sequence[Evidence]:
 
 
 def _named(evidence: Evidence) -> str:
-    caller = "" if evidence.caller == ANY_CALLER else f" from {evidence.caller}"
+    caller = "" if evidence.caller == ANY_CALLER else f" from {readable_name(evidence.caller)}"
     return f"calls{caller} to {evidence.service}"
 
 

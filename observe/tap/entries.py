@@ -10,9 +10,12 @@ import re
 import time
 
 from mesh.documents.json_form import rfc3339
+from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.pods import is_pod, readable_address, readable_name
+from mesh.proxies.identity import account_in, caller_name
 from mesh.view import View
-from observe.tap.messages import printable
+from observe.tap.messages import CALLER_GAVE_UP, printable
 from observe.traffic.names import NamesCache, inbound_at, source_of
 from raftmesh_api.inspection import STATUS_MAX, TEXT_CHARS_MAX, TappedRequest
 from xds.envoy.messages.tap import FIELDS
@@ -37,8 +40,8 @@ _REASONS = {
     "UR": "request reset",
     "UPE": "protocol error",
     "DPE": "invalid request",
-    "DC": "caller gave up",
-    "DR": "caller gave up",
+    "DC": CALLER_GAVE_UP,
+    "DR": CALLER_GAVE_UP,
     "URX": "retries exhausted",
 }
 
@@ -53,6 +56,7 @@ class EntryReader:
     def __init__(self, view: View, names: NamesCache, mesh: str, name: str, service: str) -> None:
         self._proxy = DATAPLANE.get(view, mesh, name)
         self._source = None if self._proxy is None else source_of(self._proxy)
+        self._view = view
         self._names = names
         self._service = service
 
@@ -88,17 +92,41 @@ class EntryReader:
         if self._proxy is None or self._source is None:
             return None
         inbound = inbound_at(self._proxy, self._source, fields["local"].rpartition(":")[2], "")
-        if inbound is None or (inbound.name != self._service and self._service in self._proxy.spec.services):
+        if inbound is None:
             return None
+        if is_pod(self._proxy):
+            return self._caller(fields), self._port_of_pod(inbound.port) or str(inbound)
+        if inbound.name != self._service and self._service in self._proxy.spec.services:
+            return None
+        return self._caller(fields), str(inbound)
+
+    def _port_of_pod(self, port: int) -> str:
+        """Return NAME.NAMESPACE:PORT of a Service that targets a port of the pod, preferably of the tapped one."""
+        inbounds = required(required(self._proxy).spec.networking).inbound
+        tags = [inbound.service for inbound in inbounds if inbound.port == port]
+        tapped = (tag for tag in tags if readable_name(tag) == readable_name(self._service))
+        return readable_address(next(tapped, tags[0]))
+
+    def _caller(self, fields: dict[str, str]) -> str:
+        """Return the caller's service, else the name in its certificate, else its IP address."""
         identity = fields["peer"].partition(",")[0]
-        caller = identity.rpartition("/")[2] or fields["downstream"].rpartition(":")[0].strip("[]")
-        return caller, str(inbound)
+        address = fields["downstream"].rpartition(":")[0].strip("[]")
+        if not (account := account_in(identity)):
+            return readable_name(identity.rpartition("/")[2]) or address
+        # Several workloads may have the account. The address tells which one it is, unless that is in another zone.
+        mesh = required(self._proxy).mesh
+        for key in self._view.lookup("pod_by_address", mesh, address):
+            pod = required(self._view.get(*key))
+            if identity in self._names.identities(pod):
+                return readable_name(caller_name(pod))
+        return account
 
     def _outbound(self, fields: dict[str, str]) -> tuple[str, str] | None:
         if self._source is None:
             return None
         target = self._names.target(self._source.mesh, fields["cluster"], "")
-        return self._source.name, fields["upstream"] if target is None else str(target)
+        destination = fields["upstream"] if target is None else readable_address(str(target))
+        return readable_name(self._source.name), destination
 
 
 def _number(text: str) -> float:

@@ -12,6 +12,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from observe.traffic.failures import GRPC_ERRORS
 from raftmesh_api.inspection import STATUS_MAX, TEXT_CHARS_MAX, HttpStatus, TappedRequest, Text
 
 # The limit of concurrent taps in the whole cluster.
@@ -29,10 +30,18 @@ POLL_S = 0.5
 # A worker forgets a tap that was not polled for so long. A poll waits up to 4 s for a replica, or 5 s for a zone.
 LEASE_S = 10.0
 WARNINGS_MAX = 10
+CALLER_GAVE_UP = "caller gave up"
 
 _Name = Annotated[str, Meta(max_length=2 * TEXT_CHARS_MAX)]
 _Count = Annotated[int, Meta(ge=0, le=1 << 40)]
 _Share = Annotated[float, Meta(gt=0, le=1)]
+
+
+def is_error(request: TappedRequest) -> bool:
+    """Return whether a request got no response, a 5xx or a server's gRPC error, or was ended by a proxy."""
+    has_failed = request.status == 0 or request.status >= 500 or request.grpc_status in GRPC_ERRORS
+    # A caller may cancel a stream that works.
+    return has_failed or request.reason not in ("", CALLER_GAVE_UP)
 
 
 class Filter(Struct, frozen=True):
@@ -42,6 +51,7 @@ class Filter(Struct, frozen=True):
         caller: Matches only inbound requests from this caller.
         destination: Matches only outbound requests to this destination, with or without a port.
         path: A path prefix.
+        only_errors: Matches only the requests for which `is_error` is true.
     """
 
     caller: Text = ""
@@ -50,9 +60,12 @@ class Filter(Struct, frozen=True):
     path: Text = ""
     status_min: HttpStatus = 0
     status_max: HttpStatus = STATUS_MAX
+    only_errors: bool = False
 
     def matches(self, request: TappedRequest) -> bool:
         """Return whether a request passes the filter."""
+        if self.only_errors and not is_error(request):
+            return False
         if self.caller and (request.direction, request.caller) != ("inbound", self.caller):
             return False
         names = request.destination, request.destination.rpartition(":")[0]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 
+from mesh.kinds.proxies.pods import readable_name
 from mesh.proxies.identity import zone_of_proxy
 from mesh.view import View
 from observe.traffic.edges import timestamp
@@ -39,12 +40,18 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
     sources = (source_of(dataplane) for mesh in meshes for dataplane in view.list("Dataplane", mesh))
     proxies = Counter(source for source in sources if source is not None)
     seconds = {source: summary.observed_s(source) for source in proxies}
-    if never := [source.name for source in proxies if not seconds[source]]:
+    if never := [readable_name(source.name) for source in proxies if not seconds[source]]:
         yield f"the calls of {format_names(never)} are unknown: no proxy has reported them"
-    if briefly := [f"{source.name} ({period(s)})" for source, s in seconds.items() if 0 < s < observed_s / 2]:
+    if briefly := [
+        f"{readable_name(source.name)} ({period(s)})"
+        for source, s in seconds.items()
+        if 0 < s < observed_s / 2
+    ]:
         yield f"some callers were observed for less than half of that time: {format_names(briefly)}"
     if silent := [
-        source.name for source in proxies if seconds[source] and summary.proxies[source] < proxies[source]
+        readable_name(source.name)
+        for source in proxies
+        if seconds[source] and summary.proxies[source] < proxies[source]
     ]:
         yield f"not all proxies of {format_names(silent)} are currently reporting"
     zones = {zone_of_proxy(ingress) for ingress in view.list("ZoneIngress")}

@@ -7,12 +7,15 @@ from functools import lru_cache
 from typing import Any
 
 from mesh.documents.json_form import rfc3339
+from mesh.kinds.services.port_protocols import unseen_requests
 from observe.traffic.edges import (
     INBOUND,
+    TAGGED,
     ZONE_PROXIES,
     Edge,
     ProxyKey,
     Shares,
+    Target,
     TimeSeries,
     Values,
     edge_document,
@@ -72,7 +75,7 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
                 }
                 for addressed, rate in values.requested
             ]
-            edges.append(edge_document(edge, zone) | numbers | {"requested": requested})
+            edges.append(edge_document(edge, zone) | numbers | {"requested": requested} | _unseen(target))
     return {
         "time": timestamp(at or summary.now),
         "since": timestamp(summary.started and max(summary.started, summary.now - STEPS * STEP_S)),
@@ -83,6 +86,12 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
         "handshakes": handshakes,
         "zoneProxies": hops,
     }
+
+
+def _unseen(target: Target) -> Json:
+    if target.protocol != "tcp" or target.kind not in ("MeshService", TAGGED):
+        return {}
+    return {"unseen": unseen_requests(target.name, target.namespace, target.port)}
 
 
 def gaps_document(summary: Summary, connected: Iterable[ProxyKey], window_s: float) -> Json:

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from mesh.documents.json_form import rfc3339
+from mesh.kinds.proxies.pods import readable_name
 from mesh.kinds.services.service_key import ServiceKey
 from observe.traffic.failures import REDIRECTS, Failure, Reason
 from observe.traffic.history.episodes import Episode
@@ -433,7 +434,9 @@ class Query(msgspec.Struct, frozen=True):
 
     def is_of_service(self, source: Source, target: Target) -> bool:
         """Return whether an edge has the service at one of its ends; True if the query names none."""
-        return self.service in ("", source.name, target.name) or self.service == target.service.qualified_name
+        if self.service in ("", source.name, target.name):
+            return True
+        return self.service in (readable_name(source.name), readable_name(target.service.qualified_name))
 
 
 _Rows = tuple[Source, list[tuple[int, Values]]]

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from mesh.kinds.base import required
+from mesh.kinds.proxies.pods import readable_name
 from mesh.proxies.callers import UnknownService, future_ids
 from observe.traffic.coverage import period
 from observe.traffic.edges import Edge, Source, Target, Values, edge_document, timestamp
@@ -166,10 +167,11 @@ def _requires_mtls(before: Paths, after: Paths, socket: Socket) -> bool:
 
 
 def _message(edge: Edge, values: Values, reason: str, now: float, where: str) -> str:
-    source, target = edge
+    caller = readable_name(edge[0].name)
+    target = edge[1]
     if reason == LINK:
         return (
-            f"open connections between the instances of {source.name}{where} would be closed ({values.active:.0f} to "
+            f"open connections between the instances of {caller}{where} would be closed ({values.active:.0f} to "
             f"{target}), which can split a cluster; {LINK_REMEDY}"
         )
     unit = "connections" if target.protocol == "tcp" else "requests"
@@ -178,4 +180,4 @@ def _message(edge: Edge, values: Values, reason: str, now: float, where: str) ->
         if values.rate >= 0.1
         else f"last seen {period(now - values.last_seen)} ago"
     )
-    return f"calls from {source.name}{where} to {target} {_CONSEQUENCES[reason]} ({seen})"
+    return f"calls from {caller}{where} to {target} {_CONSEQUENCES[reason]} ({seen})"

@@ -97,6 +97,8 @@ class Failure(NamedTuple):
     via: str = ""
 
 
+GRPC_ERRORS = frozenset({2, 4, 12, 13, 14, 15})
+"""The gRPC statuses that OpenTelemetry counts as errors of a server."""
 GRPC_STATUSES = (
     "OK", "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS",
     "PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", "UNIMPLEMENTED",

@@ -99,9 +99,7 @@ def add_zones(query: Query, zones: dict[str, Summary], unknown: Mapping[str, str
     total = Summary(query.seen_after, now, zones=zones, unknown_zones=dict(unknown))
     total.warnings = [f"the traffic of zone {zone} is unknown: {reason}" for zone, reason in unknown.items()]
     for zone, summary in zones.items():
-        summary.edges = {
-            edge: values for edge, values in summary.edges.items() if _is_of(edge, query.service)
-        }
+        summary.edges = {edge: values for edge, values in summary.edges.items() if query.is_of_service(*edge)}
         total.started, total.restarted = (
             max(total.started, summary.started),
             max(total.restarted, summary.restarted),
@@ -121,10 +119,6 @@ def add_zones(query: Query, zones: dict[str, Summary], unknown: Mapping[str, str
         for edge, series in summary.series.items():
             total.series[edge] = series.plus(total.series.get(edge))
     return total
-
-
-def _is_of(edge: Edge, service: str) -> bool:
-    return service in ("", edge[0].name, edge[1].name)
 
 
 class ReceivedCall(NamedTuple):

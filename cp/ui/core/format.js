@@ -10,6 +10,9 @@ export const compareText = new Intl.Collator("en", { numeric: true }).compare;
 /** A number with three digits at most. */
 export const short = (value) => (value > 0 && value < 0.01 ? "<0.01" : SHORT.format(Number(value.toFixed(2))));
 
+/** NAME.NAMESPACE for the service tag of a pod, as in all other outputs. Any other name stays. */
+export const readableName = (name) => name.replace(/^([^_]+)_([^_]+)_svc(_\d+)?$/, "$1.$2");
+
 export const perSecond = (rate) => `${short(rate)}/s`;
 
 export const percent = (part, whole) => `${short(whole ? (100 * part) / whole : 0)}%`;

@@ -1,9 +1,10 @@
 /** The tables of proxies and of calls, which several views show. */
-import { compareText, milliseconds, percent, perSecond } from "../core/format.js";
+import { compareText, count, milliseconds, percent, perSecond, readableName } from "../core/format.js";
 import { healthOf, PERCENTILES } from "../model/traffic.js";
-import { ago, badge, callLink, muted, resourceLink, statusBadge, STATUSES } from "../parts/basics.js";
+import { ago, badge, callLink, muted, notice, resourceLink, statusBadge, STATUSES } from "../parts/basics.js";
 import { table } from "../parts/table.js";
 
+const UNSEEN_SHOWN = 3;
 const RANKS = Object.fromEntries(Object.keys(STATUSES).map((status, rank) => [status, rank]));
 
 /** For rows that are proxies or services. */
@@ -21,7 +22,19 @@ export const TRAFFIC_COLUMNS = {
 };
 
 export function rateText({ rate, active, isTcp }) {
-  return isTcp ? `${perSecond(rate)} TCP, ${active} open` : perSecond(rate);
+  if (!isTcp) return perSecond(rate);
+  // One connection may carry any number of requests.
+  return !rate && active ? `TCP, ${active} open` : `${perSecond(rate)} TCP, ${active} open`;
+}
+
+/** A notice for each TCP port among some calls: its requests are not seen, and a command changes that. */
+export function unseenNotices(calls) {
+  const sentences = [...new Set(calls.flatMap((call) => call.edges).flatMap((edge) => edge.unseen ?? []))].sort();
+  const more = sentences.length - UNSEEN_SHOWN;
+  return [
+    sentences.slice(0, UNSEEN_SHOWN).map((sentence) => notice("info", sentence)),
+    more > 0 && muted(`So are ${count(more, "more port")}. The page of a service lists its own.`),
+  ];
 }
 
 function latencyColumn(field) {
@@ -57,7 +70,7 @@ export function proxyTable(proxies, options) {
     Pod: proxies.some((proxy) => podOf(proxy) && !proxy.name.startsWith(`${podOf(proxy)}.`)) && podOf,
     Namespace: proxies.some(namespaceOf) && namespaceOf,
     Status: STATUS_COLUMN,
-    Service: (proxy) => proxy.services.join(", ") || proxy.caller,
+    Service: (proxy) => [...new Set(proxy.services.map(readableName))].join(", ") || readableName(proxy.caller ?? ""),
     Type: (proxy) => proxy.role,
     Zone: (proxy) => proxy.zone,
     Address: (proxy) => proxy.address,
@@ -83,5 +96,5 @@ export function callTable(id, calls, none) {
     ...TRAFFIC_COLUMNS,
     "Last seen": timeColumn((call) => call.lastSeen),
   };
-  return table(id, rows, columns, { none });
+  return [table(id, rows, columns, { none }), unseenNotices(calls)];
 }

@@ -34,6 +34,36 @@ const COLUMNS = {
   Reason: (row) => row.reason,
 };
 
+const PATH_COLUMNS = {
+  Path: { value: (row) => `${row.method} ${row.path}`, cell: (row) => h("code", `${row.method} ${row.path}`) },
+  Destination: { value: (row) => row.destination, cell: (row) => [row.destination, muted(` ${row.direction}`)] },
+  Requests: { value: (row) => row.requests, cell: (row) => String(row.requests), isNumber: true },
+  Errors: {
+    value: (row) => row.errors / row.requests,
+    cell: (row) => (row.errors ? badge("error", percent(row.errors, row.requests)) : muted("0%")),
+    isNumber: true,
+  },
+  p50: { value: (row) => row.p50Ms, cell: (row) => milliseconds(row.p50Ms), isNumber: true },
+  p99: { value: (row) => row.p99Ms, cell: (row) => milliseconds(row.p99Ms), isNumber: true },
+  "Last error": (row) => row.lastError,
+};
+
+/** The card with requests by path or gRPC method, errors first. It has the conditions and params of `tapCard`. */
+export function pathCard(mesh, params) {
+  if (mesh.isPast || !may("TAP")) return null;
+  const state = local(`paths ${mesh.name} ${JSON.stringify(params)}`, {
+    paths: [],
+    dispose: () => state.stream?.abort(),
+  });
+  const start = () => follow(state, pathOf("meshes", mesh.name, "tap"), { ...params, byPath: true });
+  const none = state.stream ? "Waiting for requests…" : "Measure to see which paths and gRPC methods fail or are slow.";
+  return card("Requests by path", [
+    state.error && notice("error", state.error),
+    state.status && [state.status.warnings.map((warning) => notice("warning", warning)), progress(state)],
+    state.paths.length ? table("paths", state.paths, PATH_COLUMNS) : empty(none),
+  ], state.stream ? button(state.dispose, "Stop measuring") : button(start, "Measure"));
+}
+
 /** The card; nothing in the past, or without the right. params: `service`, and `to` for one call. */
 export function tapCard(mesh, params) {
   if (mesh.isPast || !may("TAP")) return null;
@@ -49,6 +79,7 @@ export function tapCard(mesh, params) {
     "form.actions.tap",
     { onsubmit },
     Object.entries(FILTERS).map(([name, label]) => h("input", { name, placeholder: label, "aria-label": label })),
+    h("label", h("input", { type: "checkbox", name: "errors", value: "true" }), " Errors only"),
     h("button.button.primary", state.stream ? "Restart" : "Start"),
     state.stream && button(state.dispose, "Stop"),
   );
@@ -74,11 +105,12 @@ function progress({ stream, ended, status: { proxies, tapped, share, dropped } }
 async function follow(state, path, params) {
   state.stream?.abort();
   const stream = new AbortController();
-  Object.assign(state, { stream, requests: [], status: null, error: "", ended: "" });
+  Object.assign(state, { stream, requests: [], paths: [], status: null, error: "", ended: "" });
   let id = 0;
   try {
     for await (const { event, data } of serverSentEvents(await request(path, params, { signal: stream.signal }))) {
       if (event === "request") state.requests = [{ ...data, id: ++id }, ...state.requests.slice(0, REQUESTS_KEPT - 1)];
+      else if (event === "paths") state.paths = data.items.map((row, position) => ({ ...row, id: position }));
       else if (event === "status") state.status = data;
       else if (event === "end") state.ended = data.reason;
       redraw();

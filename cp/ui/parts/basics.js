@@ -1,6 +1,6 @@
 /** The small elements of all views. A *tone* is "ok", "warning", "error", "info" or "idle". */
 import { h } from "../core/dom.js";
-import { clock, relative } from "../core/format.js";
+import { clock, readableName, relative } from "../core/format.js";
 import { here, href, route, setParams } from "../core/route.js";
 import { isProxyKind } from "../model/kinds.js";
 
@@ -133,6 +133,6 @@ export const serviceLink = ({ mesh = undefined, name }) => resourceLink({ type: 
 export const callHref = ({ from, to }) => href("call", { mesh: from.mesh, from: from.name, to: to.name });
 
 export function callLink(call) {
-  const text = `${call.from.name} → ${call.to.name}`;
+  const text = `${readableName(call.from.name)} → ${readableName(call.to.name)}`;
   return call.from.isOutside || call.to.isOutside ? text : link(callHref(call), text);
 }

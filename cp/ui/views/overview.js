@@ -3,6 +3,7 @@ import { may, poll } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { count, percent, perSecond } from "../core/format.js";
 import { href } from "../core/route.js";
+import { unseenNotices } from "../inspection/lists.js";
 import { meshMap } from "../map/map.js";
 import { severityOf } from "../model/mesh.js";
 import { total, trafficOf } from "../model/traffic.js";
@@ -49,7 +50,7 @@ export function view(mesh) {
     problemList([...ofReplicas, ...mesh.diagnosis.items], mesh.name),
     guardCard(mesh),
     rolloutCard(mesh),
-    card("Map", meshMap(mesh, traffic), linkButton(href("map"), "All traffic")),
+    card("Map", [meshMap(mesh, traffic), unseenNotices(traffic.calls)], linkButton(href("map"), "All traffic")),
     columns(
       card(
         "Recent changes",
@@ -76,6 +77,7 @@ function verdict(mesh, traffic, ofReplicas) {
   const title = titles[severity] ?? count(diagnosis.total + ofReplicas.length, "problem");
   const scope = `in ${count(mesh.meshes.length, "mesh", "meshes")} and the control plane`;
   const { rate, errorRate } = total(traffic.calls.filter((call) => !call.isTcp));
+  const unseen = traffic.calls.filter((call) => call.isTcp && (call.rate || call.active)).length;
   const monitored = mesh.services.filter((service) => service.status !== "unknown");
   const share = (rows, counts) => [rows.filter(counts).length, muted(` / ${rows.length}`)];
   const rejecting = mesh.proxies.filter((proxy) => proxy.status === "rejecting").length;
@@ -92,7 +94,11 @@ function verdict(mesh, traffic, ofReplicas) {
       "Services healthy": share(monitored, (service) => service.status === "online"),
       "Proxies connected": share(mesh.proxies, isConnected),
       ...(rejecting && { "Rejecting config": h("span.error.toned", rejecting) }),
-      ...(traffic.calls.length > 0 && { Requests: perSecond(rate), Errors: rate ? percent(errorRate, rate) : "–" }),
+      ...(traffic.calls.length > 0 && {
+        Requests: !rate && unseen ? "not seen" : perSecond(rate),
+        Errors: rate ? percent(errorRate, rate) : "–",
+      }),
+      ...(unseen > 0 && { "TCP calls": unseen }),
     }),
   );
 }

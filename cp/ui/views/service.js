@@ -6,7 +6,7 @@ import { route } from "../core/route.js";
 import { failureCard, instanceCard, versionCard } from "../inspection/breakdown.js";
 import { trafficCard } from "../inspection/chart.js";
 import { callTable, proxyTable, worstFirst } from "../inspection/lists.js";
-import { tapCard } from "../inspection/tap.js";
+import { pathCard, tapCard } from "../inspection/tap.js";
 import { permissions, policyValues } from "../inspection/values.js";
 import { meshMap } from "../map/map.js";
 import { kinds, resourcePath } from "../model/kinds.js";
@@ -64,6 +64,7 @@ export function view(mesh) {
         !mesh.isPast && card("Is it safe to remove?", removal(mesh, name, traffic, outgoing)),
       ),
     ),
+    proxies[0] && pathCard(mesh, { service: name }),
     proxies[0] && tapCard(mesh, { service: name }),
     parts.filter((part) => part.type).map(declaration),
     proxies[0] && card("Proxies", proxyTable(proxies)),

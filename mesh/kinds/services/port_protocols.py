@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from mesh.kinds.proxies.pods import parse_service_tag
+from mesh.kinds.proxies.pods import RESERVED_PORT, parse_service_tag
 
 # The longer prefix comes first. Browsers send gRPC-Web over HTTP/1.1.
 _BY_PREFIX = {"grpc-web": "http", "grpc": "grpc", "http2": "http2", "http": "http"}
@@ -34,10 +34,13 @@ def unseen_requests(name: str, namespace: str, port: int) -> str:
     """
     if parts := parse_service_tag(name):
         name, namespace, port = parts
+    if port == RESERVED_PORT:  # it stands for all undeclared ports
+        port = 0
     if namespace and port:
-        subject = f"{name}.{namespace}:{port}"
+        fact = f"{name}.{namespace}:{port} is TCP"
         remedy = f"run {declaring_command(name, namespace, port)}"
     else:
-        subject = f"{name}:{port}" if port else name
-        remedy = f"give its proxies --port {port or 'PORT'}/http, or set that protocol in its resource"
-    return f"{subject} is TCP, so its requests are not seen. If it speaks HTTP, {remedy} (for gRPC, use grpc)"
+        # A host's calls by address are TCP, whatever the port declares.
+        fact = f"{name}:{port} is reached as TCP" if port else f"{name} is reached as TCP"
+        remedy = f"call it by name, and declare that, as with --port {port or 'PORT'}/http"
+    return f"{fact}, so its requests are not seen. If it speaks HTTP, {remedy} (for gRPC, use grpc)"

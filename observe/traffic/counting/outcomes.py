@@ -8,6 +8,7 @@ from typing import NamedTuple
 from observe.traffic.failures import (
     DESTINATION,
     GATEWAY_HANDSHAKES,
+    GRPC_ERRORS,
     REDIRECTS,
     Failure,
     Reason,
@@ -17,8 +18,6 @@ from observe.traffic.history.episodes import EMPTY, RETRIED, Signal
 from xds.envoy.policies import revocation
 
 FAILURES, SUSPECTS, ATTEMPTS = "failures", "suspects", "attempts"
-# The statuses that OpenTelemetry counts as errors of a server.
-_GRPC_ERRORS = frozenset({2, 4, 12, 13, 14, 15})
 # A proxy responds with these when it does not reach its application; so may the application.
 _OF_PROXIES, _GRPC_OF_PROXIES = frozenset({502, 503, 504}), frozenset({14})
 _POLICY = re.compile(r"matched_policy\[kri_[^_]*_[^_]*_[^_]*_([\w.-]{0,63}?)_([a-z0-9.-]{1,253})_")
@@ -192,7 +191,7 @@ def of_request(logged: Logged, *, is_last_hop: bool, is_inbound: bool = False) -
         grpc = None if grpc is None else 1  # CANCELLED, where Envoy infers UNKNOWN
     elif reason is None and not status:
         reason = Reason.CANCELLED if has_left or is_inbound else Reason.UNKNOWN
-    elif reason is None and (status >= 500 or grpc in _GRPC_ERRORS) and not 400 <= status < 500:
+    elif reason is None and (status >= 500 or grpc in GRPC_ERRORS) and not 400 <= status < 500:
         reason = Reason.APPLICATION_ERROR if status >= 500 else Reason.GRPC_ERROR
         if not is_last_hop and (status in _OF_PROXIES or grpc in _GRPC_OF_PROXIES):
             reason = Reason.UNKNOWN

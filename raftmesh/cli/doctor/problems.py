@@ -7,15 +7,17 @@ from datetime import datetime
 from urllib.parse import quote
 
 from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.service_names import find_service
 from mesh.errors import closest
 from mesh.formats.durations import format_latency
+from mesh.kinds.proxies.pods import readable_name
 from mesh.wording import terminated
 from raftmesh.cli.doctor.results import CheckResult, Status
 from raftmesh.cli.output import pluralize
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
 from raftmesh_api.problems import Change, Diagnosis, FailingCall
-from raftmesh_api.topology import GET_TOPOLOGY, ServiceSummary
+from raftmesh_api.topology import GET_TOPOLOGY
 from raftmesh_api.traffic import TrafficEdge
 
 CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX, INSTANCES_SHOWN_MAX = 5, 20, 10
@@ -25,7 +27,7 @@ CALLS_MIN = 5
 
 def headline(problem: Diagnostic) -> str:
     """Return a one-sentence summary that names the affected resource and its problem."""
-    subject = " ".join(filter(None, (problem.type, problem.name)))
+    subject = " ".join(filter(None, (problem.type, readable_name(problem.name))))
     return f"{subject} {problem.message}" + (f": {problem.detail}" if problem.detail else "")
 
 
@@ -33,7 +35,7 @@ def rows_of(diagnosis: Diagnosis) -> list[CheckResult]:
     """Return a row for each problem, whose lines lead from the symptom to the remedy."""
     rows = [
         CheckResult(
-            "/".join(filter(None, (problem.mesh, problem.name))) or "meshes",
+            "/".join(filter(None, (problem.mesh, readable_name(problem.name)))) or "meshes",
             problem.code,
             _status(problem),
             "\n".join(_lines(problem, diagnosis.time)),
@@ -73,7 +75,7 @@ def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
 
 
 def _call(call: FailingCall, now: str) -> str:
-    ends = f"{call.caller or 'other clients'} to {call.service or 'no service'}"
+    ends = f"{readable_name(call.caller) or 'other clients'} to {readable_name(call.service) or 'no service'}"
     if call.failed_calls:
         ago = age(call.last_call, datetime.fromisoformat(now))
         return f"{ends}, {pluralize(call.failed_calls, 'call')} failed, {ago} ago"
@@ -112,43 +114,36 @@ def of_service(client: Client, mesh: str, service: str, caller: str = "") -> lis
         caller: If set, check only this caller's calls to the service.
     """
     client.call("GET", f"/meshes/{quote(mesh, safe='')}")
-    known = [entry for entry in client.request(GET_TOPOLOGY).services if entry.mesh == mesh]
+    topology = client.request(GET_TOPOLOGY)
+    known = [entry for entry in topology.services if entry.mesh == mesh]
+    proxies = [proxy for proxy in topology.proxies if proxy.mesh == mesh]
     names = {name for entry in known for name in (entry.name, *entry.callers)}
-    service, caller = (_full_name(given, known) for given in (service, caller))
+    service, caller = (find_service(given, known, proxies)[0] for given in (service, caller))
     diagnosis = client.problems(mesh=mesh, service=service, caller=caller)
     calls = [call for problem in diagnosis.items for call in problem.calls]
     for name in filter(None, (caller, service)):
         if name not in names and all(name not in (failing.caller, failing.service) for failing in calls):
             hint = (
                 f"did you mean {similar}?"
-                if (similar := closest(name, names))
+                if (similar := closest(name, set(map(readable_name, names))))
                 else "`raftmesh get services` lists them"
             )
             return [CheckResult(f"{mesh}/{name}", "service", "error", f"there is no such service; {hint}")]
     rows = rows_of(diagnosis)
+    subject = f"{mesh}/{readable_name(service)}"
     for summary in known:
         if summary.name == service and summary.serving:
             message = (
                 f"{summary.serving} of {len(summary.proxies)} are connected and ready in zone {summary.zone}"
             )
-            rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
+            rows.append(CheckResult(subject, "instances", "ok", message))
         if summary.name == service and summary.unmeshed:
             message = f"ready pods without a sidecar, which get its calls in plain text: {summary.unmeshed}"
-            rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
+            rows.append(CheckResult(subject, "instances", "ok", message))
     # In traffic reports, a calling pod is named NAME_NAMESPACE_svc_PORT.
     source = caller or service
     sources = {source, *(name for entry in known if entry.name == source for name in entry.callers)}
     return rows + _other_calls(client, mesh, service, caller, sources, calls)
-
-
-def _full_name(name: str, services: Sequence[ServiceSummary]) -> str:
-    """Qualify a service name with its namespace. An unknown or ambiguous name is returned unchanged."""
-    names = {
-        service.name
-        for service in services
-        if name in (service.name, service.name.removesuffix(f".{service.namespace}"))
-    }
-    return names.pop() if len(names) == 1 else name
 
 
 def _other_calls(
@@ -167,22 +162,28 @@ def _other_calls(
     affected, rows = {(call.caller, call.service) for call in failing}, []
     only = (caller or service).partition(".")[0] if len(sources) == 1 else ""
     traffic = client.traffic(mesh=mesh, service=only)
+    subject = f"{mesh}/{readable_name(service)}"
     for edge in traffic.edges:
         to = edge.destination
         ends = edge.source.name, ".".join(filter(None, (to.name, to.namespace)))
         is_wanted = (all if caller else any)((ends[0] in sources, ends[1] == service))
-        if edge.rate and ends not in affected and is_wanted:
+        if ends in affected or not is_wanted:
+            continue
+        call = f"{readable_name(ends[0])} to {readable_name(ends[1]) or 'addresses outside the mesh'}"
+        unseen = f"\n{edge.unseen}" if edge.unseen else ""
+        if not edge.rate and edge.active and edge.protocol != "http":
+            message = f"{call}: {pluralize(edge.active, 'open connection')}{unseen}"
+            rows.append(CheckResult(subject, "calls", "unknown", message))
+        elif edge.rate:
             unit = "requests" if edge.protocol == "http" else "connections"
             latency = f", p95 {format_latency(edge.p95_ms)}" if edge.p95_ms else ""
-            message = (
-                f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge.rate:.2g} {unit}/s{latency}"
-            )
+            message = f"{call}: {edge.rate:.2g} {unit}/s{latency}"
             if doubt := _inconclusive_reason(edge, traffic.window_seconds):
                 message += f"; inconclusive, because {doubt}"
-            rows.append(CheckResult(f"{mesh}/{service}", "calls", "unknown" if doubt else "ok", message))
+            rows.append(CheckResult(subject, "calls", "unknown" if doubt else "ok", message + unseen))
     if not rows and not failing:
         message = "inconclusive, because no call was seen in the last minute; make some, and run this again"
-        return [CheckResult(f"{mesh}/{service}", "calls", "unknown", message)]
+        return [CheckResult(subject, "calls", "unknown", message)]
     rows.sort(key=lambda row: row.status == "ok")
     return rows[:PASSING_CALLS_SHOWN_MAX]
 

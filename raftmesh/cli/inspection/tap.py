@@ -1,7 +1,8 @@
-"""`raftmesh tap`: the requests of a service's proxies, one line each, as they end."""
+"""`raftmesh tap`: the requests of a service's proxies, one line each as they end, or as a table by path."""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 import sys
@@ -11,37 +12,55 @@ from datetime import datetime
 from typing import Any
 
 import click
+import msgspec
 
+from mesh.formats.durations import format_latency
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import pluralize, printable, warn
 from raftmesh.cli.parameters import DURATION, output_option
+from raftmesh.cli.tables import table
 from raftmesh.client.errors import Unreachable, decode_response
 from raftmesh.client.session import Session
 from raftmesh.client.watch import SILENCE_S
-from raftmesh_api.inspection import TappedRequest, TapStatus
+from raftmesh_api.inspection import PathSummary, PathTable, TappedRequest, TapStatus
 from raftmesh_api.transport.responses import EventReader
 
 Json = Mapping[str, Any]
 RETRY_S = 1.0
+DURATION_S, BY_PATH_S = 300.0, 20.0
+PATH_COLUMNS = ("WAY", "DESTINATION", "METHOD", "PATH", "REQUESTS", "ERRORS", "P50", "P99", "LAST ERROR")
 # The number of dropped requests changes with each status, and is printed only so often.
 DROPPED_S = 10.0
 
 
 @command()
-@click.argument("service", shell_complete=complete_names("meshservice"), help="whose proxies to tap")
+@click.argument(
+    "service", shell_complete=complete_names("meshservice"), help="the service or Deployment to tap"
+)
 @mesh_option("default", "the mesh of the service")
 @click.option("--from", "caller", default="", help="only inbound requests of this caller")
 @click.option("--to", "destination", default="", help="only outbound requests to this destination")
 @click.option("--status", default="", help="only these statuses: 503, 5xx or 400-599; 0 is no response")
+@click.option("--errors", "only_errors", is_flag=True, help="only failed requests, including gRPC errors")
 @click.option("--method", default="", help="only this method")
 @click.option("--path", default="", help="only paths with this prefix")
-@click.option("--rate", type=click.IntRange(1, 100), default=20, help="at most this many requests per second")
-@click.option("--duration", "duration_s", type=DURATION, default="5m", help="end after this time, at most 1h")
+@click.option("--by-path", is_flag=True, help="print requests, errors and latency by path or gRPC method")
+@click.option(
+    "--rate",
+    type=click.IntRange(1, 100),
+    help="at most this many requests per second (default: 20; with --by-path, 100)",
+)
+@click.option(
+    "--duration",
+    "duration_s",
+    type=DURATION,
+    help="end after this time, at most 1h (default: 5m; with --by-path, 20s)",
+)
 @click.option("-n", "--count", type=click.IntRange(0), default=0, help="end after this many requests")
-@output_option(("table", "jsonl"), "jsonl, json: one JSON object for each request", json="jsonl")
+@output_option(("table", "jsonl"), "jsonl, json: one JSON object for each request or path", json="jsonl")
 @connection_options
 def tap(
     service: str,
@@ -49,17 +68,26 @@ def tap(
     caller: str,
     destination: str,
     status: str,
+    only_errors: bool,
     method: str,
     path: str,
-    rate: int,
-    duration_s: float,
+    by_path: bool,
+    rate: int | None,
+    duration_s: float | None,
     count: int,
     output: str,
     connection: Connection,
 ) -> None:
     """Show the requests that a service sends and receives, live."""
     filters = {"from": caller, "to": destination, "status": status, "method": method, "path": path}
-    params = {"service": service, "rate": str(rate)} | {name: text for name, text in filters.items() if text}
+    filters |= {"errors": "true" if only_errors else "", "rate": str(rate or "")}
+    params = {"service": service} | {name: text for name, text in filters.items() if text}
+    if duration_s is None:
+        duration_s = BY_PATH_S if by_path else DURATION_S
+    if by_path:
+        events = _events(connection.client(), f"/meshes/{mesh}/tap", params | {"byPath": "true"}, duration_s)
+        _print_paths(_last_table(events, service, count), output)
+        return
     notices, shown = _Notices(service), 0
     try:
         for name, body in _events(connection.client(), f"/meshes/{mesh}/tap", params, duration_s):
@@ -76,6 +104,45 @@ def tap(
         return
     finally:
         notices.print_dropped()
+
+
+def _last_table(events: Iterator[tuple[str, Json]], service: str, count: int) -> PathTable:
+    """Follow a tap until it ends, is interrupted or has `count` requests (0: no limit), and return its table."""
+    notices, paths = _Notices(service), PathTable([])
+    with contextlib.suppress(KeyboardInterrupt):
+        for name, body in events:
+            if name == "status":
+                notices.update(decode_response(body, TapStatus))
+            elif name == "paths":
+                paths = decode_response(body, PathTable)
+            if count and sum(row.requests for row in paths.items) >= count:
+                break
+    notices.print_dropped()
+    return paths
+
+
+def _print_paths(paths: PathTable, output: str) -> None:
+    if output == "jsonl":
+        for row in paths.items:
+            print(msgspec.json.encode(row).decode())
+    elif paths.items:
+        sys.stdout.write(table(PATH_COLUMNS, map(_cells, paths.items)))
+    else:
+        print("No HTTP or gRPC request was seen.")
+
+
+def _cells(row: PathSummary) -> list[str]:
+    return [
+        "in" if row.direction == "inbound" else "out",
+        printable(row.destination) or "-",
+        printable(row.method) or "-",
+        printable(row.path) or "-",
+        str(row.requests),
+        f"{row.errors / row.requests:.1%}",
+        format_latency(row.p50_ms),
+        format_latency(row.p99_ms),
+        printable(row.last_error) or "-",
+    ]
 
 
 def _events(

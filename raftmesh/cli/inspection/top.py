@@ -12,7 +12,9 @@ from typing import Any
 import click
 
 from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.service_names import find_service
 from mesh.formats.durations import format_latency, format_s
+from mesh.kinds.proxies.pods import parse_service_tag, readable_name
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor.problems import headline
@@ -21,6 +23,7 @@ from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import is_terminal, printable, show, write_raw
 from raftmesh.cli.parameters import DURATION, TABLE, output_option
 from raftmesh.cli.tables import age, table
+from raftmesh_api.topology import GET_TOPOLOGY
 from raftmesh_api.traffic import GET_TRAFFIC, Flow, InboundTraffic, Traffic, TrafficEdge
 
 Json = Mapping[str, Any]
@@ -28,6 +31,7 @@ REFRESH_S = 2.0
 # Long tables are refreshed less often: a thousand edges cost the control plane a tenth of a second.
 ROWS_PER_S = 1_000
 PROBLEMS_SHOWN_MAX = 5
+NOTES_SHOWN_MAX = 3
 STATUS_CLASSES = ("1XX", "2XX", "3XX", "4XX", "5XX")
 COLUMNS = (
     *("MESH", "SOURCE", "FROM", "DESTINATION", "ZONE"),
@@ -41,7 +45,7 @@ _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[
     "service",
     default="",
     shell_complete=complete_names("meshservice"),
-    help="only calls from and to this service",
+    help="only calls from and to this service, or to that of this Deployment",
 )
 @mesh_option("", "only this mesh (default: all)")
 @click.option(
@@ -58,7 +62,11 @@ def top(service: str, mesh: str, window_s: float, once: bool, output: str, conne
     """Show live traffic between services, errors first."""
     client = connection.client()
     is_live = is_terminal(sys.stdout) and not once and output == "table"
-    params = {"mesh": mesh, "service": service, "window": format_s(window_s)}
+    if service:
+        topology = client.request(GET_TOPOLOGY)
+        services = [known for known in topology.services if mesh in ("", known.mesh)]
+        service, _ = find_service(service, services, topology.proxies)
+    params = {"mesh": mesh, "service": readable_name(service), "window": format_s(window_s)}
 
     def read() -> tuple[Json, list[str]]:
         traffic, document = client.read(GET_TRAFFIC, params=params)
@@ -121,15 +129,28 @@ def lines_of(traffic: Traffic, problems: Sequence[Diagnostic] = ()) -> list[str]
     for name in ("EMPTY", *STATUS_CLASSES, "GRPC", "P50", "P99"):
         needed[name] = any(row[name] != "-" for row in rows)
     columns = [name for name in COLUMNS if needed.get(name, True)]
-    return lines + table(columns, ([row[name] for name in columns] for row in rows)).splitlines()
+    lines += table(columns, ([row[name] for name in columns] for row in rows)).splitlines()
+    return lines + _notes(edges)
+
+
+def _notes(edges: Sequence[TrafficEdge]) -> list[str]:
+    """Return a line for each TCP port, which says that its requests are not seen."""
+    notes = list(dict.fromkeys(f"Note: {edge.unseen}" for edge in edges if edge.unseen))
+    if more := notes[NOTES_SHOWN_MAX:]:
+        return [
+            *notes[:NOTES_SHOWN_MAX],
+            f"Note: so are {len(more)} more ports; specify a service to see them",
+        ]
+    return notes
 
 
 def _ends(edge: TrafficEdge) -> dict[str, str]:
     to = edge.destination
+    name, namespace, port = parse_service_tag(to.name) or (to.name, to.namespace, to.port)
     return {
-        "SOURCE": edge.source.name,
+        "SOURCE": readable_name(edge.source.name),
         "FROM": edge.source.zone or "other",
-        "DESTINATION": ".".join(filter(None, (to.name, to.namespace))) + (f":{to.port}" if to.port else ""),
+        "DESTINATION": ".".join(filter(None, (name, namespace))) + (f":{port}" if port else ""),
         "ZONE": to.zone,
     }
 
@@ -138,7 +159,7 @@ def _ends_of_handshakes(port: InboundTraffic) -> dict[str, str]:
     return {
         "SOURCE": "(TLS clients)",
         "FROM": "-",
-        "DESTINATION": f"{port.service}:{port.port}",
+        "DESTINATION": f"{readable_name(port.service)}:{port.port}",
         "ZONE": port.zone,
     }
 
@@ -147,9 +168,11 @@ def _cells(edge: Flow, now: datetime) -> dict[str, str]:
     rate = edge.rate
     is_http = edge.protocol == "http"
     errors = f"{edge.error_rate / rate:.1%}" if rate else "-"
+    per_second = f"{rate:.{2 if 0 < rate < 1 else 1}f} {'req' if is_http else 'conn'}/s"
     return {
         "MESH": edge.mesh,
-        "RATE": f"{rate:.{2 if 0 < rate < 1 else 1}f} {'req' if is_http else 'conn'}/s",
+        # One TCP connection may carry any number of requests.
+        "RATE": "not seen" if not is_http and not rate and edge.active else per_second,
         "ERRORS": errors + (f" for {age(edge.errors_since, now)}" if edge.errors_since else ""),
         "EMPTY": f"{edge.empty_rate:.2f} conn/s" if edge.empty_rate else "-",
         **{name: _share(edge.statuses.get(name.lower(), 0.0), rate) for name in STATUS_CLASSES},

@@ -54,7 +54,8 @@ doctor --bundle  # also write an archive for a bug report, without secrets
 top  # who calls whom, live
 top backend --window 10m --once  # the averages of one service
 tap backend  # its requests, live
-tap web --to backend --status 5xx  # the failing requests of one call
+tap backend --by-path  # which paths or gRPC methods fail, or are slow
+tap web --to backend --errors  # the failing requests of one call
 inspect dataplanes  # state, version and certificate of each proxy
 inspect dataplane web-1 --type status  # what Envoy acknowledged and rejected
 explain meshtimeout.spec.to.default  # the fields of a kind

@@ -174,6 +174,14 @@ async def test_ui_shows_callers_permissions_and_change_impact_in_a_healthy_mesh(
     await user.screenshot("editor")
 
 
+@pytest.mark.long
+async def test_the_page_of_a_service_adds_up_its_requests_by_path(user: Visitor) -> None:
+    await user.open("service?name=backend")
+    await user.click("Measure")
+    await user.sees("Requests by path", r"GET /.*backend:\d+ inbound")
+    await user.click("Stop measuring")
+
+
 async def test_ui_previews_applies_and_rolls_back_a_policy_change_and_shows_past_state(
     user: Visitor, shop: Shop
 ) -> None:

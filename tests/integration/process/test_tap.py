@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -160,6 +161,27 @@ async def filters_apply(world: World) -> None:
         assert none.requests == []
 
 
+async def the_table_by_path_names_the_failing_one(world: World) -> None:
+    command = python("raftmesh.cli", "tap", "backend", "--by-path", "-n", "12", "--cp-address", world.api(0))
+    process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+    orders = itertools.count()
+
+    async def has_ended() -> bool:
+        for target in (b"/orders/%d" % next(orders), b"/orders/%d" % next(orders), b"/fail"):
+            await world.call(target)
+        return process.returncode is not None
+
+    try:
+        await eventually(has_ended, "the command has seen enough requests", DEADLINE_S)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+        out, _ = await process.communicate()
+    _, failing, working = out.decode().splitlines()
+    assert re.fullmatch(r"in +backend:\d+ +GET +/fail +\d+ +100.0% .* 500", failing)
+    assert re.fullmatch(r"in +backend:\d+ +GET +/orders/\{id\} +\d+ +0.0% .* -", working)
+
+
 async def a_lost_replica_ends_its_taps(world: World) -> None:
     addresses = [each for replica in (2, 1) for each in ("--cp-address", world.api(replica))]
     command = python("raftmesh.cli", "tap", "web", "--path", "/after", "-n", "1", *addresses)
@@ -192,6 +214,7 @@ async def test_tap_of_a_real_mesh_drains_no_connection(world: World) -> None:
     world.bootstrap_keys = (await world.stats("web-1", "runtime.num_keys"))["runtime.num_keys"]
     await every_replica_shows_both_ends(world)
     await filters_apply(world)
+    await the_table_by_path_names_the_failing_one(world)
     await a_lost_replica_ends_its_taps(world)
     assert (await world.call()).startswith(b"HTTP/1.1 200")
     assert [await world.stats(each, drains) for each in ("web-1", "backend-1")] == before

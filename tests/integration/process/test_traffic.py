@@ -227,7 +227,7 @@ async def top_runs_on_a_terminal(world: World) -> None:
             process.kill()
         await process.wait()
         os.close(ours)
-    assert process.returncode == 0 and b"conn/s" in shown
+    assert process.returncode == 0 and b"so its requests are not seen" in shown
 
 
 async def envoy_does_what_plan_and_suggest_say(world: World) -> None:

@@ -1,0 +1,72 @@
+"""The table of a tap's requests by path."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from observe.tap.messages import CALLER_GAVE_UP, Filter
+from observe.tap.paths import OTHER, PATHS_MAX, Paths, without_ids
+from raftmesh_api.inspection import PathSummary, TappedRequest
+
+
+def request(path: str = "/", **fields: Any) -> TappedRequest:
+    usual: dict[str, Any] = {
+        "time": "",
+        "proxy": "cart-1",
+        "direction": "inbound",
+        "caller": "web",
+        "destination": "cart:80",
+    }
+    usual |= {"address": "", "method": "POST", "path": path, "status": 200, "duration_ms": 1.0}
+    return TappedRequest(**{**usual, **fields})
+
+
+def rows_of(*requests: TappedRequest) -> list[PathSummary]:
+    paths = Paths()
+    paths.add(requests)
+    return paths.table().items
+
+
+@pytest.mark.parametrize(
+    "segment", ["7", "0b9e4c1a-6f2d-4e8b-9a57-3c1d2e4f5a6b", "9f86d081884c", "66VCHSJNUP", "order-1234"]
+)
+def test_an_id_is_replaced(segment: str) -> None:
+    assert without_ids(f"/orders/{segment}/items") == "/orders/{id}/items"
+
+
+@pytest.mark.parametrize("path", ["/api/v1/products", "/oauth2/callback", "/static/app.js", "/decade", "/"])
+def test_words_and_versions_stay(path: str) -> None:
+    assert without_ids(path) == path
+
+
+def test_the_failing_method_comes_first_however_rare_it_is() -> None:
+    working = [request("/shop.Cart/Add100", grpc_status=0, duration_ms=n) for n in range(1, 101)]
+    failing, other = rows_of(*working, request("/shop.Cart/Vote", grpc_status=2))
+    assert (failing.method, failing.path, failing.errors, failing.last_error) == (
+        "gRPC", "/shop.Cart/Vote", 1, "UNKNOWN",
+    )  # fmt: skip
+    assert (other.requests, other.errors, other.p50_ms, other.p99_ms) == (100, 0, 50, 99)
+
+
+def test_many_paths_neither_fill_the_memory_nor_hide_a_failing_one() -> None:
+    rows = rows_of(*(request(f"/x{n}y") for n in range(3 * PATHS_MAX)), request("/pay", status=503))
+    assert len(rows) == PATHS_MAX + 2
+    assert [(row.path, row.requests) for row in rows[:2]] == [("/pay", 1), (OTHER, 2 * PATHS_MAX)]
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_error"),
+    [
+        ({"status": 503}, True),
+        ({"status": 0}, True),
+        ({"grpc_status": 2}, True),
+        ({"status": 403, "reason": "denied"}, True),
+        ({"status": 404}, False),
+        ({"grpc_status": 5}, False),
+        ({"reason": CALLER_GAVE_UP}, False),
+    ],
+)
+def test_the_filter_for_errors_selects_what_top_counts(fields: dict[str, Any], is_error: bool) -> None:
+    assert Filter(only_errors=True).matches(request(**fields)) == is_error
