@@ -1,20 +1,27 @@
-"""The guides as they are written: three services, mTLS, permissions, a canary, a Job, a VM, a second zone."""
+"""The guides as they are written: the shop, permissions, versions, a Job, a VM, a second zone, and uninstalling."""
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
 from tests.support.kubernetes.cluster import Kubernetes
-from tests.support.kubernetes.guides import DEMO, Machines
+from tests.support.kubernetes.demo_shop import shopping
+from tests.support.kubernetes.guides import Machines
 from tests.support.packet_filters import needs_redirection
+
+FIRST_USE = "## Find the failing method"
 
 
 @needs_redirection
 @pytest.mark.last
 @pytest.mark.long
-def test_the_guides_work_as_they_are_written(zone: Kubernetes, tmp_path: Path) -> None:
+async def test_the_guides_work_as_they_are_written(zone: Kubernetes, tmp_path: Path) -> None:
     with Machines(zone, tmp_path) as machines:
-        for page in DEMO:
-            machines.follow(page)
+        await asyncio.to_thread(machines.follow, "kubernetes.md", end=FIRST_USE)
+        async with shopping(zone, "shop"):
+            await asyncio.to_thread(machines.follow, "kubernetes.md", FIRST_USE)
+            await asyncio.to_thread(machines.follow, "kubernetes-zones.md")
+        await asyncio.to_thread(machines.follow, "kubernetes-uninstall.md")

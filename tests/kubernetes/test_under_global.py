@@ -58,6 +58,14 @@ meshServices: {mode: Exclusive}
 mtls: {enabledBackend: ca, backends: [{name: ca, type: builtin}]}
 END
 """
+# A Mesh that Kuma can store takes no protocols from the names of ports. The guide's `apply` keeps these annotations.
+PROTOCOLS = """
+kubectl apply -n shop -f $CLONE/deploy/demo/versions.yaml
+kubectl annotate -n shop service web 80.service.kuma.io/protocol=http
+kubectl annotate -n shop service catalog catalog-v1 catalog-v2 8080.service.kuma.io/protocol=http
+kubectl annotate -n shop service cart 8080.service.kuma.io/protocol=grpc
+"""
+FIRST_USE = "## Find the failing method"
 TOKENS = """
 kubectl create service clusterip outside -n kuma-system --clusterip $GLOBAL --tcp 5685
 kubectl set selector service/outside -n kuma-system app=raftmesh-control-plane
@@ -75,9 +83,9 @@ spec:
   rules: [{default: {allow: [{spiffeID: {type: Exact, value: "spiffe://default/$1"}}]}}]
 END
 }
-for caller in web_shop_svc_8080 report_shop_svc billing reviews; do allow $caller cart_shop_svc_8080; done
-for server in billing reviews; do allow web_shop_svc_8080 $server; done
-allow cart_shop_svc_8080 stock_shop_svc_8080
+for caller in web_shop_svc_80 report_shop_svc billing reviews; do allow $caller catalog_shop_svc_8080; done
+for server in cart_shop_svc_8080 billing reviews; do allow web_shop_svc_80 $server; done
+allow shopper_shop_svc web_shop_svc_80
 """
 WEST = """
 cat > west.yaml <<EOF
@@ -111,7 +119,9 @@ def _follow_the_guides(cluster: Kubernetes, machines: Machines, directory: Path,
     ingress = {"enabled": True, "replicas": 1, "service": {"type": "NodePort"}}
     values = merged(chart.values_of_the_guide(cluster), {"controlPlane": link, "ingress": ingress})
     asyncio.run(chart.install(cluster, values))
-    machines.follow("kubernetes.md", "The three replicas have formed", without="raftmesh mesh ")
+    machines.follow("kubernetes.md", "The three replicas have formed", FIRST_USE, without="raftmesh mesh ")
+    machines["workstation"].follow(Step(PROTOCOLS, None))
+    machines.follow("kubernetes.md", FIRST_USE, without="raftmesh mesh ")
     _start_west(machines)
     machines.follow("kubernetes-zones.md", "At the workstation:")
 

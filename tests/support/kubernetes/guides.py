@@ -131,6 +131,7 @@ def _unpack(cluster: Kubernetes, release: Path) -> Path:
     asyncio.run(images.load(cluster, image))
     clone = cluster.directory / "release"
     shutil.unpack_archive(packaged_chart, clone / "deploy")
+    shutil.copytree(ROOT / "deploy/demo", clone / "deploy/demo")
     return clone
 
 
