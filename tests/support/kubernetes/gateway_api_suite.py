@@ -20,6 +20,7 @@ from kube.api.reference_grants import GROUP
 from kube.gateway_api.deployments import SERVICE_TYPE
 from kube.gateway_api.gateways import SUPPORTED_FEATURES
 from kube.gateway_api.objects import CONTROLLER_NAME
+from mesh.admission.defaults import BY_PORT_NAME
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import SCRIPT, Kubernetes, unavailable
 from tests.support.kubernetes.workloads import mesh_without_retries
@@ -29,6 +30,7 @@ MODULE = ROOT / "tests/conformance/gateway_api"
 REPORTS = MODULE / "reports"
 PROGRAMS = ROOT / "build/gateway-api"
 UPSTREAM = "sigs.k8s.io/gateway-api"
+TOOLCHAIN = "go1.27.3"
 BUILD_S = 3600.0
 GATEWAY_CLASS = "raftmesh"
 STRICT_MESH = "strict"
@@ -69,7 +71,8 @@ def summary(found: dict[str, str]) -> str:
 
 
 async def _go(*arguments: str) -> str:
-    return await run("go", "-C", str(MODULE), *arguments, environ={"CGO_ENABLED": "0"}, timeout_s=BUILD_S)
+    environ = {"CGO_ENABLED": "0", "GOTOOLCHAIN": TOOLCHAIN}
+    return await run("go", "-C", str(MODULE), *arguments, environ=environ, timeout_s=BUILD_S)
 
 
 async def _source_of(module: str) -> Path:
@@ -80,7 +83,7 @@ async def _build() -> None:
     """Compile the suite and its server, without optimization, which takes a fraction of the time."""
     options = ("-gcflags=all=-N -l", "-o")
     await _go("test", "-c", *options, str(PROGRAMS / "conformance"), ".")
-    await _go("build", *options, str(PROGRAMS / "echo-basic"), f"{UPSTREAM}/conformance/echo-basic")
+    await _go("build", *options, str(PROGRAMS / "echo-basic"), f"{UPSTREAM}-conformance-images/echo-basic")
 
 
 async def _import_images(cluster: Kubernetes, istio_echo: str) -> None:
@@ -122,14 +125,18 @@ async def _prepare(cluster: Kubernetes, istio_echo: str) -> None:
         "metadata": {"name": GATEWAY_CLASS, "annotations": {SERVICE_TYPE: "ClusterIP"}},
         "spec": {"controllerName": CONTROLLER_NAME},
     }
-    await cluster.apply_when_ready(gateway_class, *mesh_without_retries(STRICT_MESH))
+    mesh, allow_all = mesh_without_retries(STRICT_MESH)
+    # As in a mesh of `mesh init`. The suite's gRPC backends declare their protocol only by the port's name.
+    mesh["spec"] |= BY_PORT_NAME
+    await cluster.apply_when_ready(gateway_class, mesh, allow_all)
 
 
 def _run_suite(cluster: Kubernetes, name: str, *flags: str) -> tuple[bool, str]:
     """Run the suite once, and return whether it passed and its output. Its report is NAME.yaml beside the cluster."""
     log = cluster.directory / f"{name}.log"
     about = {"organization": "raftmesh", "project": "raftmesh", "version": version("raftmesh")}
-    about |= {"url": "README.md", "contact": "CONTRIBUTING.md"}
+    # The suite requires an absolute URL, and the project has none.
+    about |= {"url": "https://raftmesh.example", "contact": "CONTRIBUTING.md"}
     command = [
         *(
             SCRIPT,

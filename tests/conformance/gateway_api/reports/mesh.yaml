@@ -1,14 +1,14 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-31T05:35:46Z"
+date: "2027-01-05T09:30:45Z"
 gatewayAPIChannel: standard
-gatewayAPIVersion: v1.6.1
+gatewayAPIVersion: v1.7.0
 implementation:
   contact:
   - CONTRIBUTING.md
   organization: raftmesh
   project: raftmesh
-  url: README.md
-  version: 0.2.0
+  url: https://raftmesh.example
+  version: 0.5.0
 kind: ConformanceReport
 mode: default
 profiles:
@@ -16,7 +16,7 @@ profiles:
     result: success
     statistics:
       Failed: 0
-      Passed: 2
+      Passed: 3
       Skipped: 0
   name: MESH-GRPC
   summary: Core tests succeeded.
@@ -44,8 +44,3 @@ profiles:
     - MeshHTTPRouteSchemeRedirect
   name: MESH-HTTP
   summary: Core tests succeeded. Extended tests succeeded.
-succeededProvisionalTests:
-- MeshHTTPRoute303Redirect
-- MeshHTTPRoute307Redirect
-- MeshHTTPRoute308Redirect
-- MeshHTTPRouteNamedRule
