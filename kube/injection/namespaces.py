@@ -121,7 +121,8 @@ def _of_service(context: Context, service: Service, pods: list[AnyPod]) -> Itera
             _gets_no_sidecar(context, pod, context.namespace.labels) for pod in pods if pod.has_sidecar
         )
         yield finding("mtls", "error" if is_leaving else "ok", message)
-    if _lacks_permission(context, service, pods):
+    # Pods that have joined lose nothing more, and least privilege leaves their unused ports without a permission.
+    if _lacks_permission(context, service, bare):
         message = "no MeshTrafficPermission selects its pods, so with a sidecar they refuse all mTLS callers; apply one"
         yield finding("permissions", "error", message)
     yield from (finding("protocol", "warning", message) for message in _undeclared(context, service))

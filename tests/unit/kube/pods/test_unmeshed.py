@@ -301,6 +301,7 @@ def test_doctor_reports_what_would_break_if_a_namespace_joined_the_mesh() -> Non
 def test_doctor_reports_strict_mtls_sidecars_only_if_namespace_injection_is_off() -> None:
     documents = exclusive(mtls=MTLS), ALLOW_ALL
     assert errors([pod()], *documents, injection="enabled") == []
+    assert errors([pod()], exclusive(mtls=MTLS), injection="enabled") == []
     assert [check for check, _ in errors([pod()], *documents)] == ["mtls"]
 
 
