@@ -75,6 +75,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         "tests/unit/xds/envoy/test_kuma_versions.py::test_tag_based_clusters_need_kuma_2_14_and_nonexclusive_mode": (
             "compatibility"
         ),
+        "tests/unit/kube/pods/test_protocols.py::test_a_name_gives_the_protocol_unless_another_is_declared": (
+            "protocolSelection"
+        ),
         f"{_MEMBERS}test_a_proxy_that_meets_no_mesh_requirement_is_rejected": (
             "constraints.dataplaneProxy.requirements[].tags"
         ),

@@ -399,6 +399,7 @@ SAMPLES: dict[str, list[Any]] = {
     "MeshFaultInjection": [
         _rules(FAULTS),
         {"rules": [{"matches": MATCHES, "default": FAULTS}]},
+        {"rules": [{"matches": [{"headers": HEADER}], "default": FAULTS}]},
         {"targetRef": {"kind": "MeshGateway", "name": "edge"}, **_to(FAULTS)},
     ],
     "MeshJWT": [_rules(TOKENS), _to({"allow": [{"anonymous": True}]})],
