@@ -12,6 +12,8 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from dp.transparent_proxy.packet_queue import netlink_attributes
+
 ESTABLISHED: Final = 1
 LISTEN: Final = 10
 
@@ -191,7 +193,7 @@ def _request(kind: int, flags: int, handle: tuple[int, bytes], *, states: int = 
 def _parse(message: bytes) -> Socket:
     family, state, socket_id, unread, unacknowledged, uid, inode = _MESSAGE.unpack_from(message)
     local_port, peer_port, local_address, peer_address, device, cookie = _ID.unpack(socket_id)
-    attributes = dict(_attributes(message[_MESSAGE.size :]))
+    attributes = dict(netlink_attributes(message[_MESSAGE.size :]))
     # A socket in TIME-WAIT has no tcp_info.
     tcp_info = attributes.get(_INET_DIAG_INFO, b"").ljust(_ACTIVITY.size, b"\0")
     sent_ago_ms, received_ago_ms, acknowledged_ago_ms, received, sent, resent = _ACTIVITY.unpack_from(
@@ -215,14 +217,6 @@ def _parse(message: bytes) -> Socket:
         is_ipv6_only=attributes.get(_INET_DIAG_SKV6ONLY) == b"\1",
         is_bound_to_device=device != 0,
     )
-
-
-def _attributes(packed: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the type and the value of each netlink attribute."""
-    while packed:
-        length, kind = struct.unpack_from("HH", packed)
-        yield kind, packed[4:length]
-        packed = packed[(length + 3) & ~3 :]
 
 
 def _address(family: int, packed: bytes) -> IPv4Address | IPv6Address:

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from dp.errors import BadInput
-from dp.transparent_proxy import firewalld, probe, record, routes
+from dp.transparent_proxy import conntrack, firewalld, probe, record, routes
 from dp.transparent_proxy.checks import dns_lacks_tcp, has_own_resolver
 from dp.transparent_proxy.iptables import restore_text
 from dp.transparent_proxy.model import Family, Table
@@ -35,6 +35,7 @@ from dp.transparent_proxy.programs import (
     find_filters,
     install_with_retries,
 )
+from dp.transparent_proxy.resolution import ports_of
 from dp.transparent_proxy.rules import PASS, PROBE_SOURCE, Host, Protection, Rules, precedes_others
 from dp.transparent_proxy.settings import UID_MAX, Settings
 from mesh.formats.durations import parse_s
@@ -200,6 +201,8 @@ def install(
     host = Host(uid, _redirected_servers(settings), hardened=True, protection=protection)
     applied = _replace_rules(settings, host, tests, in_pod=in_pod)
     installed = _record(settings, uid, has_ipv6="ipv6" in _served_families(applied))
+    if not in_pod:  # there, no application has started yet
+        _move_dns_clients(record.read(), installed)
     # A runner that starts after the loss of the rules cannot find out whether this kernel supports the probe.
     translates_probes = False
     with contextlib.suppress(OSError):
@@ -480,8 +483,24 @@ def uninstall(settings: Settings) -> bool:
             _replace_conntrack_timeout(state, short_s, default_s)
     routes.remove_virtual_route()
     routes.set_reply_routes(())
+    _move_dns_clients(record.read(), None)
     record.remove()
     return removed
+
+
+def _move_dns_clients(old: record.Installed | None, new: record.Installed | None) -> None:
+    """Make the next queries of open sockets follow the new rules, if these lead to another DNS port or to none."""
+    old_port = ports_of(old).get("dns") if old else None
+    new_port = ports_of(new).get("dns") if new else None
+    if old_port == new_port:
+        return
+    try:
+        conntrack.delete_dns_entries(old_port)
+    except OSError as error:
+        log.warning(
+            "cannot delete the conntrack entries of DNS queries (%s); restart programs that cannot resolve names",
+            error.strerror,
+        )
 
 
 def _remove(settings: Settings, unless: Mapping[Family, Filter]) -> bool:

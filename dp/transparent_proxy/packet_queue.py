@@ -18,8 +18,8 @@ SYN = 0x02
 RST = 0x04
 ACK = 0x10
 PACKETS_MAX = 65536
+NETLINK_NETFILTER = 12
 
-_NETLINK_NETFILTER = 12
 _SOL_NETLINK = 270
 _NETLINK_NO_ENOBUFS = 5
 _SO_RCVBUFFORCE = 33
@@ -93,7 +93,7 @@ class PacketQueue:
 
     def __init__(self, number: int, copied_bytes: int = _HEADER_BYTES) -> None:
         self._number = number
-        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
         self._socket.setsockopt(_SOL_NETLINK, _NETLINK_NO_ENOBUFS, 1)
         # With the default sizes and without GSO, the kernel drops packets of a large response.
         try:
@@ -123,7 +123,7 @@ class PacketQueue:
         message = self._socket.recv(4096)
         if struct.unpack_from("4xH", message)[0] != _MSG_PACKET:
             return None
-        attributes = dict(_attributes(message[20:]))
+        attributes = dict(netlink_attributes(message[20:]))
         packet_id, hook = struct.unpack_from("!I2xB", attributes[_NFQA_PACKET_HDR])
         headers = attributes[_NFQA_PAYLOAD]
         length = int.from_bytes(attributes.get(_NFQA_CAP_LEN, b"")) or len(headers)
@@ -143,7 +143,8 @@ class PacketQueue:
         self._socket.send(struct.pack("IHHII", 16 + len(body), kind, _NLM_F_REQUEST | flags, 0, 0) + body)
 
 
-def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+def netlink_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the type and the value of each netlink attribute."""
     while len(data) >= 4:
         length, attribute = struct.unpack_from("HH", data)
         yield attribute, data[4:length]

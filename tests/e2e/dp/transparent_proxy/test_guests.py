@@ -433,3 +433,30 @@ def test_upstream_queries_of_a_local_dns_resolver_are_not_redirected(
         resolver.bind(("127.0.0.1", 53))
         install(merge_settings([{"redirect": {"dns": dns}}]), PROXY_UID, [])
         assert resolved(site.host, CLIENT_ADDRESS, "web.mesh") == OUTSIDE
+
+
+@pytest.mark.parametrize("change", ["uninstall", "install without DNS"])
+async def test_a_resolver_that_keeps_its_socket_follows_the_rules(
+    site: Site, docker: str, change: str
+) -> None:
+    """The conntrack entry of its earlier queries would keep their destination for as long as it sends more."""
+
+    def mesh_address(client: socket.socket) -> str:
+        asked = query("web.mesh")
+        client.send(asked)
+        return addresses(client.recv(512), asked)[0]
+
+    with contextlib.ExitStack() as stack:
+        clients = [
+            stack.enter_context(made_in(site.host, each.switch, socket.SOCK_DGRAM)) for each in FAMILIES
+        ]
+        for client, family in zip(clients, FAMILIES, strict=True):
+            client.connect((family.switch, 53))
+            assert mesh_address(client) == OUTSIDE
+        settings = await redirect(site, "[::1]")
+        assert [mesh_address(client) for client in clients] == ["240.0.0.1"] * 2
+        if change == "uninstall":
+            uninstall(settings)
+        else:
+            install(merge_settings([]), PROXY_UID, [])
+        assert [mesh_address(client) for client in clients] == [OUTSIDE] * 2
