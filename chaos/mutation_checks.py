@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 
 from chaos import wrong_servers
+from chaos.consistency.clients import Workload
+from chaos.consistency.history import History, judge
 from chaos.guarantees import Violation
 from chaos.kds import simulated_link
-from chaos.workload.clients import Workload
-from chaos.workload.history import History, judge
 from chaos.wrong_servers import Wrong
 
 KDS_SEEDS = 30

@@ -14,10 +14,10 @@ from typing import TypeVar
 
 from msgspec import structs
 
+from chaos.consistency.history import KIND, told_by_log
 from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_KEYS, TAGGED_SERVICES
 from chaos.trials import apply
-from chaos.workload.history import KIND, told_by_log
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config

@@ -28,7 +28,7 @@ from dp.errors import Unwritable
 from dp.http.client import Address, Failed, request
 from dp.http.messages import Request, ServerResponse
 from dp.options import Options
-from dp.readiness import Readiness
+from dp.readiness_endpoint import Readiness
 from dp.workdir import write_private
 
 log = logging.getLogger("raftmesh.dp")

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from dp.errors import BadInput, Busy
 from dp.host import status
 from dp.options import Options
-from dp.readiness import Readiness
+from dp.readiness_endpoint import Readiness
 from dp.ticks import next_tick
 from dp.transparent_proxy import record
 from dp.transparent_proxy.resolution import INSTALL, disagreements, overridden, ports_of, resolve, wrong_user

@@ -101,7 +101,7 @@ def current_run_id(directory: Path) -> str:
 
 
 class Recorded(NamedTuple):
-    """This Envoy's serving state, as the control plane has recorded it (mesh/proxies/serving.py).
+    """This Envoy's serving state, as the control plane has recorded it (mesh/proxies/readiness.py).
 
     Attributes:
         applications: Those that the runner should watch; None from release 0.4.0, which ignores statuses and drains.

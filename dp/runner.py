@@ -42,7 +42,7 @@ from dp.logs.streams import forward_output
 from dp.options import Options
 from dp.pod import Departure, Hooks, TrustedCa
 from dp.ports import any_address
-from dp.readiness import Readiness
+from dp.readiness_endpoint import Readiness
 from dp.redirection import Redirection
 from dp.reports import Reports
 from dp.services import services

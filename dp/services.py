@@ -40,7 +40,7 @@ from dp.logs.pipe import read_entries
 from dp.opa import find_opa
 from dp.options import Options
 from dp.ports import any_address
-from dp.readiness import Readiness
+from dp.readiness_endpoint import Readiness
 from dp.redirection import Redirection
 from dp.telemetry import TelemetryMonitor
 from dp.workdir import socket_in

@@ -30,7 +30,7 @@ from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVIC
 from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.kinds.zone import ZONE
 from mesh.proxies.identity import zone_of_proxy
-from mesh.proxies.serving import is_serving
+from mesh.proxies.readiness import is_serving
 from mesh.proxies.unreachable import LAST_RESORT, Pair
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import UNREACHABLE_LABEL, Resource, ResourceKey

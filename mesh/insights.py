@@ -30,7 +30,7 @@ from mesh.kinds.observability.insights import (
 )
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.overview import Status, dataplane_status, insight_of, zone_proxy_status, zone_status
-from mesh.proxies.serving import closed_ports_in, takes_traffic
+from mesh.proxies.readiness import closed_ports_in, takes_traffic
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import ZONE_TAG, Resource

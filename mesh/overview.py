@@ -14,7 +14,7 @@ from mesh.documents.json_form import plain, rfc3339
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.zone import Zone
 from mesh.naming import kri_of
-from mesh.proxies.serving import ClosedPorts, Reason, closed_ports_in, unready_inbound
+from mesh.proxies.readiness import ClosedPorts, Reason, closed_ports_in, unready_inbound
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource

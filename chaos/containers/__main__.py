@@ -23,11 +23,11 @@ from contextlib import AsyncExitStack
 
 import aiohttp
 
+from chaos.consistency.history import Stalled
+from chaos.consistency.trial import Fault, Report, summary, trial
 from chaos.containers.faults import FAULTS, possible
 from chaos.containers.rig import POLL_S, SETTLE_S, Containers, NothingToTest
 from chaos.guarantees import Violation
-from chaos.workload.history import Stalled
-from chaos.workload.trial import Fault, Report, summary, trial
 from raftmesh.compose.docker_api import SOCKET, Engine, EngineError
 from raftmesh.compose.faults import PROJECT
 from raftmesh.demo.traffic import Traffic

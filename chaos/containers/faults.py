@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 
 from chaos import fault_proxy
+from chaos.consistency.fault_effects import noticed
+from chaos.consistency.trial import Fault
 from chaos.containers.rig import DATA_DIR, Containers, python_command
-from chaos.workload.fault_effects import noticed
-from chaos.workload.trial import Fault
 from raftmesh.compose.faults import (
     Place,
     disconnect_leader,

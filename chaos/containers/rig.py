@@ -11,9 +11,9 @@ import inspect
 from types import ModuleType
 from typing import Any
 
+from chaos.consistency import replica_log
+from chaos.consistency.history import Stalled, commits_of_workload
 from chaos.waiting import eventually, timeout_as
-from chaos.workload import replica_log
-from chaos.workload.history import Stalled, commits_of_workload
 from cp.net.api_client import FAILURES, ApiClient
 from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
@@ -38,7 +38,7 @@ def python_command(module: ModuleType) -> list[str]:
 
 
 class Containers(Cluster):
-    """The replicas of one compose project; implements Rig (chaos/workload/trial.py)."""
+    """The replicas of one compose project; implements Rig (chaos/consistency/trial.py)."""
 
     def __init__(self, engine: Engine, project: str, by_name: bool) -> None:
         super().__init__(engine, project, PEERS)

@@ -22,10 +22,10 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 
+from chaos.consistency.history import Stalled
 from chaos.containers.__main__ import flows, own_project
 from chaos.containers.rig import NothingToTest
 from chaos.waiting import eventually, timeout_as
-from chaos.workload.history import Stalled
 from raftmesh.compose.docker_api import SOCKET, Engine, EngineError
 from raftmesh.compose.faults import PROJECT, SERVICE
 from raftmesh.demo.traffic import Tally, Traffic

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from chaos.commands import run
+from chaos.consistency.history import commits_of_workload
+from chaos.consistency.replica_log import read_log
 from chaos.harness.kuma import RAFTMESH, launch_control_plane
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import RAFT_PORT
 from chaos.trials import DEADLINE_S, RigFailed, merged, path_of
 from chaos.waiting import eventually
-from chaos.workload.history import commits_of_workload
-from chaos.workload.replica_log import read_log
 from cp.auth.token_claims import user_claims
 from cp.auth.tokens import new_key, public_pem, sign
 from cp.net.api_client import FAILURES, ApiClient
@@ -186,7 +186,7 @@ class Cluster:
         await eventually(are_writable, f"all replicas of {self.name} accept writes", START_S, poll_s=POLL_S)
 
     async def logs(self, after: int, upto: int) -> dict[str, list[Commit]]:
-        """Return the commits of chaos/workload in a range of indexes, from each replica that still has them."""
+        """Return the commits of chaos/consistency in a range of indexes, from each replica that still has them."""
         logs = {replica.name: await read_log(replica.directory, after, upto) for replica in self.replicas}
         return {name: commits_of_workload(log) for name, log in logs.items() if log is not None}
 

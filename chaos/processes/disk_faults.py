@@ -7,9 +7,9 @@ import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from chaos.consistency.fault_effects import noticed
 from chaos.harness.clusters import Cluster, Replica
 from chaos.processes.volumes import Volume
-from chaos.workload.fault_effects import noticed
 
 SLOW_S, FAST_S = 0.2, 0.05  # how long the disk is frozen, and how long it is not
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from chaos.consistency.trial import Fault
 from chaos.processes import disk_faults as disks
 from chaos.processes import network_faults as network
 from chaos.processes import process_faults as processes
-from chaos.workload.trial import Fault
 
 LOSES_ONE = "the others elect a leader and continue; no acknowledged write is lost or repeated"
 STALE = "it stops serving writes and linearizable reads; the others elect a leader and continue"

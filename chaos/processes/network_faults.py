@@ -7,10 +7,10 @@ import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 
+from chaos.consistency.fault_effects import Ineffective, noticed
 from chaos.fault_proxy import FaultProxy, Misbehaviour
 from chaos.harness.clusters import Cluster
 from chaos.harness.namespaces import RAFT_PORT
-from chaos.workload.fault_effects import Ineffective, noticed
 
 RESET_EACH_S = 0.5
 LOSS = 0.15

@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from email.utils import parsedate_to_datetime
 
+from chaos.consistency.fault_effects import noticed
 from chaos.harness.clusters import Cluster, Replica
 from chaos.processes.clocks import CLOCK_FILE, WallClock
-from chaos.workload.fault_effects import noticed
 
 PAUSE_S = 1.5
 ROUNDS = 6

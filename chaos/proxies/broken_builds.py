@@ -13,7 +13,7 @@ from chaos.proxies.processes import BEGIN_S
 from chaos.proxies.schedule import Schedule, outcome
 from chaos.trials import Patches, returns
 from chaos.workloads.dimensions import Case
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 
 SEEDS_MAX = 30
 
@@ -63,7 +63,7 @@ def _without_hold(hold: str) -> Patches:
 def _open_ports(*, after_deregistration: bool) -> Patches:
     """A proxy is an endpoint although it stops; or although it has not started."""
     return {
-        "mesh.proxies.serving:closed_ports_in": lambda original: (
+        "mesh.proxies.readiness:closed_ports_in": lambda original: (
             lambda proxy, insight: original(
                 proxy, None if has_deregistered(insight) == after_deregistration else insight
             )

@@ -26,7 +26,7 @@ from cp.auth.token_claims import InvalidToken
 from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, read_revocations, signed_with_newest, verify
 from mesh.admission.zone_naming import in_named_zone
 from mesh.proxies.insights import belongs_to_proxy, insight_key
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES, JOINED_NAME
 from mesh.records.values import JoinedName, JoinTokenUses

@@ -13,7 +13,7 @@ from dp.control_plane import DISCOVERY_FEATURE
 from mesh.formats.pem import fingerprints
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.proxies.credential import credential_in
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import ENROLLED_ZONE, LINK_STATUS, REPLICA_CAS, ZONE_KEYS
 from mesh.records.key_rotation import KeyRotation

@@ -91,7 +91,7 @@ def diagnostics_of_workers(sockets: Sequence[str]) -> web.Application:
 
 
 def add_serving(app: web.Application, why_not: Callable[[], Awaitable[str]]) -> None:
-    """Add `/serving`, the pod's readiness probe (kube/replicas/readiness.py).
+    """Add `/serving`, the pod's readiness probe (kube/replicas/readiness_probe.py).
 
     Args:
         why_not: Returns why the pod is not ready, or "".

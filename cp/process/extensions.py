@@ -35,7 +35,7 @@ EXTENSIONS: Mapping[str, Callable[[Config], bool]] = {
     "observe.extension": lambda config: True,
     "kube.extension": lambda config: config.on_kubernetes,
     # A replica in a StatefulSet needs this part of `kube` in either environment.
-    "kube.replicas.readiness": lambda config: bool(config.raft.stateful_set.name),
+    "kube.replicas.readiness_probe": lambda config: bool(config.raft.stateful_set.name),
 }
 # No setting asks for this extension, so an installation may lack it. Its package may be gone, or only its modules.
 _OPTIONAL_MODULES = ("observe", "observe.extension")

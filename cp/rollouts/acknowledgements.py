@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 
 from cp.proxies.lifecycle.presence import is_open, newest
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.resource import Resource
 
 

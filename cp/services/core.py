@@ -41,7 +41,7 @@ from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import GENERATOR, MESH_SERVICE
 from mesh.kinds.services.others import Workload
 from mesh.kinds.services.slots import assign_slots, slot_table_in, split_slots, with_slots
-from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
+from mesh.proxies.readiness import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.unreachable import LAST_RESORT, with_unreachable_label
 from mesh.resource import (
     DISPLAY_NAME,

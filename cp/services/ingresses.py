@@ -22,7 +22,7 @@ from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.zoneproxy import OFFERS_BYTES_MAX, AvailableService, fitting_offers, offers_bytes
-from mesh.proxies.serving import has_deregistered, is_serving, takes_traffic
+from mesh.proxies.readiness import has_deregistered, is_serving, takes_traffic
 from mesh.proxies.unreachable import LAST_RESORT, STANDBY, is_unreachable
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.engine import Context, DerivationFailed, derivation

@@ -12,7 +12,7 @@ from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
-from mesh.proxies.serving import NOT_LISTENING, ClosedPorts, takes_traffic
+from mesh.proxies.readiness import NOT_LISTENING, ClosedPorts, takes_traffic
 from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.work import spend

@@ -23,8 +23,8 @@ from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.services.meshservice import MESH_SERVICE, Identity, MeshService, Port, Selector
 from mesh.proxies.coverage import has_mesh_ca
+from mesh.proxies.readiness import takes_traffic
 from mesh.proxies.selection import inbounds_of_service, offered_ports
-from mesh.proxies.serving import takes_traffic
 from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import ENV, SERVICE_TAG, WORKLOAD
 from mesh.work import spend

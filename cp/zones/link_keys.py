@@ -14,7 +14,7 @@ from cp.runtime.provenance import ACTOR
 from cp.zones.link_target import LinkTarget
 from kds.events.renewal import CAS_HEADER, GENERATION_HEADER, Renewed
 from mesh.formats.pem import fingerprints, parse_fingerprints
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.records import LINK_STATUS, ZONE_KEYS
 from mesh.records.key_rotation import ZoneKeys
 from mesh.transactions import put_of, require_unchanged

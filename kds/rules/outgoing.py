@@ -29,7 +29,7 @@ from mesh.kinds.traffic.meshfaultinjection import matches_headers
 from mesh.kinds.zone import ZONE as ZONE_KIND
 from mesh.kinds.zone import Zone
 from mesh.naming import copy_name, hashed_name
-from mesh.proxies.serving import LABELLED_KINDS, is_serving
+from mesh.proxies.readiness import LABELLED_KINDS, is_serving
 from mesh.proxies.unreachable import STANDBY
 from mesh.reader import Reader
 from mesh.records import GLOBAL_VERSION_SPLIT, RECORDS

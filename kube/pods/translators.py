@@ -13,10 +13,10 @@ from kube.api.objects import NAMESPACES, NODE, POD, SERVICE, ApiKind, ApiObject,
 from kube.pods.annotations import role_of
 from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context, Derived
+from kube.pods.endpoints import is_endpoint
 from kube.pods.objects import Node, Pod, Service, node_of, pod_of, service_of
 from kube.pods.protocols import changes_protocol
 from kube.pods.proxies import NO_PROXY, derive_pod
-from kube.pods.readiness import is_endpoint
 from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
 from kube.pods.unmeshed import UNMESHED_PODS
 from kube.source.copies import with_computed_fields
@@ -114,7 +114,7 @@ def _is_worth_waiting(former: Service, new: Service, inputs: Inputs) -> bool:
     if new_pods and former.ports == new.ports and all(map(former.selects, new_pods)):
         return False
     old_pods = [pod for pod in pods if former.selects(pod)]
-    # Such a pod may serve although it is not ready (readiness.py).
+    # Such a pod may serve although it is not ready (endpoints.py).
     if any(former.publishes_unready or pod.is_lost for pod in old_pods):
         return True
     states = {pod.state for pod in old_pods} | {pod.state for pod in _unmeshed_pods(former, inputs)}

@@ -21,7 +21,7 @@ from mesh.kinds.observability.insights import (
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.identity import caller_name
-from mesh.proxies.serving import ClosedPorts, closed_ports_in, unready_inbound
+from mesh.proxies.readiness import ClosedPorts, closed_ports_in, unready_inbound
 from mesh.resource import Resource
 from raftmesh_api.topology import ProxyState, UnreadyPort
 

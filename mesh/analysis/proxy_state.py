@@ -17,7 +17,7 @@ from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential
-from mesh.proxies.serving import NOT_LISTENING, Reason
+from mesh.proxies.readiness import NOT_LISTENING, Reason
 from mesh.proxies.unreachable import is_unreachable, unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader

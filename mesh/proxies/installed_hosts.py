@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from mesh.kinds.observability.insights import ConnectionPeer, DiscoverySubscription, OldEnvoy
 from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.insights import insight_key
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.proxies.types import PORT_PROBES_FEATURE
 from mesh.reader import Reader
 from mesh.records import DIRECT_ACCESS

@@ -20,7 +20,7 @@ from typing import Literal, NamedTuple
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import workload_service
 from mesh.kinds.services.meshservice import MESH_SERVICE
-from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
+from mesh.proxies.readiness import NONE_CLOSED, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS

@@ -9,8 +9,8 @@ from cp.http_errors import Problem, not_valid
 from mesh.admission.labels import ControlPlane
 from mesh.errors import FieldError
 from mesh.kinds.services.meshservice import MeshService, Selector
+from mesh.proxies.readiness import closed_ports_in, takes_traffic
 from mesh.proxies.selection import dataplanes_of
-from mesh.proxies.serving import closed_ports_in, takes_traffic
 from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import (
     CANARY,

@@ -20,11 +20,11 @@ from playwright.async_api import Browser
 
 import raftmesh
 from chaos.commands import missing, run
+from chaos.consistency.history import KIND, document
 from chaos.harness.clusters import API_PORT, Cluster, Replica
 from chaos.harness.machines import LoadBalancer
 from chaos.harness.mesh import MeshHarness
 from chaos.waiting import eventually
-from chaos.workload.history import KIND, document
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.processes import Process
 from raftmesh_api.headers import STALE_HEADER

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from chaos.commands import missing
+from chaos.consistency.trial import Fault, trial
 from chaos.guarantees import Violation
 from chaos.harness.kit import own_clock
 from chaos.harness.mesh import MeshHarness
 from chaos.processes import preload
 from chaos.processes.faults import FAULTS
 from chaos.processes.volumes import Volume
-from chaos.workload.trial import Fault, trial
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.settings.schema import Config
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from chaos.consistency.linearizability import Linearizable, check
 from chaos.sim.world.clients import History
 from chaos.sim.world.context import World
 from chaos.sim.world.driver import TIMER_DELAY_S, TimerOrder
@@ -16,7 +17,6 @@ from chaos.sim.world.invariants import (
     NotLinearizable,
     TwoLeaders,
 )
-from chaos.workload.linearizability import Linearizable, check
 from raftstore.consensus.core import LEADER
 
 # The clock advances in steps of 0.01 s, so intervals can be measured slightly too long.

@@ -3,7 +3,7 @@
 `submit` works as for real clients: any replica forwards the write to the leader. `write` proposes to
 one node directly, as golden scripts and directed schedules need it. The results form a history of
 operations on registers. At the end, it is checked by the same linearizability checker as the history
-of real processes (chaos/workload/linearizability.py).
+of real processes (chaos/consistency/linearizability.py).
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from random import Random
 
+from chaos.consistency.linearizability import Operation
 from chaos.sim.world.context import World
 from chaos.sim.world.coverage import Reached
 from chaos.sim.world.host import Hosts
 from chaos.sim.world.invariants import NotExactlyOnce, StaleRead
 from chaos.sim.world.machine import command_of, txn_of
-from chaos.workload.linearizability import Operation
 from raftstore.consensus.node import Fate, ProposeResult
 from raftstore.errors import StoreError
 from raftstore.state.machine import Applied

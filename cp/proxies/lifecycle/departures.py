@@ -45,7 +45,7 @@ from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import credential_in
 from mesh.proxies.insights import PROXIES, belongs_to_proxy, insight_key, proxy_key
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.proxies.unreachable import TOGETHER_MS, Hold, unreachable_proxies
 from mesh.resource import Resource, ResourceKey

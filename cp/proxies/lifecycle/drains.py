@@ -21,7 +21,7 @@ from mesh.features import Feature
 from mesh.kinds.observability.insights import Drain
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.insights import insight_key, registered_version
-from mesh.proxies.serving import closed_ports_in, takes_traffic
+from mesh.proxies.readiness import closed_ports_in, takes_traffic
 from mesh.records import DRAINED
 from mesh.records.values import DrainedInstance
 from mesh.resource import WORKLOAD, Resource, ResourceKey

@@ -23,7 +23,7 @@ from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DisplacedRun
 from mesh.kinds.proxies.addresses import is_loopback
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.insights import belongs_to_proxy, insight_key
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.resource import Resource
 from mesh.view import View
 from xds.config_source import StreamRefused

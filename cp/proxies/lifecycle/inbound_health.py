@@ -13,7 +13,7 @@ lose their traffic for some seconds whenever it started or moved to another repl
 success on the same stream, or once the first check must have ended.
 
 kuma-dp does not deregister, but makes Envoy report that it is draining. A separate check detects that, and the result
-is written to the insight (mesh/proxies/serving.py).
+is written to the insight (mesh/proxies/readiness.py).
 """
 
 from __future__ import annotations

@@ -77,7 +77,7 @@ from mesh.proxies.insights import (
     proxy_key,
     registered_version,
 )
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey

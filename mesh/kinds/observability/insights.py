@@ -331,7 +331,7 @@ class DiscoverySubscription(Model):
     generation: UInt32 = 0
     silent: bool = False  # see mesh/proxies/unreachable.py
     interrupted: bool = False
-    state: Literal["starting", "draining", "goodbye"] | None = None  # see mesh/proxies/serving.py
+    state: Literal["starting", "draining", "goodbye"] | None = None  # see mesh/proxies/readiness.py
     refused_ports: tuple[UInt32, ...] = ()
     run_id: str = ""
     cache_error: str = ""

@@ -12,7 +12,7 @@ from mesh.analysis.diagnostic import diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.conditions import Condition
 from mesh.kinds.proxies.pods import name_in_zone
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.resource import ResourceKey
 from observe.diagnosis.calls.chains import PASSED_ON
 from observe.diagnosis.calls.comparisons.siblings import with_detail

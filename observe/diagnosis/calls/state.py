@@ -14,7 +14,7 @@ from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.kinds.services.meshservice import is_generated
-from mesh.proxies.serving import Reason, has_deregistered
+from mesh.proxies.readiness import Reason, has_deregistered
 from mesh.registry import POLICY_KINDS
 from mesh.resource import CANARY, Resource, ResourceKey, is_proxyless
 from observe.diagnosis.calls.comparisons.siblings import with_detail

@@ -25,7 +25,7 @@ from mesh.proxies.installed_hosts import (
     proven_address,
     stream_of,
 )
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.resource import Resource
 from mesh.view import View
 from observe.traffic import limits

@@ -567,7 +567,7 @@ def _wait_until_ready(
     address: Address, path: str, timeout_s: float, pause_s: float = 0.2, request_s: float = 1.0, pid: int = 0
 ) -> str:
     """Wait for the proxy and its handover. Returns why the old Envoy was not replaced, or "". Raises CommandError."""
-    from dp.readiness import HANDOVER_HEADER, PENDING
+    from dp.readiness_endpoint import HANDOVER_HEADER, PENDING
 
     deadline, reason = time.monotonic() + timeout_s, ""
     with Progress() as progress:

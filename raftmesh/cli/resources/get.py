@@ -12,7 +12,7 @@ import click
 import orjson
 
 from mesh.documents.label_selectors import EVERYTHING, Requirements
-from mesh.proxies.serving import NOT_LISTENING, Reason
+from mesh.proxies.readiness import NOT_LISTENING, Reason
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.cli.access.issued_tokens import show_tokens

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from chaos import guarantees
+from chaos.consistency import linearizability
 from chaos.containers import faults as container_faults
 from chaos.hostile import broken_builds as insecure
 from chaos.hostile import promises, trial
@@ -24,7 +25,6 @@ from chaos.processes import faults
 from chaos.sim.broken_builds import BROKEN
 from chaos.sim.schedules.directed import SCENARIOS
 from chaos.sim.world import invariants
-from chaos.workload import linearizability
 from chaos.wrong_servers import WRONG
 from chaos.zones import broken_links
 from tests.support.documents import for_each

@@ -33,7 +33,7 @@ from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import command_line, envoy_version, find_envoy
 from dp.options import Options
 from dp.ports import free_ports
-from dp.readiness import Readiness
+from dp.readiness_endpoint import Readiness
 from dp.redirection import Redirection
 from dp.services import services
 from dp.transparent_proxy.resolution import resolve

@@ -13,11 +13,11 @@ from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.policy.inspection import documents as inspection
 from mesh.view import View
-from tests.agreement import hops, worlds
-from tests.agreement.fleet import Proxy, find, proxies_of, settled
-from tests.agreement.inspection import Inspector
-from tests.agreement.policies import DEFAULTS, FIRST_MARKER, markers
-from tests.agreement.worlds import GLOBAL, KUBERNETES, World, in_namespace, local
+from tests.support.agreement import hops, worlds
+from tests.support.agreement.fleet import Proxy, find, proxies_of, settled
+from tests.support.agreement.inspection import Inspector
+from tests.support.agreement.policies import DEFAULTS, FIRST_MARKER, markers
+from tests.support.agreement.worlds import GLOBAL, KUBERNETES, World, in_namespace, local
 from tests.support.mesh.analysis.running import (
     planner_warnings,
 )

@@ -6,9 +6,9 @@ import pytest
 
 from mesh import naming
 from mesh.policy.metadata import Meta, Origin, kri
-from tests.agreement.check import Seen, complete_world, disagreements
-from tests.agreement.hops import kuma_server_name
-from tests.agreement.policies import DEFAULTS, ROUTES
+from tests.support.agreement.check import Seen, complete_world, disagreements
+from tests.support.agreement.hops import kuma_server_name
+from tests.support.agreement.policies import DEFAULTS, ROUTES
 
 SEEDS = range(1, 41)
 REGRESSIONS: tuple[int, ...] = ()

@@ -22,8 +22,8 @@ from observe.traffic.effects import Effects
 from observe.traffic.names import source_of
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
-from tests.agreement.check import complete_world
-from tests.agreement.fleet import settled
+from tests.support.agreement.check import complete_world
+from tests.support.agreement.fleet import settled
 from tests.support.peers import documents
 from tests.support.xds.envoy import worlds
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from mesh.kinds.observability import meshaccesslog
 from mesh.kinds.traffic import meshglobalratelimit
-from mesh.proxies.serving import NOT_LISTENING, Reason
+from mesh.proxies.readiness import NOT_LISTENING, Reason
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.collectors import Server
 from xds.envoy.policies import hooks

@@ -19,7 +19,7 @@ from mesh.naming import kri_of
 from mesh.proxies.container_networks import NETWORK_TAG
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name, zone_of_proxy
-from mesh.proxies.serving import ClosedPorts, closed_ports_in
+from mesh.proxies.readiness import ClosedPorts, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import SERVICE_TAG, target_port_of
 from xds.engine import Context, derivation

@@ -25,7 +25,7 @@ from mesh.kinds.services.slots import VACANT
 from mesh.kinds.zone import ZONE
 from mesh.proxies.host_addresses import ip_of, ips_of
 from mesh.proxies.identity import zone_of_proxy
-from mesh.proxies.serving import is_serving
+from mesh.proxies.readiness import is_serving
 from mesh.proxies.unreachable import is_unreachable
 from mesh.records.version_splits import VersionSplit
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, UNREACHABLE_LABEL, ZONE_TAG

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.kinds.proxies.pods import name_in_zone
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from mesh.resource import Resource
 from observe.diagnosis.calls.comparisons.displacement import (
     ANY_FALL,

@@ -30,7 +30,7 @@ from mesh.kinds.services.slots import (
     slot_split_in,
     slot_table_in,
 )
-from mesh.proxies.serving import LABELLED_KINDS, is_serving
+from mesh.proxies.readiness import LABELLED_KINDS, is_serving
 from mesh.proxies.unreachable import LAST_RESORT, STANDBY
 from mesh.records import VERSION_SPLIT
 from mesh.records.version_splits import VersionSplit, split_suffix

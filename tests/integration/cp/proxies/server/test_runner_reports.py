@@ -22,7 +22,7 @@ from dp.options import Options
 from dp.ports import free_ports
 from dp.reports import RUN_ID, NotRecorded, Reports, with_new_run_id
 from mesh.conditions import Condition
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.readiness import has_deregistered
 from raftstore.errors import Unavailable
 from tests.support.cp.auth.endpoints import CLIENTS, MESH, started, store
 from tests.support.cp.worker import Api, ApiFactory

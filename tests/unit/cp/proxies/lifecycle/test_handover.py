@@ -9,7 +9,7 @@ import pytest
 
 from cp.proxies.lifecycle.listening import Listening
 from cp.proxies.lifecycle.served_proxies import HANDOVER_S
-from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
+from mesh.proxies.readiness import NONE_CLOSED, closed_ports_in
 from tests.support.cp.proxies.world import Client, World, node
 from tests.support.virtualtime import run
 from xds.config_source import NodeInfo

@@ -10,9 +10,9 @@ import pytest
 
 from chaos import wrong_servers as servers
 from chaos.commands import CommandFailed, missing, run
+from chaos.consistency.history import Stalled
+from chaos.consistency.trial import PROGRESS_S, Fault, Report, summary, trial
 from chaos.guarantees import Convergent, Fenced
-from chaos.workload.history import Stalled
-from chaos.workload.trial import PROGRESS_S, Fault, Report, summary, trial
 from cp.runtime.view.history import History
 from mesh.resource import ResourceKey
 from raftstore.errors import Unavailable

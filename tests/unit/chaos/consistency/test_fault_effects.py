@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.workload.fault_effects import Ineffective, noticed
+from chaos.consistency.fault_effects import Ineffective, noticed
 
 
 @pytest.mark.slow

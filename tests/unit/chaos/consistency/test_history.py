@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.guarantees import Convergent
-from chaos.stored_resources import value_of
-from chaos.workload.history import (
+from chaos.consistency.history import (
     History,
     Unforeseen,
     check_logs_agree,
@@ -15,7 +13,9 @@ from chaos.workload.history import (
     told_by_log,
     told_by_watch,
 )
-from chaos.workload.replica_log import from_lines, to_lines
+from chaos.consistency.replica_log import from_lines, to_lines
+from chaos.guarantees import Convergent
+from chaos.stored_resources import value_of
 from cp.api.encoding.events import event_body
 from raftstore.types import Commit, Event, Key, Op
 

@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from chaos.commands import CommandFailed
+from chaos.consistency.clients import Workload
+from chaos.consistency.history import History, Stalled, judge
+from chaos.consistency.linearizability import TooComplex
+from chaos.consistency.views import wrong_views
 from chaos.guarantees import CutOff, Violation
 from chaos.waiting import Timeout, eventually
-from chaos.workload.clients import Workload
-from chaos.workload.history import History, Stalled, judge
-from chaos.workload.linearizability import TooComplex
-from chaos.workload.views import wrong_views
 from raftmesh.compose.docker_api import EngineError
 from raftstore.types import Commit
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from chaos.consistency.history import Stalled
 from chaos.waiting import eventually, timeout_as
-from chaos.workload.history import Stalled
 
 NOTICE_S = 60.0
 

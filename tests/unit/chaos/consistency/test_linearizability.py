@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chaos.workload.linearizability import Linearizable, Operation, check, is_linearizable
+from chaos.consistency.linearizability import Linearizable, Operation, check, is_linearizable
 
 
 def write(value: str, called: float, returned: float | None, client: str = "c") -> Operation:

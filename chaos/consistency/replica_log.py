@@ -1,6 +1,6 @@
 """Read the log of a replica over the socket of its store process.
 
-    python -m chaos.workload.replica_log --after N --upto M      one commit per line, as JSON
+    python -m chaos.consistency.replica_log --after N --upto M      one commit per line, as JSON
 
 Watches are served from the view of a worker, whose history begins when the worker starts. The store has the
 whole log, so the observations of the clients are compared with it. This module imports nothing of `chaos`, because it
@@ -59,7 +59,7 @@ def from_lines(lines: Iterable[str]) -> list[Commit]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m chaos.workload.replica_log")
+    parser = argparse.ArgumentParser(prog="python -m chaos.consistency.replica_log")
     parser.add_argument("--after", type=int, required=True)
     parser.add_argument("--upto", type=int, required=True)
     parser.add_argument("--dir", type=Path, default=Path(tempfile.gettempdir()))

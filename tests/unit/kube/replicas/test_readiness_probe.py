@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kube.replicas import readiness
+from kube.replicas import readiness_probe
 
 
 class Replica:
@@ -32,9 +32,9 @@ class Replica:
 async def test_a_replica_without_a_quorum_is_ready_only_if_no_other_pod_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(readiness, "QUORUM_WAIT_S", 0.0)
+    monkeypatch.setattr(readiness_probe, "QUORUM_WAIT_S", 0.0)
     replica: Any = Replica()
-    why_not = readiness.Readiness(replica, replica).why_not_serving
+    why_not = readiness_probe.Readiness(replica, replica).why_not_serving
     assert "no quorum" in await why_not(), "a release that reaches no peer must stop a rolling update"
     replica.ready_pods = 0
     assert await why_not() == ""

@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from chaos.consistency.linearizability import Linearizable, Operation, check
 from chaos.guarantees import (
     Acked,
     Convergent,
@@ -27,7 +28,6 @@ from chaos.guarantees import (
     check_read_your_writes,
     check_watch,
 )
-from chaos.workload.linearizability import Linearizable, Operation, check
 from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
 from raftstore.types import Commit, Event, FeedItem, Key, Op

@@ -13,7 +13,7 @@ from mesh.records import ZONE_PERMISSIONS
 from mesh.records.permissions import Permissions
 from mesh.resource import Resource
 from mesh.view import View
-from tests.agreement.worlds import GLOBAL, KUBERNETES, World
+from tests.support.agreement.worlds import GLOBAL, KUBERNETES, World
 from tests.support.kds.rules.clusters import kuma_2_14
 from tests.support.zones.documents import Json
 from tests.support.zones.linked import Zones

@@ -12,8 +12,8 @@ import json
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 
+from chaos.consistency.history import MESH, PLURAL, Unforeseen, key_of, told_by_watch, value_of
 from chaos.guarantees import Violation
-from chaos.workload.history import MESH, PLURAL, Unforeseen, key_of, told_by_watch, value_of
 from cp.net.api_client import FAILURES, ApiClient, events
 from raftmesh_api.headers import MIN_INDEX_HEADER
 from raftstore.types import (

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from tests.agreement import hops
-from tests.agreement.fleet import Disagreement, proxies_of, settled
-from tests.agreement.inspection import Inspector, places_of
-from tests.agreement.policies import add_policies
-from tests.agreement.worlds import World, world_of
+from tests.support.agreement import hops
+from tests.support.agreement.fleet import Disagreement, proxies_of, settled
+from tests.support.agreement.inspection import Inspector, places_of
+from tests.support.agreement.policies import add_policies
+from tests.support.agreement.worlds import World, world_of
 
 
 @dataclass

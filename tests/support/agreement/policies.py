@@ -15,7 +15,7 @@ from mesh.formats.durations import parse_ns
 from mesh.registry import POLICY_KINDS
 from mesh.resource import DISPLAY_NAME, POLICY_ROLE, SERVICE_TAG, ZONE
 from mesh.view import View
-from tests.agreement.worlds import (
+from tests.support.agreement.worlds import (
     GLOBAL,
     KUBERNETES,
     World,

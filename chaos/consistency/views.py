@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from chaos.consistency.history import Stalled
 from chaos.guarantees import Convergent, Violation
-from chaos.workload.history import Stalled
 from cp.net.api_client import FAILURES, ApiClient
 
 CHECK_S = 60.0

@@ -23,9 +23,7 @@ from uuid import uuid4
 
 from aiohttp import ClientConnectorError
 
-from chaos.guarantees import Acked, Atomic, ReadAt, Served
-from chaos.waiting import Timeout, eventually
-from chaos.workload.history import (
+from chaos.consistency.history import (
     ABSENT,
     MESH,
     PLURAL,
@@ -36,8 +34,10 @@ from chaos.workload.history import (
     key_of,
     value_of,
 )
-from chaos.workload.linearizability import Operation
-from chaos.workload.watch_client import Watcher
+from chaos.consistency.linearizability import Operation
+from chaos.consistency.watch_client import Watcher
+from chaos.guarantees import Acked, Atomic, ReadAt, Served
+from chaos.waiting import Timeout, eventually
 from cp.limits import INDEX_WAIT_S
 from cp.net.api_client import FAILURES, ApiClient
 from raftmesh_api.headers import REQUEST_ID_HEADER
