@@ -19,8 +19,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from dp.redirection_settings import INSTALL
 from dp.transparent_proxy import probe, record
-from dp.transparent_proxy.resolution import INSTALL
 from mesh.conditions import Condition
 
 log = logging.getLogger("raftmesh.dp")

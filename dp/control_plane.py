@@ -10,21 +10,22 @@ import logging
 import os
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache, partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from dp.envoy import pidfd
+from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.token_file import can_read_token
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
-from dp.host import status as host_status
 from dp.http.client import Address, Failed, KeptConnections, Response, request_async
+from dp.linux import pidfd
 from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_routable_ipv6, reserved_port
+from dp.transparent_proxy import status as host_status
 from mesh.proxies import reauthorization
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.proxies.types import PORT_PROBES_FEATURE, PROBE_FEATURE, PROMPT_HELLO_FEATURE
@@ -73,24 +74,6 @@ DISCOVERY_FEATURE = "feature-replica-discovery"
 REPLICAS_PATH = "/runner/replicas"
 # Only if the host redirects its traffic: Kuma's control plane would take that for granted.
 REDIRECTION_FEATURE = "feature-transparent-proxy-in-dataplane-metadata"
-
-
-class Bootstrap(NamedTuple):
-    """The control plane's bootstrap response.
-
-    Attributes:
-        config: Envoy's bootstrap, as JSON or YAML.
-        address: The address at which other hosts reach the proxy.
-        applications: The applications whose metrics `Mesh.metrics` publishes, as the fields of
-            dp.metrics.applications.Application.
-        networking: The part of the Dataplane's `networking` that concerns redirection; None from Kuma and earlier
-            releases.
-    """
-
-    config: bytes
-    address: str = ""
-    applications: Sequence[Mapping[str, Any]] = ()
-    networking: Mapping[str, Any] | None = None
 
 
 # Where distributions keep the certificates of public CAs: Debian, Fedora, SUSE, RHEL, Alpine.

@@ -53,7 +53,7 @@ class Replicas(Protocol):
 class Options:
     """The options of the runner; raftmesh/cli/processes/dp.py makes them from the command line.
 
-    `redirection` and `dns_port` reflect only the command line until dp/transparent_proxy/resolution.py has completed
+    `redirection` and `dns_port` reflect only the command line until dp/redirection_settings.py has completed
     them from `redirection_documents` (files), `redirection_variables` and `given_dns_port`.
 
     Attributes:

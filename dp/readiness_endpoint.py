@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from dp.envoy.admin import REJECTED
-from dp.host.notification import notify
 from dp.http.client import Address, Failed, request
 from dp.http.messages import Request, ServerResponse
+from dp.linux.systemd import notify
 
 TIMEOUT_S = 1.0
 HEADERS = {"x-powered-by": "raftmesh"}

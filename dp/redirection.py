@@ -1,6 +1,6 @@
 """Keeps a runner in step with the redirection of its host, which may be installed before or after it starts.
 
-dp/transparent_proxy/resolution.py decides. Envoy keeps the ports of its start; the DNS server follows the rules.
+dp/redirection_settings.py decides. Envoy keeps the ports of its start; the DNS server follows the rules.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from dp.errors import BadInput, Busy
-from dp.host import status
 from dp.options import Options
 from dp.readiness_endpoint import Readiness
+from dp.redirection_settings import INSTALL, disagreements, overridden, resolve, wrong_user
 from dp.ticks import next_tick
-from dp.transparent_proxy import record
-from dp.transparent_proxy.resolution import INSTALL, disagreements, overridden, ports_of, resolve, wrong_user
+from dp.transparent_proxy import record, status
+from dp.transparent_proxy.record import ports_of
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 
 if TYPE_CHECKING:

@@ -7,29 +7,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import json
 import logging
 import math
 import re
-import secrets
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from dp.control_plane import post_json, tls_context
 from dp.envoy import log_file
 from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import LISTENER_ADDITIONS, REJECTED, STREAM_ENDS, Admin
+from dp.envoy.run_id import SECRET_FILE, current_run_id
 from dp.errors import RunnerError
 from dp.http.client import Failed
 from dp.instance.monitor import InstanceMonitor
 from dp.options import Options
 from dp.ticks import next_tick
-from dp.workdir import write_private
 from mesh.conditions import Condition
 from mesh.proxies.reauthorization import Result
 from mesh.tasks.backoff import Backoff
@@ -38,9 +35,6 @@ from mesh.tasks.concurrency import hedge, race
 log = logging.getLogger("raftmesh.dp")
 
 PATH: Final = "/runner/report"
-RUN_ID: Final = "runId"  # in the metadata of Envoy's node
-PREDECESSORS: Final = "predecessors"  # also there: the run IDs of the Envoys that it replaces (ADR 151)
-SECRET_FILE: Final = "run.secret"
 # The next control plane is asked as well if one has not answered within this time.
 HEDGE_S: Final = 0.3
 RETRY_S: Final = 0.25
@@ -65,39 +59,6 @@ NAME_IN_USE: Final = (
 _LISTENER_UPDATES: Final = "listener_manager.listener_modified"
 # While an application is stopped, the runner asks this often whether the Dataplane has moved it to another port.
 REFRESH_S: Final = 30.0
-
-
-def run_id_of(secret: str) -> str:
-    """Return the run ID, which publicly identifies one Envoy process, from its runner's secret."""
-    return hashlib.sha256(secret.encode()).hexdigest()[:32]
-
-
-def with_new_run_id(bootstrap: Mapping[str, Any], directory: Path) -> dict[str, Any]:
-    """Return the bootstrap with a new run ID.
-
-    Its secret is saved in the directory, for a runner that adopts that Envoy.
-    """
-    secret = secrets.token_hex(32)
-    try:
-        write_private(directory / SECRET_FILE, secret.encode())
-    except RunnerError as error:
-        log.warning("%s; this proxy cannot deregister when it stops", error)
-        return dict(bootstrap)
-    return with_metadata(bootstrap, {RUN_ID: run_id_of(secret)})
-
-
-def with_metadata(bootstrap: Mapping[str, Any], added: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the bootstrap with more node metadata."""
-    node = bootstrap.get("node", {})
-    return {**bootstrap, "node": {**node, "metadata": {**node.get("metadata", {}), **added}}}
-
-
-def current_run_id(directory: Path) -> str:
-    """Return the run ID of the serving Envoy; "" if a release without run IDs started it."""
-    try:
-        return run_id_of((directory / SECRET_FILE).read_text())
-    except OSError:
-        return ""
 
 
 class Recorded(NamedTuple):

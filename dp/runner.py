@@ -19,24 +19,25 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from dp.conditions import HostMonitor
-from dp.control_plane import Bootstrap, with_admin_port
+from dp.control_plane import with_admin_port
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.discovery.envoy_files import EnvoyFiles
 from dp.discovery.polling import ReplicaPoller
+from dp.drain_socket import serve_drains
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.envoy.adoption import left_running
+from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds, no_deregistration
-from dp.envoy.launcher import Launcher, Process
 from dp.envoy.process import forbid_core_dump
 from dp.envoy.reauthorizer import Reauthorizer
 from dp.envoy.refusal import watch_refusals
 from dp.errors import AddressChanged, BootstrapRefused, Busy, EnvoyFailed
 from dp.host.address import next_address
 from dp.http.server import serve_http, tcp_socket
-from dp.instance.drain_socket import serve_drains
 from dp.instance.monitor import InstanceMonitor
+from dp.launcher import Launcher, Process
 from dp.logs import files as access_log_files
 from dp.logs.streams import forward_output
 from dp.options import Options

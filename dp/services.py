@@ -21,7 +21,6 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from dp.control_plane import Bootstrap
 from dp.dynamic_config import (
     METRICS_PATH,
     NAMES_PATH,
@@ -33,6 +32,7 @@ from dp.dynamic_config import (
 )
 from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import Admin
+from dp.envoy.bootstrap import Bootstrap
 from dp.http.client import Address
 from dp.http.server import serve_http, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors

@@ -26,13 +26,13 @@ from dp.cache.bootstrap import (
 )
 from dp.cache.mirror import Replay, Request, epoch_note
 from dp.cache.store import Cache
-from dp.control_plane import Bootstrap
 from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import parse_bootstrap
-from dp.envoy.launcher import Launcher
+from dp.envoy.bootstrap import Bootstrap
+from dp.envoy.run_id import RUN_ID
 from dp.http.client import Failed
+from dp.launcher import Launcher
 from dp.options import Options
-from dp.reports import RUN_ID
 from dp.rpc import UNAVAILABLE, Channel, Method, RpcError, Stream, serve_grpc, tcp, tls
 from mesh.tasks.concurrency import race
 from mesh.tasks.memory import share_one_arena

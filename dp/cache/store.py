@@ -17,7 +17,8 @@ from typing import Final
 
 from dp.cache import encrypted_file
 from dp.cache.mirror import Mirror, Resources, Response, name_of
-from dp.control_plane import Bootstrap, redirection_of
+from dp.control_plane import redirection_of
+from dp.envoy.bootstrap import Bootstrap
 from dp.options import Options
 from dp.workdir import locked_dir
 from mesh.tasks.memory import release_free_memory

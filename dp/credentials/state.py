@@ -112,7 +112,7 @@ class StateFile:
         if place.key is None:
             write_private(place.path, content)
         else:
-            from dp.cache import token_format
+            from dp.credentials import token_format
 
             remove_unfinished(place.path)
             write_private(place.path, token_format.encrypt(content, place.key))
@@ -154,7 +154,7 @@ def read_own_file(place: Place) -> bytes:
     content = place.path.read_bytes()
     if place.key is None:
         return content
-    from dp.cache import token_format
+    from dp.credentials import token_format
 
     return token_format.decrypt(content, place.key)
 

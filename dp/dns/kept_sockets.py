@@ -14,7 +14,7 @@ from typing import Final
 
 from dp.dns.server import listening_sockets
 from dp.errors import Busy
-from dp.host.notification import notify
+from dp.linux.systemd import notify
 
 FIRST: Final = 3
 _KEEP: Final = b"FDSTORE=1\nFDNAME=dns"

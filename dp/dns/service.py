@@ -18,8 +18,8 @@ from dp.dns.server import DnsServer
 from dp.dns.table import read
 from dp.dns.upstream import Upstream
 from dp.dynamic_config import SOCKET_STEM
-from dp.transparent_proxy.record import Installed
-from dp.transparent_proxy.resolution import INSTALL, ports_of
+from dp.redirection_settings import INSTALL
+from dp.transparent_proxy.record import Installed, ports_of
 from dp.transparent_proxy.settings import Settings
 from dp.workdir import socket_in
 

@@ -18,8 +18,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from dp.control_plane import Bootstrap
-from dp.envoy import pidfd
+from dp.envoy.bootstrap import Bootstrap
+from dp.linux import pidfd
 from raftstore.private_files import write_private
 
 FILE = "envoy.json"

@@ -34,7 +34,7 @@ class State(NamedTuple):
         started: The start time of the process, as process IDs are reused.
         serving_admin_path: The admin socket of whichever Envoy serves.
         has_served: False for the new Envoy of a handover.
-        run_id: The name by which control planes know the process (dp/reports.py).
+        run_id: The name by which control planes know the process (run_id.py).
         deadline: The end of its drain on the monotonic clock; None while it accepts connections, and infinite if
             it runs until its last connection has closed.
         idle_listeners: The number of sockets that it still has at each port, if only steering keeps connections away.

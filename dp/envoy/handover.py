@@ -19,19 +19,19 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from dp.control_plane import Bootstrap
 from dp.envoy import log_file
 from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import LISTENER_ADDITIONS, STREAM_ENDS, Admin, admin_address
 from dp.envoy.adoption import Adopted, Running, left_running, started_at
+from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.crashes import CrashReporter
 from dp.envoy.draining import count_connections, has_requests
 from dp.envoy.generations import Generation, State, left_generations
 from dp.envoy.process import Envoy, forbid_core_dump
+from dp.envoy.run_id import PREDECESSORS, current_run_id, with_metadata, with_new_run_id
 from dp.errors import EnvoyFailed, RunnerError
 from dp.http.client import Address, Failed
 from dp.options import Options
-from dp.reports import PREDECESSORS, current_run_id, with_metadata, with_new_run_id
 from dp.workdir import write_bootstrap
 from mesh.proxies import reauthorization
 from mesh.proxies.types import OLD_ENVOYS_MAX

@@ -19,7 +19,7 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import Final
 
-from dp.envoy import pidfd
+from dp.linux import pidfd
 
 _SO_ATTACH_REUSEPORT_CBPF: Final = 51
 _SO_BINDTOIFINDEX: Final = 62

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dp.host.sockets import list_listeners
+from dp.linux.sockets import list_listeners
 
 _NETLINK_NETFILTER: Final = 12
 # The multicast groups in linux/netfilter/nfnetlink.h and linux/rtnetlink.h.

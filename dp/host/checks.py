@@ -16,7 +16,8 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dp.control_plane import Bootstrap, fetch_bootstrap
+from dp.control_plane import fetch_bootstrap
+from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.process import envoy_version, find_envoy
 from dp.errors import BadInput
 from dp.options import Options

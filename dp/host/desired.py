@@ -43,9 +43,3 @@ def without_redirection(settings: Settings) -> Settings:
     redirect = without_proxy(settings).redirect
     inbound = replace(settings.redirect.inbound, enabled=False)
     return replace(settings, redirect=replace(redirect, inbound=inbound))
-
-
-def excluded_sources(settings: Settings) -> list[str]:
-    """Return the addresses and ranges whose connections are not redirected."""
-    excluded = list(settings.redirect.inbound.exclude_ports_for_ips)
-    return [*excluded, "::/0"] if settings.ip_family_mode == "ipv4" else excluded

@@ -6,11 +6,13 @@ import contextlib
 import time
 from pathlib import Path
 
+from dp import drain_socket
 from dp.errors import RunnerError
-from dp.host import deregistration, reconciler, sockets, status, units
-from dp.host.connections import close_when_idle, describe_links, lasting
+from dp.host import deregistration, reconciler, units
 from dp.host.service import WORK_DIR, systemctl_path
-from dp.instance import drain_socket
+from dp.linux import sockets
+from dp.transparent_proxy import status
+from dp.transparent_proxy.connections import close_when_idle, describe_links, lasting
 from dp.transparent_proxy.programs import call
 
 

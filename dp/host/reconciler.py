@@ -25,30 +25,25 @@ import msgspec
 from msgspec.structs import replace
 
 from dp.errors import BadInput, RunnerError
-from dp.host import names, sockets, status, units
+from dp.host import names, units
 from dp.host.changes import HostChanges
-from dp.host.connections import bypassing
-from dp.host.desired import (
-    excluded_sources,
-    inbound_ports,
-    with_protected_ports,
-    without_proxy,
-    without_redirection,
-)
+from dp.host.desired import inbound_ports, with_protected_ports, without_proxy, without_redirection
 from dp.host.firewall import FirewallTable
 from dp.host.logins import release_logins
-from dp.host.notification import notify
 from dp.host.owned_table import OwnedTable
 from dp.host.refuser import Refuser
-from dp.host.status import JOINING, LEAVING
 from dp.http.client import Address, Failed, request
-from dp.transparent_proxy import installation, record, routes
+from dp.linux import sockets
+from dp.linux.systemd import notify
+from dp.transparent_proxy import installation, record, routes, status
 from dp.transparent_proxy.checks import Listening, is_proxy_listening, list_listening
+from dp.transparent_proxy.connections import bypassing
 from dp.transparent_proxy.installation import FAMILIES, user_id
 from dp.transparent_proxy.programs import CannotInstall, Filter, own_rules
-from dp.transparent_proxy.rules import Host, Protection, Rules, declared_ports
+from dp.transparent_proxy.rules import Host, Protection, Rules, declared_ports, excluded_sources
 from dp.transparent_proxy.settings import PORT_MAX, Retry, Settings, merge_settings, read_file
 from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
+from dp.transparent_proxy.status import JOINING, LEAVING
 from mesh.formats.yaml_loader import YamlError, load
 from mesh.tasks.memory import share_one_arena
 

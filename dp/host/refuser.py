@@ -17,15 +17,15 @@ from typing import Final
 
 import msgspec
 
-from dp.host import status
-from dp.host.connections import close_when_idle
-from dp.host.notification import notify
 from dp.host.owned_table import OwnedTable
 from dp.host.refusals import RunnerState, ruleset
-from dp.host.sockets import list_sockets
 from dp.http.server import unix_socket
+from dp.linux.packet_queue import PacketQueue
+from dp.linux.sockets import list_sockets
+from dp.linux.systemd import notify
+from dp.transparent_proxy import status
+from dp.transparent_proxy.connections import close_when_idle
 from dp.transparent_proxy.model import PROBE_QUEUE
-from dp.transparent_proxy.packet_queue import PacketQueue
 from dp.transparent_proxy.port_probes import PortState, answer_queue, probe_port
 from dp.transparent_proxy.programs import CannotInstall
 from dp.transparent_proxy.rules import declared_ports

@@ -21,9 +21,9 @@ import msgspec
 import yaml
 
 from dp.errors import BadInput
-from dp.host import firewall, names, reconciler, status, units
+from dp.host import firewall, names, reconciler, units
 from dp.host.desired import inbound_ports
-from dp.transparent_proxy import record
+from dp.transparent_proxy import record, status
 from dp.transparent_proxy.installation import DEFAULT_UID, DEFAULT_USER, uninstall
 from dp.transparent_proxy.programs import CannotInstall, call, find
 from dp.transparent_proxy.settings import Settings, merge_settings

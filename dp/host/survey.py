@@ -16,11 +16,11 @@ from h2.connection import H2Connection
 from h2.events import ResponseReceived
 from h2.exceptions import H2Error
 
-from dp.envoy.pidfd import can_copy_descriptors
 from dp.errors import BadInput
-from dp.host import sockets
-from dp.host.connections import STREAM_MS, from_envoy, from_other_hosts
-from dp.host.sockets import ESTABLISHED, LISTEN, Socket
+from dp.linux import sockets
+from dp.linux.pidfd import can_copy_descriptors
+from dp.linux.sockets import ESTABLISHED, LISTEN, Socket
+from dp.transparent_proxy.connections import STREAM_MS, from_envoy, from_other_hosts
 from dp.transparent_proxy.installation import DEFAULT_USER, user_id
 from dp.transparent_proxy.settings import Settings
 

@@ -14,7 +14,7 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple
 
-from dp.host.sockets import Socket, list_listeners
+from dp.linux.sockets import Socket, list_listeners
 
 # On a redirected host, connections from Envoy's source addresses reach the application itself.
 _PASS_ADDRESSES: Final = {socket.AF_INET: "127.0.0.6", socket.AF_INET6: "::6"}

@@ -17,14 +17,12 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from dp.envoy.admin import Admin
-from dp.host import status
-from dp.host.connections import bypassing, from_envoy, is_between_requests, plaintext_clients
-from dp.host.desired import excluded_sources
-from dp.host.sockets import Socket, container_peers, list_sockets, responsive_inodes
 from dp.http.client import Failed
 from dp.instance.status import BYPASSING_MAX, EXCLUDED_PORTS_MAX
-from dp.transparent_proxy import record
-from dp.transparent_proxy.rules import declared_ports
+from dp.linux.sockets import Socket, container_peers, list_sockets, responsive_inodes
+from dp.transparent_proxy import record, status
+from dp.transparent_proxy.connections import bypassing, from_envoy, is_between_requests, plaintext_clients
+from dp.transparent_proxy.rules import declared_ports, excluded_sources
 from dp.transparent_proxy.settings import Settings
 from mesh.proxies.types import OWN_CALLS_CHAIN
 

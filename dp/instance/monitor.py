@@ -10,10 +10,10 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from dp.host import status as host_status
 from dp.instance.applications import Application, SocketCheck, parse_applications
 from dp.instance.status import METADATA_KEY, Status
 from dp.ticks import next_tick
+from dp.transparent_proxy import status as host_status
 
 if TYPE_CHECKING:
     from dp.instance.connections import ConnectionMonitor

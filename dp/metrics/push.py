@@ -11,13 +11,14 @@ import logging
 import os
 import time
 from collections.abc import Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
 from dp.http.client import Address, Failed, request_async
 from dp.metrics.endpoint import Endpoint, Published
 from dp.metrics.open_telemetry import Scope, batches, convert_families
 from dp.metrics.otlp import encode_request
 from dp.otel.environment import resource_attributes
+from dp.otel.targets import INTERVAL_S, Collector
 from mesh.formats.durations import parse_s
 
 log = logging.getLogger("raftmesh.dp")
@@ -26,21 +27,6 @@ EXPORT_S: Final = 30.0
 LAST_EXPORT_S: Final = 1.0
 # The samples per export request: collectors accept 4 MiB, and the runner holds only one request in memory.
 SAMPLES: Final = 500
-INTERVAL_S: Final = 60.0
-
-
-class Collector(NamedTuple):
-    """An OpenTelemetry collector to which metrics are pushed.
-
-    Attributes:
-        socket: The path of the Unix socket that leads to it.
-        path: The URL path for OTLP over HTTP; "" for gRPC.
-    """
-
-    name: str
-    socket: str
-    interval_s: float
-    path: str = ""
 
 
 def collectors_of(published: Published) -> set[Collector]:

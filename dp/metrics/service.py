@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from dp.control_plane import Bootstrap
+from dp.envoy.bootstrap import Bootstrap
 from dp.http.client import Address
 from dp.http.messages import Request, ServerResponse
 from dp.logs.collectors import Collectors
@@ -14,7 +14,8 @@ from dp.metrics.applications import Application
 from dp.metrics.endpoint import Endpoint, parse_published
 from dp.metrics.families import Family, Sample
 from dp.metrics.names import name_metrics
-from dp.metrics.push import Collector, Pushes, collectors_of
+from dp.metrics.push import Pushes, collectors_of
+from dp.otel.targets import Collector
 from dp.redirection import Redirection
 from mesh.conditions import LostTelemetry
 from raftmesh_api.version import installed_version

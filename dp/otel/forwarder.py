@@ -13,10 +13,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from dp.metrics.push import INTERVAL_S, Collector
 from dp.otel.environment import Variables
 from dp.otel.exporter import METHODS, Exporter
-from dp.otel.targets import Backend, backends_in, target_of
+from dp.otel.targets import INTERVAL_S, Backend, Collector, backends_in, target_of
 from dp.rpc import RpcError, Stream, serve_grpc
 from mesh.conditions import LostTelemetry
 from mesh.formats.durations import parse_s

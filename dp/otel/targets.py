@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 import msgspec
@@ -11,8 +11,24 @@ import msgspec
 from dp.otel.environment import SHARED, SIGNALS, Variables, pairs
 
 TIMEOUT_S: Final = 10.0
+# Between two pushes of metrics, unless a backend sets it.
+INTERVAL_S: Final = 60.0
 GRPC_PORT, HTTP_PORT = 4317, 4318
 _PORTS: Final = {"http": 80, "https": 443}
+
+
+class Collector(NamedTuple):
+    """An OpenTelemetry collector to which metrics are pushed.
+
+    Attributes:
+        socket: The path of the Unix socket that leads to it.
+        path: The URL path for OTLP over HTTP; "" for gRPC.
+    """
+
+    name: str
+    socket: str
+    interval_s: float
+    path: str = ""
 
 
 class Plan(msgspec.Struct, rename="camel", frozen=True):

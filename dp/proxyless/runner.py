@@ -14,22 +14,24 @@ from typing import Any
 
 from dp.cache.bootstrap import control_planes_in
 from dp.cache.relay import Upstream
-from dp.control_plane import RENEWAL_FEATURE, Bootstrap, fetch_bootstrap
+from dp.control_plane import RENEWAL_FEATURE, fetch_bootstrap
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.discovery.polling import ReplicaPoller
+from dp.drain_socket import serve_drains
 from dp.envoy.admin import parse_bootstrap
+from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S
+from dp.envoy.run_id import with_new_run_id
 from dp.errors import IN_USE, BadInput, BootstrapRefused
 from dp.http.messages import Request, ServerResponse
 from dp.http.server import serve_http
-from dp.instance.drain_socket import serve_drains
 from dp.options import Options
 from dp.proxyless import files
 from dp.proxyless.messages import Node
 from dp.proxyless.relay import Relay
 from dp.proxyless.servers import is_still_serving, remember_servers
-from dp.reports import Reports, with_new_run_id
+from dp.reports import Reports
 from dp.rpc import Stream, serve_grpc
 from dp.runner import READY_POLL_S, Signals, probed_socket, until_address_changes
 from dp.workdir import locked_dir, work_dir

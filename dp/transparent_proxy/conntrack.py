@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from os import strerror
 from typing import Final
 
-from dp.transparent_proxy.packet_queue import NETLINK_NETFILTER, netlink_attributes
+from dp.linux.packet_queue import NETLINK_NETFILTER, netlink_attributes
 from dp.transparent_proxy.rules import DNS_PORT
 
 _MSG_ENTRY: Final = 0x100

@@ -35,7 +35,7 @@ from dp.transparent_proxy.programs import (
     find_filters,
     install_with_retries,
 )
-from dp.transparent_proxy.resolution import ports_of
+from dp.transparent_proxy.record import ports_of
 from dp.transparent_proxy.rules import PASS, PROBE_SOURCE, Host, Protection, Rules, precedes_others
 from dp.transparent_proxy.settings import UID_MAX, Settings
 from mesh.formats.durations import parse_s

@@ -16,8 +16,8 @@ from collections.abc import Awaitable, Callable
 from enum import IntEnum
 from typing import NamedTuple
 
+from dp.linux.packet_queue import PacketQueue, Verdict
 from dp.transparent_proxy.model import PROBE_MARK, PROBE_QUEUE, REFUSED_MARK, UNREACHABLE_MARK
-from dp.transparent_proxy.packet_queue import PacketQueue, Verdict
 
 PROBES_MAX = 512
 # The SYNs to one port share a probe that is this young, so that the callers of a dead server cannot use up all probes.

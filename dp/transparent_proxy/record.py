@@ -47,6 +47,13 @@ class Installed(NamedTuple):
         return bool(self.settings["redirect"]["inbound"].get("preserveClientAddress"))
 
 
+def ports_of(installed: Installed) -> dict[str, int]:
+    """Return the ports to which the rules lead, by `inbound`, `outbound` and `dns`, if that traffic is redirected."""
+    rules = installed.settings["redirect"]
+    ports = {flow: rules[flow]["port"] for flow in ("inbound", "outbound", "dns") if rules[flow]["enabled"]}
+    return ports | ({"dns": rules["dns"]["port"]} if rules["vnet"]["networks"] else {})
+
+
 def path(namespace: str = "/proc/thread-self/ns/net") -> Path:
     """Return the path of a network namespace's record."""
     return DIRECTORY / f"transparent-proxy-{os.stat(namespace).st_ino}.json"

@@ -497,6 +497,12 @@ def declared_ports(settings: Settings) -> list[int]:
     return [port for port in inbound.protect_ports if port not in inbound.exclude_ports]
 
 
+def excluded_sources(settings: Settings) -> list[str]:
+    """Return the addresses and ranges whose connections are not redirected."""
+    excluded = list(settings.redirect.inbound.exclude_ports_for_ips)
+    return [*excluded, "::/0"] if settings.ip_family_mode == "ipv4" else excluded
+
+
 def precedes_others(settings: Settings) -> bool:
     """Whether inbound traffic is redirected before the rules of others can forward it, to a container for example."""
     return (

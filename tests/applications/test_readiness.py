@@ -21,7 +21,7 @@ from chaos.harness.systemd import SystemdMachine
 from chaos.harness.traffic import Traffic, request
 from chaos.trials import DEADLINE_S
 from chaos.waiting import eventually
-from dp.host.status import socket_path
+from dp.transparent_proxy.status import socket_path
 from tests.applications.debian_hosts import ALLOW_NETWORK_SYSCTLS
 from tests.applications.servers import install
 from tests.support.paths import ROOT

@@ -57,7 +57,7 @@ BROKEN = {
         ("east", "west"),
     ),
     "dns-only-with-a-flag": Broken(
-        {"dp.transparent_proxy.resolution:resolve": _only_by_flags},
+        {"dp.redirection_settings:resolve": _only_by_flags},
         "proxy=REDIRECTED,destination=MESH_SERVICE",
         "is reached on this path",
     ),

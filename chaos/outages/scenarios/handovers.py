@@ -33,7 +33,7 @@ from raftmesh.demo.launcher import THIS_BUILD
 NEW_ENVOY = f"--binary-path={bundled_envoy()}"
 REUSE_PORT = "KUMA_DATAPLANE_RUNTIME_REUSE_PORT_ENABLED"
 ADMIN_PORT = 9901
-NEVER_BESIDE: Patches = {"dp.envoy.launcher:Launcher._can_run_beside": lambda original: lambda *_: False}
+NEVER_BESIDE: Patches = {"dp.launcher:Launcher._can_run_beside": lambda original: lambda *_: False}
 # Each request resolves a name and opens a connection. A lost DNS query is not repeated.
 LOAD = """
 import os, threading, time, urllib.request

@@ -503,7 +503,7 @@ def _validated(document: Mapping[str, Any], kind: str, mesh: str | None, name: s
 
 
 def _redirected_networking(networking: Networking) -> dict[str, Any]:
-    """The part of a Dataplane's networking that dp/transparent_proxy/resolution.py reads."""
+    """The part of a Dataplane's networking that dp/redirection_settings.py reads."""
     inbounds = [
         {"port": inbound.port, "servicePort": inbound.service_port, "serviceAddress": inbound.service_address}
         for inbound in networking.inbound

@@ -33,7 +33,8 @@ from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.queries import ask_all
 from cp.runtime.view.live import LiveView
-from dp.reports import MESSAGE_CHARS_MAX, NAME_IN_USE, OMITTED_SNI_MAX, PATH, run_id_of
+from dp.envoy.run_id import run_id_of
+from dp.reports import MESSAGE_CHARS_MAX, NAME_IN_USE, OMITTED_SNI_MAX, PATH
 from mesh.kinds.observability.insights import (
     DUPLICATE_VALID_S,
     FORMER_CONDITION_FIELDS,

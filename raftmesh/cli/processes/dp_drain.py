@@ -14,15 +14,15 @@ from pathlib import Path
 import click
 import msgspec
 
+from dp.drain_socket import plan_leaving, request_drain, stop_old_envoys
 from dp.envoy.admin import admin_address
 from dp.envoy.generations import left_generations
 from dp.errors import BadInput, RunnerError
-from dp.host.connections import describe_links
-from dp.host.sockets import sockets_of
 from dp.host.units import PROXY
 from dp.http.client import Failed, request
-from dp.instance.drain_socket import plan_leaving, request_drain, stop_old_envoys
+from dp.linux.sockets import sockets_of
 from dp.options import POD_WORK_DIR, default_work_dir
+from dp.transparent_proxy.connections import describe_links
 from dp.workdir import BOOTSTRAP, runner_process
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options

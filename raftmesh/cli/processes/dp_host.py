@@ -42,7 +42,7 @@ from raftmesh.cli.processes.dp_flags import SECONDS
 from raftmesh.cli.processes.dp_reconcile import DATAPLANE_PATH, READINESS_PORT, SETTINGS_PATH, require_root
 
 if TYPE_CHECKING:
-    from dp.control_plane import Bootstrap
+    from dp.envoy.bootstrap import Bootstrap
     from dp.host.service import Installation
 
 PAUSE_MIN_S = 0.01
@@ -234,8 +234,8 @@ def _warn_of_defaults(service: str, flags: InstallFlags, installation: Installat
 
 def _check_listeners(service: str, flags: InstallFlags, installation: Installation) -> None:
     """Raise BadInput if the proxy could not protect a port, or could not reach its running application."""
-    from dp.host.sockets import list_sockets
     from dp.host.survey import check_reachable, check_redirected
+    from dp.linux.sockets import list_sockets
 
     check_redirected(installation.redirection)
     app_ports = [port.app_port for port in parse_ports(service, flags.ports, flags.protocol)]

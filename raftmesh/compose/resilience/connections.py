@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from dp.transparent_proxy.packet_queue import ACK, FIN, RST, SYN, Packet
+from dp.linux.packet_queue import ACK, FIN, RST, SYN, Packet
 
 CONNECTIONS_MAX = 10_000
 WAITS_MAX = 500

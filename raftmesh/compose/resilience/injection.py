@@ -22,7 +22,7 @@ LABEL = "io.raftmesh.test"
 RESPONSE_S = 120.0
 _LINE_BYTES_MAX = 1 << 21
 _SOURCES = (
-    "dp/transparent_proxy/packet_queue.py",
+    "dp/linux/packet_queue.py",
     "raftmesh/compose/resilience/connections.py",
     "raftmesh/compose/resilience/injector.py",
     "raftmesh/compose/resilience/replies.py",

@@ -20,7 +20,7 @@ from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from dp.transparent_proxy.packet_queue import FIN, RST, SYN, Packet, PacketQueue, Verdict
+from dp.linux.packet_queue import FIN, RST, SYN, Packet, PacketQueue, Verdict
 from raftmesh.compose.resilience import replies
 from raftmesh.compose.resilience.connections import (
     CONNECTIONS_MAX,

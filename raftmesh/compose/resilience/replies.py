@@ -9,7 +9,7 @@ import ipaddress
 import socket
 import struct
 
-from dp.transparent_proxy.packet_queue import ACK, FIN, RST, Packet
+from dp.linux.packet_queue import ACK, FIN, RST, Packet
 
 _BODY = b"raftmesh compose test has injected this error\n"
 UNAVAILABLE = (

@@ -17,12 +17,12 @@ from chaos.virtual_time import run
 from dp.control_plane import (
     BOOTSTRAP_BYTES_MAX,
     RTO_MAX_FEATURE,
-    Bootstrap,
     bootstrap_request,
     fetch_bootstrap,
     fetch_or_cached,
     with_admin_port,
 )
+from dp.envoy.bootstrap import Bootstrap
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.options import Options
 from dp.ports import EPHEMERAL

@@ -35,8 +35,8 @@ from dp.options import Options
 from dp.ports import free_ports
 from dp.readiness_endpoint import Readiness
 from dp.redirection import Redirection
+from dp.redirection_settings import resolve
 from dp.services import services
-from dp.transparent_proxy.resolution import resolve
 from dp.workdir import work_dir, write_bootstrap
 from mesh.conditions import Condition
 from mesh.proxies.types import TYPE_OF_KIND

@@ -16,12 +16,12 @@ from chaos.commands import run_blocking
 from chaos.harness.isolation import with_mounts
 from chaos.harness.machines import PROXY_UID, Machine
 from chaos.harness.namespaces import CLIENT_ADDRESS
+from dp.redirection_settings import wrong_user
 from dp.transparent_proxy import programs, record
 from dp.transparent_proxy.checks import proxy_listens
 from dp.transparent_proxy.installation import install, uninstall
 from dp.transparent_proxy.nftables import TABLE
 from dp.transparent_proxy.programs import CannotInstall
-from dp.transparent_proxy.resolution import wrong_user
 from dp.transparent_proxy.settings import merge_settings
 from dp.transparent_proxy.ssh import ssh_tests
 

@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dp.host.connections import close_when_idle, lasting
-from dp.host.sockets import ESTABLISHED, list_sockets
+from dp.linux.sockets import ESTABLISHED, list_sockets
+from dp.transparent_proxy.connections import close_when_idle, lasting
 
 QUERY_S = 0.3
 
@@ -48,7 +48,7 @@ def test_a_busy_connection_is_reset_only_when_no_request_is_in_flight(requests: 
 
 
 def test_a_connection_that_ends_soon_is_not_lasting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dp.host.connections.LASTING_S", 0.3)
+    monkeypatch.setattr("dp.transparent_proxy.connections.LASTING_S", 0.3)
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         socket.create_connection(listener.getsockname()) as link,

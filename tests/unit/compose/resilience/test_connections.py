@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dp.transparent_proxy.packet_queue import ACK, FIN, SYN, Packet
+from dp.linux.packet_queue import ACK, FIN, SYN, Packet
 from raftmesh.compose.resilience.connections import Connections, Wait
 
 CLIENT = Packet(1, False, 6, "10.0.0.2", "10.0.0.3", 50000, 80, flags=ACK)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dp.transparent_proxy.packet_queue import ACK, Packet
+from dp.linux.packet_queue import ACK, Packet
 from raftmesh.compose.resilience.injector import Flow, Latency, flow_of
 
 RESPONSE = Packet(1, True, 6, "fd00::2", "fd00::3", 6379, 50000, flags=ACK, has_data=True)

@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from dp.transparent_proxy.packet_queue import ACK, FIN, Packet
+from dp.linux.packet_queue import ACK, FIN, Packet
 from raftmesh.compose.resilience import replies
 
 

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from dp.cache import encrypted_file, token_format
+from dp.cache import encrypted_file
 from dp.cache.encrypted_file import create_secret, host_key, read, write
+from dp.credentials import token_format
 from dp.errors import BadInput
 
 KEY, CHUNKS = bytes(32), [b"private key", b"listener"]

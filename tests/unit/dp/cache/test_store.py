@@ -12,7 +12,7 @@ from cryptography import x509
 from chaos.virtual_time import run
 from cp.pki.certificates.x509 import new_ca
 from dp.cache.store import Cache, open_cache
-from dp.control_plane import Bootstrap
+from dp.envoy.bootstrap import Bootstrap
 from dp.options import Options
 from tests.support.cp.pki.certificates.issuer import Opened, World, in_virtual_time
 from tests.support.dp.cache.messages import Resource, accept, versions_in

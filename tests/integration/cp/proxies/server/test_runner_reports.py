@@ -14,13 +14,14 @@ from chaos.builders import MTLS, dataplane
 from chaos.waiting import REACTION_S, eventually
 from cp.auth.token_claims import dataplane_claims
 from cp.auth.tokens import issue
+from dp.drain_socket import serve_drains
 from dp.envoy.admin import Admin
+from dp.envoy.run_id import RUN_ID, with_new_run_id
 from dp.host.leaving import leaving_obstacle
 from dp.http.client import Address
-from dp.instance.drain_socket import serve_drains
 from dp.options import Options
 from dp.ports import free_ports
-from dp.reports import RUN_ID, NotRecorded, Reports, with_new_run_id
+from dp.reports import NotRecorded, Reports
 from mesh.conditions import Condition
 from mesh.proxies.readiness import has_deregistered
 from raftstore.errors import Unavailable

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 from typing import Final
 
-from dp.host import sockets
-from dp.host.sockets import ESTABLISHED, LISTEN, Socket
+from dp.linux import sockets
+from dp.linux.sockets import ESTABLISHED, LISTEN, Socket
 
 # How long a connection's pauses are measured before one of them is used.
 MEASURE_S: Final = 3.0

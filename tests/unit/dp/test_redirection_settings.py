@@ -10,8 +10,8 @@ import pytest
 
 from dp.control_plane import bootstrap_request
 from dp.options import Options
+from dp.redirection_settings import disagreements, resolve
 from dp.transparent_proxy.record import Installed
-from dp.transparent_proxy.resolution import disagreements, resolve
 from dp.transparent_proxy.settings import merge_settings
 
 UID = 5678

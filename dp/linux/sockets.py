@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dp.transparent_proxy.packet_queue import netlink_attributes
+from dp.linux.packet_queue import netlink_attributes
 
 ESTABLISHED: Final = 1
 LISTEN: Final = 10

@@ -12,17 +12,19 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
-from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
+from dp.control_plane import bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
 from dp.envoy import log_file, reauthorizer
 from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.admin_port import with_shared_admin_port
 from dp.envoy.adoption import Adopted, Running, left_running, record, request_id
+from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.crashes import CrashReporter
 from dp.envoy.draining import drain
 from dp.envoy.handover import POLL_S, Handovers
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy, forbid_core_dump
 from dp.envoy.reconnection import add_retry_policy
+from dp.envoy.run_id import PREDECESSORS, current_run_id, with_metadata, with_new_run_id
 from dp.envoy.runtime_flags import flags_for, with_runtime_flags
 from dp.envoy.stats_tags import faster
 from dp.envoy.token_file import can_poll_token, can_read_token, reading_token, token_secret
@@ -30,7 +32,7 @@ from dp.errors import BootstrapRefused, RunnerError, Unwritable
 from dp.http.client import Failed
 from dp.opa.left_agents import stop_agents
 from dp.options import Options, check_resource
-from dp.reports import PREDECESSORS, Reports, current_run_id, with_metadata, with_new_run_id
+from dp.reports import Reports
 from dp.versions import release_of
 from dp.workdir import TOKEN_SECRET, write_bootstrap, write_private
 from raftmesh_api.version import installed_version

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from dp.host.connections import bypassing, is_between_requests, is_good_moment, plaintext_clients
-from dp.host.sockets import ESTABLISHED, Endpoint, Socket
+from dp.linux.sockets import ESTABLISHED, Endpoint, Socket
+from dp.transparent_proxy.connections import bypassing, is_between_requests, is_good_moment, plaintext_clients
 
 FIN_WAIT_2 = 5
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from dp.options import Options
-from dp.transparent_proxy.record import Installed
+from dp.transparent_proxy.record import Installed, ports_of
 from mesh.proxies.types import SIDECAR
 
 if TYPE_CHECKING:
@@ -102,13 +102,6 @@ def overridden(options: Options, networking: Json) -> Iterator[str]:
                 f"networking.transparentProxying.{field}: {declared} has no effect, because this host's rules or the "
                 f"runner's settings name port {used}; set it to {used}"
             )
-
-
-def ports_of(installed: Installed) -> dict[str, int]:
-    """Return the ports to which the rules lead, by `inbound`, `outbound` and `dns`, if that traffic is redirected."""
-    rules = installed.settings["redirect"]
-    ports = {flow: rules[flow]["port"] for flow in (*_FIELDS, "dns") if rules[flow]["enabled"]}
-    return ports | ({"dns": rules["dns"]["port"]} if rules["vnet"]["networks"] else {})
 
 
 def wrong_user(installed: Installed | None, uid: int) -> str:
