@@ -17,6 +17,8 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from dp.control_plane import post_json, tls_context
 from dp.envoy import log_file
 from dp.envoy.activity import XdsActivity
@@ -331,7 +333,7 @@ class Reports:
         report = {**body, "goodbye": deregisters, "conditions": self._listed_conditions()}
         omitted = list(self._omitted_sni().items())[:OMITTED_SNI_MAX]
         report["omittedSni"] = {_printable_name(zone): _printable_name(name) for zone, name in omitted}
-        report["instance"] = self._instance.status.report if self._instance else None
+        report["instance"] = msgspec.to_builtins(self._instance.status.report) if self._instance else None
         return report
 
     async def _report(self, *, deregisters: bool, **fields: Any) -> Recorded:

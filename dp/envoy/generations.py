@@ -15,12 +15,13 @@ import contextlib
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from dp.envoy.admin import Admin
 from dp.envoy.adoption import started_at
 from dp.http.client import Address
 from dp.workdir import write_private
+from mesh.instance_status import OldEnvoy
 
 _PREFIX: Final = "envoy-"
 _STATE: Final = "state.json"
@@ -53,12 +54,12 @@ class Generation:
     """One Envoy of a handover, and its folder.
 
     Attributes:
-        description: For an old Envoy, an `OldEnvoy` of mesh/kinds/observability/insights.py as JSON.
+        description: For an old Envoy, what the runner reports of it.
     """
 
     def __init__(self, work_dir: Path, state: State) -> None:
         self.state = state
-        self.description: dict[str, Any] = {"runId": state.run_id}
+        self.description = OldEnvoy(state.run_id)
         self.folder = work_dir / f"{_PREFIX}{state.pid}"
         self.admin_path = self.folder / _ADMIN
         self.admin = Admin(Address(path=str(self.admin_path)))

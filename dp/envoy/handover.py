@@ -33,6 +33,7 @@ from dp.errors import EnvoyFailed, RunnerError
 from dp.http.client import Address, Failed
 from dp.options import Options
 from dp.workdir import write_bootstrap
+from mesh.instance_status import OldEnvoy
 from mesh.proxies import reauthorization
 from mesh.proxies.types import OLD_ENVOYS_MAX
 from mesh.tasks.concurrency import race
@@ -347,18 +348,18 @@ async def _detach(pid: int) -> bool:
     return False
 
 
-async def _describe(old: Generation) -> dict[str, Any]:
-    """Return an `OldEnvoy` as JSON. Raises Failed."""
+async def _describe(old: Generation) -> OldEnvoy:
+    """Return what the runner reports of an old Envoy. Raises Failed."""
     _, text = await old.admin.request("GET", "/server_info")
     metadata = json.loads(text).get("node", {}).get("metadata", {})
     versions = metadata.get("version", {})
-    return {
-        "runId": old.state.run_id,
-        "connections": await count_connections(old.admin),
-        "runner": versions.get("kumaDp", {}).get("version", ""),
-        "envoy": versions.get("envoy", {}).get("version", ""),
-        "reauthorizes": reauthorization.FEATURE in metadata.get("features", ()),
-    }
+    return OldEnvoy(
+        run_id=old.state.run_id,
+        connections=await count_connections(old.admin),
+        runner=versions.get("kumaDp", {}).get("version", ""),
+        envoy=versions.get("envoy", {}).get("version", ""),
+        reauthorizes=reauthorization.FEATURE in metadata.get("features", ()),
+    )
 
 
 async def _verdict(envoy: Envoy, admin: Admin, complaints: _LoggedErrors, timeout_s: float) -> str:

@@ -14,16 +14,16 @@ import os
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from dp.envoy.admin import Admin
 from dp.http.client import Failed
-from dp.instance.status import BYPASSING_MAX, EXCLUDED_PORTS_MAX
 from dp.linux.sockets import Socket, container_peers, list_sockets, responsive_inodes
 from dp.transparent_proxy import record, status
 from dp.transparent_proxy.connections import bypassing, from_envoy, is_between_requests, plaintext_clients
 from dp.transparent_proxy.rules import declared_ports, excluded_sources
 from dp.transparent_proxy.settings import Settings
+from mesh.instance_status import BYPASSING_MAX, EXCLUDED_PORTS_MAX, BypassingCaller, ConnectionPeer
 from mesh.proxies.types import OWN_CALLS_CHAIN
 
 LIST_S: Final = 2.0
@@ -65,7 +65,7 @@ class ConnectionMonitor:
         self.applications: Sequence[Mapping[str, Any]] = ()
         self.listeners_changed = asyncio.Event()
         self.listeners_added = asyncio.Event()
-        self.container_calls: list[dict[str, Any]] = []
+        self.container_calls: tuple[ConnectionPeer, ...] = ()
         self._settings = settings
         self._drain_time_s = drain_time_s
         self._bypassing: list[Socket] = []
@@ -78,34 +78,35 @@ class ConnectionMonitor:
         # By cookie, the monotonic time from which the connection is closed.
         self._drained: dict[str, float] = {}
 
-    def transition(self) -> str | None:
+    def transition(self) -> Literal["joining", "leaving"] | None:
         """Return "joining" or "leaving" while calls to this host may not reach the proxy."""
         if status.LEAVING.exists():
             return "leaving"
         return "joining" if status.JOINING.exists() and not record.path().exists() else None
 
-    def bypassing_callers(self) -> list[dict[str, Any]]:
+    def bypassing_callers(self) -> tuple[BypassingCaller, ...]:
         """Return both addresses and the inbound port of the connections from before the installation."""
         inbound_ports = {entry["port"]: entry["inboundPort"] for entry in self.applications}
         calls = {
             (str(found.peer.address), str(found.local.address), found.local.port) for found in self._bypassing
         }
-        return [
-            {"address": address, "destination": destination, "port": inbound_ports.get(port, port)}
+        return tuple(
+            BypassingCaller(address, inbound_ports.get(port, port), destination)
             for address, destination, port in sorted(calls)[:BYPASSING_MAX]
-        ]
+        )
 
-    def busy_callers(self) -> list[dict[str, Any]]:
+    def busy_callers(self) -> tuple[ConnectionPeer, ...]:
         """Return the address and the inbound port of the plaintext connections that have no pause to be closed in."""
         inbound_ports = {entry["port"]: entry["inboundPort"] for entry in self.applications}
         calls = sorted((address, inbound_ports.get(port, port)) for address, port in self._busy)
         if len(calls) > BUSY_CLIENTS_MAX:
-            return [{"port": port} for port in sorted({port for _, port in calls})[:BYPASSING_MAX]]
-        return [{"address": address, "port": port} for address, port in calls]
+            ports = sorted({port for _, port in calls})
+            return tuple(ConnectionPeer(port=port) for port in ports[:BYPASSING_MAX])
+        return tuple(ConnectionPeer(address, port) for address, port in calls)
 
-    def excluded_outbound_ports(self) -> list[int]:
+    def excluded_outbound_ports(self) -> tuple[int, ...]:
         """Return the ports that this host calls without its proxy."""
-        return self._settings.redirect.outbound.exclude_ports[:EXCLUDED_PORTS_MAX]
+        return tuple(self._settings.redirect.outbound.exclude_ports[:EXCLUDED_PORTS_MAX])
 
     def closing(self) -> list[str]:
         """Return the cookies of the sockets that are due to be closed."""
@@ -232,19 +233,19 @@ class ConnectionMonitor:
                     await self.listeners_added.wait()
 
 
-async def _list_container_calls(admin: Admin) -> list[dict[str, Any]]:
+async def _list_container_calls(admin: Admin) -> tuple[ConnectionPeer, ...]:
     """Return the destinations of containers' connections that the proxy would protect. Raises Failed and OSError."""
     if not any(path.exists() and path.read_text() == "1\n" for path in map(Path, _FORWARDING)):
-        return []
+        return ()
     _, text = await admin.request("GET", "/listeners?format=json")
     names = {listener["name"] for listener in json.loads(text).get("listener_statuses", ())}
     if not any(name.startswith(_DIRECT_ACCESS) for name in names):
-        return []
+        return ()
     peers = await asyncio.to_thread(container_peers)
     calls = sorted(
         (str(address), port) for address, port in peers if f"{_DIRECT_ACCESS}{address}:{port}" in names
     )
-    return [{"address": address, "port": port} for address, port in calls[:BYPASSING_MAX]]
+    return tuple(ConnectionPeer(address, port) for address, port in calls[:BYPASSING_MAX])
 
 
 def _chains_by_port(dump: Mapping[str, Any], app_ports: Mapping[int, int]) -> Iterator[tuple[int, Chains]]:

@@ -8,12 +8,15 @@ import logging
 import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+import msgspec
 
 from dp.instance.applications import Application, SocketCheck, parse_applications
-from dp.instance.status import METADATA_KEY, Status
+from dp.instance.status import Status
 from dp.ticks import next_tick
 from dp.transparent_proxy import status as host_status
+from mesh.instance_status import METADATA_KEY, InstanceStatus, OldEnvoy
 
 if TYPE_CHECKING:
     from dp.instance.connections import ConnectionMonitor
@@ -44,9 +47,8 @@ class InstanceMonitor:
     def __init__(
         self, redirection: Redirection, has_lost_rules: Callable[[], bool], *, is_adopted: bool
     ) -> None:
-        self.status = Status(is_adopted=is_adopted)
         self.must_report = asyncio.Event()
-        self.old_envoys: Callable[[], Sequence[Mapping[str, Any]]] = tuple
+        self.old_envoys: Callable[[], Sequence[OldEnvoy]] = tuple
         self._redirection = redirection
         self._has_lost_rules = has_lost_rules
         self._is_adopted = is_adopted
@@ -56,6 +58,8 @@ class InstanceMonitor:
         self._is_steady = False
         self._reconciler = _ReconcilerLink()
         self.connections = _monitor_connections(redirection)
+        # An earlier runner may have reported a fault of the same Envoy. An installed host needs the response.
+        self.status = Status(reports_good_news=is_adopted or self.connections is not None)
         # An application that has run without the mesh does not need its names, and must not be refused meanwhile.
         self._has_joined = self.connections is not None and self.connections.transition() == "joining"
         self.watch([])
@@ -70,7 +74,8 @@ class InstanceMonitor:
 
     def node_metadata(self) -> dict[str, str]:
         """Return the metadata with which a new Envoy presents the current status."""
-        return {METADATA_KEY: json.dumps(self.status.report)} if self.status.report else {}
+        report = self.status.report
+        return {} if report is None else {METADATA_KEY: msgspec.json.encode(report).decode()}
 
     async def run(self) -> None:
         """Repeat the check until cancelled."""
@@ -87,19 +92,7 @@ class InstanceMonitor:
         are_stopped = {
             application: self._sockets.is_stopped(application) for application in self._applications
         }
-        connections = self.connections
-        host_facts: dict[str, Any] = {}
-        if connections is not None:
-            host_facts = {
-                "transition": connections.transition(),
-                "bypassing": connections.bypassing_callers(),
-                "busy": connections.busy_callers(),
-                "containerCalls": connections.container_calls,
-                "excludedOutboundPorts": connections.excluded_outbound_ports(),
-            }
-        if old_envoys := self.old_envoys():
-            host_facts["oldEnvoys"] = old_envoys
-        if self.status.observe(are_stopped, self._redirection_state(), time.monotonic(), **host_facts):
+        if self.status.observe(are_stopped, self._facts(), time.monotonic()):
             self.must_report.set()
         self._is_steady = not (self._is_pending or self.status.stopped or any(are_stopped.values()))
         for application in sorted(before.symmetric_difference(self.status.stopped).intersection(are_stopped)):
@@ -110,7 +103,7 @@ class InstanceMonitor:
             self._reconciler.publish(
                 {
                     "is_starting": self._is_pending and not self._has_joined,
-                    "closing": connections.closing() if connections else [],
+                    "closing": self.connections.closing() if self.connections else [],
                     "stopped": self.status.stopped,
                     "running": self._running_tcp_applications(),
                     "stopped_services": names.server.table.stopped_services if names else [],
@@ -118,11 +111,27 @@ class InstanceMonitor:
                 }
             )
 
+    def _facts(self) -> InstanceStatus:
+        """Return the current status, without its sequence number and the stopped applications."""
+        connections = self.connections
+        old_envoys = tuple(self.old_envoys())
+        if connections is None:
+            return InstanceStatus(redirection=self._redirection_state(), old_envoys=old_envoys)
+        return InstanceStatus(
+            transition=connections.transition(),
+            bypassing=connections.bypassing_callers(),
+            busy=connections.busy_callers(),
+            container_calls=connections.container_calls,
+            excluded_outbound_ports=connections.excluded_outbound_ports(),
+            redirection=self._redirection_state(),
+            old_envoys=old_envoys,
+        )
+
     def _running_tcp_applications(self) -> list[Application]:
         running = self._sockets.with_socket.intersection(self._applications).difference(self.status.stopped)
         return sorted(each for each in running if each.inbound_port not in self._http_ports)
 
-    def _redirection_state(self) -> str | None:
+    def _redirection_state(self) -> Literal["pending", "lost"] | None:
         redirection = self._redirection
         if self._is_pending:
             # The application of an Envoy that serves has resolved its names before.

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
+
+from msgspec.structs import replace
 
 from dp.instance.applications import Application
+from mesh.instance_status import InstanceStatus, StoppedApplication
 from mesh.tasks.token_bucket import TokenBucket
 
-# In the metadata of Envoy's node: the status at its start, as JSON, so that it is never an endpoint too early.
-METADATA_KEY: Final = "instanceStatus"
-APPLICATIONS_MAX: Final = 256
-BYPASSING_MAX: Final = 256
-EXCLUDED_PORTS_MAX: Final = 256
 # A reload may close its socket and bind again. Retries bridge that gap, so it is not reported.
 GRACE_S: Final = 0.7
 # An application that flaps returns to the endpoints only this often, which bounds the writes to the log.
@@ -49,39 +47,37 @@ class Status:
     """The status of one instance.
 
     Args:
-        is_adopted: Whether an earlier runner may have reported on the same Envoy, so that good news is news, too.
+        reports_good_news: Whether the first result is reported even if nothing is wrong.
 
     Attributes:
-        report: An InstanceStatus as JSON; None as long as the instance has always been ready.
+        report: None as long as there was nothing to report.
         stopped: The applications that are reported as stopped.
     """
 
-    def __init__(self, *, is_adopted: bool = False) -> None:
-        self.report: dict[str, Any] | None = None
+    def __init__(self, *, reports_good_news: bool = False) -> None:
+        self.report: InstanceStatus | None = None
         self.stopped: list[Application] = []
         self._histories: dict[Application, _History] = {}
-        self._facts: dict[str, Any] = {} if is_adopted else {"redirection": None, "stopped": []}
+        self._facts = None if reports_good_news else InstanceStatus()
 
-    def observe(
-        self, are_stopped: Mapping[Application, bool], redirection: str | None, now: float, **host_facts: Any
-    ) -> bool:
+    def observe(self, are_stopped: Mapping[Application, bool], facts: InstanceStatus, now: float) -> bool:
         """Take the result of a check at a monotonic time in seconds, and return whether the report has changed.
 
         Args:
-            host_facts: The fields that only some runners report, such as those of installed hosts.
+            facts: All fields but `sequence` and `stopped`, which this method adds.
         """
         self._histories = {key: self._histories.get(key) or _History() for key in are_stopped}
         for application, history in self._histories.items():
             history.observe(are_stopped[application], now)
         self.stopped = [key for key, history in self._histories.items() if history.is_reported]
-        listed = [
-            {"address": key.address, "port": key.port, "hasListened": self._histories[key].has_listened}
+        listed = tuple(
+            StoppedApplication(key.address, key.port, self._histories[key].has_listened)
             for key in self.stopped
-        ]
-        facts = {"redirection": redirection, "stopped": listed, **host_facts}
+        )
+        facts = replace(facts, stopped=listed)
         if facts == self._facts:
             return False
         self._facts = facts
         # The monotonic clock also orders the reports of successive runners, since their Envoy ends with the boot.
-        self.report = {"sequence": int(now * 1000), **facts}
+        self.report = replace(facts, sequence=int(now * 1000))
         return True

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from mesh.kinds.observability.insights import ConnectionPeer, DiscoverySubscription, OldEnvoy
+from mesh.instance_status import ConnectionPeer, OldEnvoy
+from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.insights import insight_key
 from mesh.proxies.readiness import has_deregistered

@@ -22,7 +22,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from mesh.kinds.observability.insights import DiscoverySubscription, StoppedApplication
+from mesh.instance_status import StoppedApplication
+from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.resource import SERVING, Resource

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from functools import reduce
+from operator import or_
+from types import GenericAlias, NoneType, UnionType
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 
-from dp.instance.status import APPLICATIONS_MAX, BYPASSING_MAX, EXCLUDED_PORTS_MAX, METADATA_KEY
-from mesh.kinds.observability.insights import InstanceStatus
+from mesh.instance_status import APPLICATIONS_MAX, METADATA_KEY, InstanceStatus
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.container_networks import NETWORK_TAG
@@ -17,50 +19,41 @@ from mesh.resource import Resource
 from xds.config_source import NodeInfo
 from xds.model.inputs.facts import is_http
 
-_Address = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Fa-f.:]{2,45}\Z")]
-_Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
-_Word = Annotated[str, msgspec.Meta(pattern=r"\A[!-~]{0,64}\Z")]
-_OLD_ENVOYS_MAX = 16
+
+def report_type(declared: Any) -> Any:
+    """Return a type of mesh/instance_status.py with the limits that it has in a report.
+
+    Raises TypeError if a string, a number or a list in it has no limit.
+    """
+    if get_origin(declared) is Annotated:
+        value, *_, meta = get_args(declared)
+        if get_origin(value) is tuple:
+            value = GenericAlias(tuple, (report_type(get_args(value)[0]), ...))
+        if "report_limits" in (meta.extra or {}):
+            return Annotated[value, meta.extra["report_limits"]]
+    elif isinstance(declared, type) and issubclass(declared, msgspec.Struct):
+        fields = [_report_field(field) for field in msgspec.structs.fields(declared)]
+        return msgspec.defstruct(declared.__name__, fields, frozen=True, kw_only=True, rename="camel")
+    elif get_origin(declared) in (Union, UnionType):
+        return reduce(or_, map(report_type, get_args(declared)))
+    elif declared in (bool, NoneType) or get_origin(declared) is Literal:
+        return declared
+    raise TypeError(
+        f"{declared}: has no limit in a report; annotate it with `_reported` in mesh/instance_status.py"
+    )
 
 
-class _Socket(msgspec.Struct, frozen=True, rename="camel"):
-    address: _Address
-    port: _Port
+def _report_field(field: msgspec.structs.FieldInfo) -> tuple[str, Any, Any]:
+    limited = report_type(field.type)
+    is_required = get_origin(field.type) is Annotated and get_args(field.type)[-1].extra["report_requires"]
+    return field.name, limited, msgspec.NODEFAULT if is_required else field.default
 
 
-class _Bypassing(_Socket, frozen=True):
-    destination: _Address = ""
-
-
-class _Busy(msgspec.Struct, frozen=True, omit_defaults=True):
-    port: _Port
-    address: _Address = ""
-
-
-class _Stopped(_Socket, frozen=True):
-    has_listened: bool = False
-
-
-class _OldEnvoy(msgspec.Struct, frozen=True, rename="camel"):
-    run_id: _Word
-    runner: _Word = ""
-    envoy: _Word = ""
-    connections: Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)] = 0
-    reauthorizes: bool = False
-
-
-class InstanceReport(msgspec.Struct, frozen=True, rename="camel"):
-    """An InstanceStatus as a runner may send it."""
-
-    sequence: Annotated[int, msgspec.Meta(ge=0, lt=1 << 53)]
-    redirection: Literal["pending", "lost"] | None = None
-    stopped: Annotated[tuple[_Stopped, ...], msgspec.Meta(max_length=APPLICATIONS_MAX)] = ()
-    transition: Literal["joining", "leaving"] | None = None
-    bypassing: Annotated[tuple[_Bypassing, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
-    busy: Annotated[tuple[_Busy, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
-    container_calls: Annotated[tuple[_Socket, ...], msgspec.Meta(max_length=BYPASSING_MAX)] = ()
-    excluded_outbound_ports: Annotated[tuple[_Port, ...], msgspec.Meta(max_length=EXCLUDED_PORTS_MAX)] = ()
-    old_envoys: Annotated[tuple[_OldEnvoy, ...], msgspec.Meta(max_length=_OLD_ENVOYS_MAX)] = ()
+# An InstanceStatus as a runner may send it. It has the same fields, but type checkers cannot follow the derivation.
+if TYPE_CHECKING:
+    InstanceReport = InstanceStatus
+else:
+    InstanceReport = report_type(InstanceStatus)
 
 
 def newer_status(recorded: InstanceStatus | None, report: InstanceReport | None) -> InstanceStatus | None:

@@ -12,7 +12,7 @@ import orjson
 
 from cp.proxies.lifecycle.reported_admin import reported_admin
 from dp.envoy.run_id import PREDECESSORS, RUN_ID
-from dp.instance.status import METADATA_KEY
+from mesh.instance_status import METADATA_KEY
 from mesh.kinds.observability.insights import Version
 from mesh.proxies.credential import Credential
 from mesh.proxies.types import KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR, type_in

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from msgspec import field
 
 from mesh.conditions import Condition
+from mesh.instance_status import InstanceStatus
 from mesh.kinds.base import Kds, Kind, Model, StringInt, UInt32
 
 # A duplicate proxy that has not tried to connect for this long is considered gone.
@@ -181,92 +182,6 @@ class HostCondition(Model):
 
     type: str = ""
     message: str = ""
-
-
-class StoppedApplication(Model):
-    """An address at which an inbound expects its application, and at which nothing listens.
-
-    Attributes:
-        address: The IP address to which the proxy connects.
-        port: The application's port.
-        has_listened: Whether the runner has seen the application listen there before.
-    """
-
-    address: str = ""
-    port: UInt32 = 0
-    has_listened: bool = False
-
-
-class BypassingCaller(Model):
-    """A client whose open connection is older than the proxy, and so bypasses it.
-
-    Attributes:
-        address: The client's IP address.
-        port: The port of the inbound.
-        destination: The server's IP address that the client has called.
-    """
-
-    address: str = ""
-    port: UInt32 = 0
-    destination: str = ""
-
-
-class ConnectionPeer(Model):
-    """The other end of an open plaintext connection.
-
-    Attributes:
-        address: The other host's IP address; empty for all clients of a port that has many.
-        port: The port of the server's inbound.
-    """
-
-    address: str = ""
-    port: UInt32 = 0
-
-
-class OldEnvoy(Model):
-    """An Envoy that an upgrade has replaced, and that runs until its last connection closes.
-
-    Attributes:
-        run_id: The ID of the process.
-        runner: The version of the runner that started it.
-        envoy: Its own version.
-        connections: The number of its open connections.
-        reauthorizes: Whether a denial closes only the denied connections. Otherwise it drains their whole port.
-    """
-
-    run_id: str = ""
-    runner: str = ""
-    envoy: str = ""
-    connections: UInt32 = 0
-    reauthorizes: bool = False
-
-
-class InstanceStatus(Model):
-    """The state of a proxy's host and application, as its runner reported it.
-
-    Attributes:
-        sequence: A number that grows with each change, so that a delayed report cannot replace a newer one.
-        redirection: `pending` until the application can resolve and call mesh names, and `lost` if the host's rules
-            were removed afterwards. It is absent otherwise.
-        stopped: The applications that do not listen.
-        transition: `joining` during the first `dp install`, and `leaving` during `dp uninstall`. Calls to the host's
-            address may then reach the application itself, so they do not use mTLS.
-        bypassing: The clients with a connection from before the installation.
-        busy: The plaintext clients whose connection has a stream or a blocking request, and so no pause.
-        container_calls: The servers that the host's containers call without its proxy, although it has direct access.
-        excluded_outbound_ports: The ports that the host calls without its proxy.
-        old_envoys: The replaced Envoys that still have connections.
-    """
-
-    sequence: int = 0
-    redirection: Literal["pending", "lost"] | None = None
-    stopped: tuple[StoppedApplication, ...] = ()
-    transition: Literal["joining", "leaving"] | None = None
-    bypassing: tuple[BypassingCaller, ...] = ()
-    busy: tuple[ConnectionPeer, ...] = ()
-    container_calls: tuple[ConnectionPeer, ...] = ()
-    excluded_outbound_ports: tuple[UInt32, ...] = ()
-    old_envoys: tuple[OldEnvoy, ...] = ()
 
 
 class Drain(Model):

@@ -9,7 +9,7 @@ import pytest
 from raftmesh.compose.image import COMPILE_STANDARD_LIBRARY
 
 ROOT = Path(__file__).parents[3]
-NEEDLESS = {"aiohttp", "pysyncobj", "importlib.metadata", "yaml", "difflib", "mesh.registry", "dp.metrics"}
+NEEDLESS = {"aiohttp", "pysyncobj", "importlib.metadata", "yaml", "difflib", "mesh.kinds", "dp.metrics"}
 ON_DEMAND = {"grpc", "shutil", "http.server", "dp.dns"}
 START = """
 import sys

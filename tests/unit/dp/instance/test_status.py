@@ -2,6 +2,7 @@
 
 from dp.instance.applications import Application
 from dp.instance.status import RETURNS_AT_ONCE, RETURNS_PER_S, Status
+from mesh.instance_status import InstanceStatus
 
 WEB = Application(80, "127.0.0.1", 8080)
 
@@ -11,7 +12,7 @@ def reports(pattern: str, status: Status | None = None) -> list[tuple[float, boo
     status = status or Status()
     sent = []
     for number, result in enumerate(pattern):
-        if status.observe({WEB: result == "_"}, None, number / 4):
+        if status.observe({WEB: result == "_"}, InstanceStatus(), number / 4):
             sent.append((number / 4, bool(status.stopped)))
     return sent
 
@@ -33,7 +34,7 @@ def test_an_application_that_never_listened_is_reported_as_stopped_immediately()
 
 
 def test_a_restarted_agent_reports_a_listening_application_to_clear_any_earlier_stopped_status() -> None:
-    assert reports("xx", Status(is_adopted=True)) == [(0.0, False)]
+    assert reports("xx", Status(reports_good_news=True)) == [(0.0, False)]
 
 
 def test_a_flapping_application_is_damped_and_returns_when_it_is_stable() -> None:

@@ -48,7 +48,7 @@ def test_a_drain_record_survives_dataplane_deletion_but_not_mesh_deletion() -> N
 
 
 def test_a_delayed_report_does_not_replace_a_newer_one() -> None:
-    ready = newer_status(None, InstanceReport(2))
-    assert newer_status(ready, InstanceReport(1, "pending")) is ready
+    ready = newer_status(None, InstanceReport(sequence=2))
+    assert newer_status(ready, InstanceReport(sequence=1, redirection="pending")) is ready
     assert newer_status(ready, None) is ready
-    assert newer_status(ready, InstanceReport(3, "lost")) != ready
+    assert newer_status(ready, InstanceReport(sequence=3, redirection="lost")) != ready
