@@ -13,7 +13,9 @@ from bench.start.processes import Checkout
 BASELINE = "get meshes"
 RATIO_MAX = 1.3
 TURNS = 7
-HELP = ("--help", "cp run --help", "dp install --help", "compose test --help")
+# Only the program's own help is recorded. These import their command, and so have no target.
+COMMAND_HELP = ("cp run --help", "dp install --help", "compose test --help")
+HELP = ("--help", *COMMAND_HELP)
 API_COMMANDS = (
     BASELINE,
     "get dataplanes",
@@ -40,7 +42,11 @@ def run(report: Report) -> None:
     for command, cpu_ms in medians.items():
         report.figure(f"{command}: CPU", cpu_ms, "ms", medians[BASELINE], f"`{BASELINE}`")
     if not report.quick:
-        missed = [command for command, cpu_ms in medians.items() if cpu_ms > RATIO_MAX * medians[BASELINE]]
+        missed = [
+            command
+            for command in ("--help", *API_COMMANDS)
+            if medians[command] > RATIO_MAX * medians[BASELINE]
+        ]
         verdict = f"MISSED by {', '.join(missed)}" if missed else "met"
         report.note(f"target for commands, at most {digits(RATIO_MAX)} x of `{BASELINE}`: {verdict}")
 

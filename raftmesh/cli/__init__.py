@@ -29,10 +29,11 @@ COMPLETION_VARIABLE = "_RAFTMESH_COMPLETE"
 
 # Heading in the help -> command -> "module:function" below raftmesh.cli. Each needs an example in manual/examples.py.
 SECTIONS = {
-    "Run": {
+    "Set up and run": {
         "up": "processes.up:up",
         "compose": "compose:compose",
         "cp": "processes.run:cp",
+        "mesh": "identity.commands:mesh_group",
         "dp": "processes.dp_group:dp",
         "node-agent": "node_agent:node_agent",
         "install": "processes.transparent_proxy:install_group",
@@ -53,6 +54,7 @@ SECTIONS = {
     },
     "Observe and troubleshoot": {
         "status": "inspection.status:status",
+        "gui": "access.gui:gui",
         "doctor": "doctor.command:doctor",
         "silence": "operations.silences:silence_group",
         "top": "inspection.top:top",
@@ -69,13 +71,11 @@ SECTIONS = {
         "rollback": "resources.rollback:rollback",
     },
     "Security": {
-        "gui": "access.gui:gui",
         "login": "access.login:login",
         "logout": "access.login:logout",
         "generate": "operations.generate:generate",
         "revoke": "access.revoke:revoke",
         "readmit": "access.instances:readmit",
-        "mesh": "identity.commands:mesh_group",
         "encryption": "operations.encryption:encryption",
     },
     "Cluster and zones": {
@@ -184,8 +184,8 @@ def root_context() -> click.Context:
 
 
 def _run(argv: Sequence[str]) -> int:
-    if (text := recorded_help.replay(root_context(), argv)) is not None:
-        print(text)
+    if list(argv) in ([], ["-h"], ["--help"]):
+        print(recorded_help.replay(root_context()))
         return 0
     try:
         arguments, warnings = translate(argv, os.environ)

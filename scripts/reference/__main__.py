@@ -58,7 +58,7 @@ def pages() -> dict[Path, str]:
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     by_path = {FOLDER / name: paragraphs for name, paragraphs in (made | kinds.pages()).items()}
     by_path[decisions.FOLDER / "README.md"] = decisions.page()
-    help_file = {recorded_help.PATH: "".join(recorded_help.record(root_context()))}
+    help_file = {recorded_help.PATH: recorded_help.record(root_context())}
     return (
         chart.files(COMMAND)
         | help_file

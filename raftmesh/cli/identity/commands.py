@@ -32,7 +32,7 @@ from raftmesh_api.rollouts import IdentityStatus, NewCA, RolloutStatus, StartRol
 
 @group("mesh")
 def mesh_group() -> None:
-    """Manage the identities, CAs and default policies of a mesh."""
+    """Create a mesh, and manage its identities, CAs and default policies."""
 
 
 mesh_group.add_lazy_command("init", "identity.init:init")

@@ -1,13 +1,13 @@
-"""Prints a command's help without importing the command, some of which load the whole control plane.
+"""Prints `raftmesh --help` without importing every command, some of which load the whole control plane.
 
-`make reference` records the calls that each command makes to click's HelpFormatter, in help.jsonl. They are replayed
-on a real formatter, so the text still fits the terminal. Each line is `[command, [[method, argument, ...], ...]]`.
+`make reference` records the calls that the root command makes to click's HelpFormatter, in help.jsonl. They are
+replayed on a real formatter, so the text still fits the terminal. Each line is `[method, argument, ...]`.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -46,33 +46,18 @@ class _Recorder(click.HelpFormatter):
         self.calls.append(["dedent"])
 
 
-def record(context: click.Context) -> Iterator[str]:
-    """Yield the lines of help.jsonl for a context's command and for all its subcommands."""
+def record(context: click.Context) -> str:
+    """Return the text of help.jsonl, given the context of the root command."""
     recorder = _Recorder()
-    command = context.command
-    command.format_help(context, recorder)
-    yield json.dumps([context.command_path, recorder.calls]) + "\n"
-    for name, subcommand in command.commands.items() if isinstance(command, click.Group) else ():
-        yield from record(click.Context(subcommand, context, name, **subcommand.context_settings))
+    context.command.format_help(context, recorder)
+    return "".join(json.dumps(call) + "\n" for call in recorder.calls)
 
 
-def replay(context: click.Context, arguments: Sequence[str]) -> str | None:
-    """Return the help that a command line requests; None unless it consists of only a command and a help flag.
-
-    Args:
-        context: That of the root command.
-        arguments: The command line without the program. An empty one requests the program's help.
-    """
-    if arguments and arguments[-1] not in context.help_option_names:
-        return None
-    command_path = " ".join([context.command_path, *arguments[:-1]])
-    prefix = f"[{json.dumps(command_path)},"
-    with PATH.open() as file:
-        line = next((line for line in file if line.startswith(prefix)), None)
-    if line is None:
-        return None
+def replay(context: click.Context) -> str:
+    """Return the recorded help, given the context of the root command."""
     formatter = context.make_formatter()
-    for method, *values in json.loads(line)[1]:
+    for line in PATH.read_text().splitlines():
+        method, *values = json.loads(line)
         if method == "write_dl":
             values[0] = map(tuple, values[0])  # JSON has no tuples
         getattr(formatter, method)(*values)

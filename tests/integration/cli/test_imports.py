@@ -59,16 +59,15 @@ cli.run_program()
     assert (done.returncode, done.stdout, done.stderr) == (3, "handler", "")
 
 
-@pytest.mark.parametrize("command", ["", "cp run", "restore", "compose test", "generate join-token"])
-def test_help_imports_no_command_and_equals_the_help_of_the_command_itself(
-    command: str, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("arguments", [[], ["-h"], ["--help"]])
+def test_the_programs_help_imports_no_command_and_equals_the_help_that_click_prints(
+    arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    arguments = [*command.split(), "--help"]
     assert imported_by(RUN, *arguments) & {*HEAVY.split(), "mesh.kinds", "urllib3"} == set()
     assert main(arguments) == 0
     replayed = capsys.readouterr().out
-    # With a further flag, click parses the command line, and asks the command for its help.
-    assert main([*arguments, "--help"]) == 0
+    # With a further flag, click parses the command line, and asks each command for its summary.
+    assert main(["--help", "--help"]) == 0
     assert replayed == capsys.readouterr().out
 
 
