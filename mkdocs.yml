@@ -62,22 +62,19 @@ nav:
 - How-to guides:
   - howto/README.md
   - Step by step:
+    - howto/practice-cluster.md
     - howto/add-a-service.md
-    - howto/call-a-service.md
     - howto/split-traffic.md
     - howto/timeouts-and-retries.md
-    - howto/update-defaults.md
     - howto/rate-limits.md
-    - howto/opa.md
     - howto/guard-a-change.md
     - howto/allow-only.md
     - howto/external-services.md
     - howto/open-a-gateway.md
     - howto/metrics-and-traces.md
-    - howto/back-up-and-restore.md
-    - howto/replace-a-replica.md
     - howto/upgrade.md
     - howto/why-a-request-fails.md
+    - howto/update-defaults.md
     - howto/*
 - Operations:
   - operations/README.md

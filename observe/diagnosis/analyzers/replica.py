@@ -37,7 +37,7 @@ def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
     for member in lost:
         text = f"{status.id} cannot reach {member.id} at {member.address or 'an unknown address'}"
         reason = member.failure or "it has not responded yet"
-        remedy = "if it is lost, replace it: `raftmesh docs howto/replace-a-replica`"
+        remedy = "if it is lost, replace it: `raftmesh docs operations/membership`"
         yield replica_check("replicas", "error", f"{text}; last attempt: {reason}; {remedy}")
     for node_id, host in status.non_members:
         text = f"{node_id} is still running at {host}, but it is not a member of this cluster"

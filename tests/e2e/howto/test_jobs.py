@@ -9,15 +9,29 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, Step, Terminal, matches, reading_order, steps, terminal
+from tests.support.howto.pages import (
+    PAGES,
+    PRACTICE_CLUSTER,
+    Step,
+    Terminal,
+    example,
+    matches,
+    reading_order,
+    terminal,
+)
 
 ORDER = reading_order()
-# Pages without a number that use the practice cluster, and leave it as it was.
-_AFTER = ORDER.index("rate-limits.md") + 1
-ORDER[_AFTER:_AFTER] = ["share-a-rate-limit.md", "require-tokens.md"]
+# Pages outside the series that use its services, and leave them as they were.
+_AFTER = ORDER.index("howto/rate-limits.md") + 1
+ORDER[_AFTER:_AFTER] = ["traffic/global-rate-limits.md", "security/end-users.md"]
 # They wait long for limits, guards, restarts and diagnoses, and none of the other pages depends on them.
-LONG = ("share-a-rate-limit.md", "guard-a-change.md", "upgrade.md", "why-a-request-fails.md")
-IN_CI = [page for page in ORDER[: ORDER.index("open-a-gateway.md")] if page not in LONG]
+LONG = (
+    "traffic/global-rate-limits.md",
+    "howto/guard-a-change.md",
+    "howto/upgrade.md",
+    "howto/why-a-request-fails.md",
+)
+IN_CI = [page for page in ORDER[: ORDER.index("howto/open-a-gateway.md")] if page not in LONG]
 # What the guide to migration starts from. Without KUMA_CP, a second raftmesh is the source: it has Kuma's API.
 KUMA = """
 export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SERVER_PORT=6678
@@ -25,7 +39,7 @@ export KUMA_DIAGNOSTICS_SERVER_PORT=6680 KUMA_MONITORING_ASSIGNMENT_SERVER_PORT=
 export KUMA_INTER_CP_CATALOG_INSTANCE_ADDRESS=127.0.0.1 KUMA_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN=true
 export RAFTMESH_RAFT_DATA_DIR=data/source RAFTMESH_RAFT_LISTEN=127.0.0.1:6683
 export RAFTMESH_DEFAULTS_MESH_SERVICES_MODE=Disabled
-./start kuma {program} run
+{program} run > kuma.log 2>&1 &
 cat > legacy-1.yaml <<END
 type: Dataplane
 mesh: default
@@ -55,7 +69,7 @@ class Reader:
             pytest.skip(f"needs {self._unfinished}, which failed")
         for name in ORDER[self._done : ORDER.index(page) + 1]:
             self._unfinished = name
-            for step in steps((PAGES / name).read_text()) if page in LONG or name not in LONG else ():
+            for step in example(name) if page in LONG or name not in LONG else ():
                 self._terminal.follow(step)
             self._done += 1
         self._unfinished = ""
@@ -83,15 +97,14 @@ def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
 @pytest.mark.long
 def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
     with terminal(tmp_path) as made:
-        for page in ("README.md", "enroll.md", "any-replica.md", "share-a-cluster.md"):
-            for step in steps((PAGES / page).read_text()):
+        for page in (PRACTICE_CLUSTER, "start/services.md", "howto/any-replica.md", "howto/share-a-cluster.md"):
+            for step in example(page):
                 made.follow(step)
 
 
 def start_cluster_without_identity(shell: Terminal) -> None:
-    for step in steps((PAGES / "README.md").read_text()):
-        if "mesh init" not in step.script:
-            shell.follow(step)
+    for step in example(PRACTICE_CLUSTER):
+        shell.follow(step._replace(script=step.script.replace("mesh init --allow-all", "doctor")))
 
 
 @pytest.mark.process
@@ -100,14 +113,14 @@ def start_cluster_without_identity(shell: Terminal) -> None:
 def test_documented_steps_enable_mtls_on_a_plaintext_mesh(tmp_path: Path) -> None:
     with terminal(tmp_path) as shell:
         start_cluster_without_identity(shell)
-        for step in steps((PAGES / "add-a-service.md").read_text()):
+        for step in example("howto/add-a-service.md"):
             # The output on that page is that of a mesh with mTLS.
             if step.shown is None:
                 shell.follow(step)
         shell.follow(Step("curl -s http://127.0.1.1:29001", "backend v1\n"))
-        for page in ("call-a-service.md", "../kuma/mtls.md"):
-            for step in steps((PAGES / page).read_text()):
-                shell.follow(step)
+        shell.follow(Step("sort -u load.log", "200\n"))
+        for step in example("kuma/mtls.md"):
+            shell.follow(step)
 
 
 @pytest.mark.process
@@ -118,7 +131,7 @@ def test_the_migration_from_kuma_works_as_it_is_written(tmp_path: Path) -> None:
         start_cluster_without_identity(made)
         made.follow(Step(KUMA.format(program=os.environ.get("KUMA_CP", "raftmesh cp")), None))
         made.follow(Step(KUMA_TOKEN, "issued\n"))
-        for step in steps((PAGES / "migrate-from-kuma.md").read_text()):
+        for step in example("howto/migrate-from-kuma.md"):
             made.follow(step)
 
 
@@ -128,34 +141,37 @@ def test_the_migration_from_kuma_works_as_it_is_written(tmp_path: Path) -> None:
 @pytest.mark.parametrize("cache", ["", "--cache-dir cache --keep-envoy"])
 def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cache: str) -> None:
     start_web = (
-        "./start web raftmesh dp run web --outbound 10001=backend:8080 --drain-time 1s "
+        "raftmesh dp run web --outbound 10001=backend:8080 --drain-time 1s "
         f"--cp-address https://127.0.0.1:5678 --discover-replicas {cache}"
     )
+    in_background = "> web.log 2>&1 & echo $! > web.pid"
     start_backends = """
         for port in 8080 8081; do
-          ./start app-$port python3 -m raftmesh.demo.service --name backend --version $port --port $port
-          ./start backend-$port raftmesh dp run backend --port 8080:$port
+          python3 -m raftmesh.demo.service --name backend --version $port --port $port > app-$port.log 2>&1 &
+          raftmesh dp run backend --port 8080:$port > backend-$port.log 2>&1 &
         done
     """
     both_respond = Step("curl -s 'http://127.0.0.1:10001/[1-20]' | grep -o '808.' | sort -u", "8080\n8081\n")
     with terminal(tmp_path) as shell:
-        for step in steps((PAGES / "README.md").read_text()):
+        for step in example(PRACTICE_CLUSTER):
             shell.follow(step)
-        shell.follow(Step(f"{start_web} --join-token $(raftmesh generate join-token --service web)", None))
+        join = "--join-token $(raftmesh generate join-token --service web)"
+        shell.follow(Step(f"{start_web} {join} {in_background}", None))
         shell.follow(Step("grep -c 'its replicas are .*, .*, ' web.log", "1\n"))
         # The destination does not exist yet, so only another replica can announce it.
         shell.follow(Step(f"kill -9 $(cat cp-1.pid); {start_backends}", None))
         shell.follow(both_respond)
-        shell.follow(Step(f"./stop web; {start_web}", None))
+        shell.follow(Step("kill $(cat web.pid); tail -f /dev/null --pid $(cat web.pid)", None))
+        shell.follow(Step(f"{start_web} {in_background}", None))
         shell.follow(both_respond)
 
 
 def test_every_howto_page_is_linked_from_the_index_and_shows_command_output() -> None:
     index = (PAGES / "README.md").read_text()
-    assert len(ORDER) == 17
-    for page in ORDER[1:]:
-        assert f"]({page})" in index
-        assert any(step.shown for step in steps((PAGES / page).read_text())), page
+    assert len(ORDER) == 16
+    for page in ORDER:
+        assert f"]({os.path.relpath(page, 'howto')})" in index
+        assert any(step.shown for step in example(page)), page
 
 
 def test_documented_output_matcher_accepts_ellipses_and_rejects_differing_output() -> None:

@@ -49,7 +49,7 @@ pytestmark = [
 
 CLUSTER = "start/cluster.md"
 SERVICES = "start/services.md"
-REPLACEMENT = "howto/replace-a-replica.md"
+REPLACEMENT = "operations/membership.md"
 FEDERATION = "howto/federation.md"
 FAILOVER = "howto/zone-failover.md"
 UPGRADE = "howto/upgrade.md"
@@ -350,8 +350,8 @@ async def a_backup_and_a_restore(journey: Journey) -> None:
     host = lost[-1]
     await host.replace_disk()
     shutil.copy(backup, host.home)
-    await host.shell(command_in(BACKUP, "raftmesh restore"))
-    await start_replica(journey, "east", host, command_in(BACKUP, "cp run"))
+    await host.shell(command_in(BACKUP, "restore mesh.backup --data-dir /var/lib/raftmesh"))
+    await start_replica(journey, "east", host, command_in(CLUSTER, "cp run"))
     await join_replicas(journey, CLUSTER, "east-5", "east-6")
     await journey.hosts["global"].expect(command_in(BACKUP, "confirm --list"), "…\nzone/east…\n…\n")
     await journey.at("global", BACKUP, "confirm zone/east")

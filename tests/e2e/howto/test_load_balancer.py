@@ -8,7 +8,7 @@ import pytest
 
 from chaos.commands import missing
 from tests.support.howto.federation import run
-from tests.support.howto.pages import PAGES, steps, terminal
+from tests.support.howto.pages import PRACTICE_CLUSTER, example, terminal
 
 pytestmark = [
     pytest.mark.process,
@@ -21,11 +21,12 @@ done | sort -u"""
 
 
 def test_documented_load_balancer_setup_routes_around_a_stale_replica(tmp_path: Path) -> None:
-    *guide, clean_up = steps((PAGES / "load-balancer.md").read_text())
+    *guide, clean_up = example("howto/load-balancer.md")
     with terminal(tmp_path) as shell:
-        for step in (*steps((PAGES / "README.md").read_text()), *guide):
+        for step in (*example(PRACTICE_CLUSTER), *guide):
             shell.follow(step)
-        run(shell, "./start-replica cp-1 127.0.0.1; raftmesh doctor replicas --wait 2m --quiet")
+        run(shell, "raftmesh cp run --config cp-1.yaml > cp-1.log 2>&1 & echo $! > cp-1.pid")
+        run(shell, "raftmesh doctor replicas --wait 2m --quiet")
         # A removed replica that keeps running gets no further commits.
         run(shell, "raftmesh cluster remove cp-1")
         run(shell, "curl -sI 127.0.0.1:5681/healthy | grep -c X-Raftmesh-Stale", "1")
@@ -33,5 +34,6 @@ def test_documented_load_balancer_setup_routes_around_a_stale_replica(tmp_path: 
         run(shell, STATUSES.format("127.0.0.1:5682"), "404")
         for port in (8443, 9443, 5682):
             run(shell, STATUSES.format(f"127.0.0.10:{port}"), "200")
-        run(shell, "raftmesh cluster add cp-1 127.0.0.1:5683; ./stop cp-1")
+        run(shell, "raftmesh cluster add cp-1 127.0.0.1:5683")
+        run(shell, "kill $(cat cp-1.pid); tail -f /dev/null --pid $(cat cp-1.pid)")
         shell.follow(clean_up)

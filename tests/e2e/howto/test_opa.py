@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, steps, terminal
+from tests.support.howto.pages import PRACTICE_CLUSTER, example, terminal
 from tests.support.policies.opa import OPA, needs_opa
 
 
@@ -19,6 +19,6 @@ from tests.support.policies.opa import OPA, needs_opa
 def test_the_page_works_as_it_is_written(tmp_path: Path) -> None:
     path = os.pathsep.join((os.path.dirname(sys.executable), os.path.dirname(OPA), os.environ["PATH"]))
     with terminal(tmp_path) as made:
-        for page in ("README.md", "add-a-service.md", "call-a-service.md", "opa.md"):
-            for step in steps((PAGES / page).read_text()):
+        for page in (PRACTICE_CLUSTER, "howto/add-a-service.md", "security/opa.md"):
+            for step in example(page):
                 made._replace(environ={"PATH": path}).follow(step)

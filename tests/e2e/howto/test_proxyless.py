@@ -1,4 +1,4 @@
-"""docs/howto/proxyless-grpc.md, as it is written: three replicas, three runners, and grpcio."""
+"""The example of docs/traffic/proxyless.md, as it is written: three replicas, three runners, and grpcio."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, steps, terminal
+from tests.support.howto.pages import PRACTICE_CLUSTER, example, terminal
 
 
 @pytest.mark.process
@@ -14,6 +14,6 @@ from tests.support.howto.pages import PAGES, steps, terminal
 def test_the_page_works_as_it_is_written(tmp_path_factory: pytest.TempPathFactory) -> None:
     directory: Path = tmp_path_factory.mktemp("grpc")  # short, for the sockets in it
     with terminal(directory) as made:
-        for page in ("README.md", "proxyless-grpc.md"):
-            for step in steps((PAGES / page).read_text()):
+        for page in (PRACTICE_CLUSTER, "traffic/proxyless.md"):
+            for step in example(page):
                 made.follow(step)

@@ -11,7 +11,7 @@ import pytest
 
 from chaos.harness.isolation import unshared
 from tests.applications.servers import NOBODY, install, postgres_program
-from tests.support.howto.pages import PAGES, steps, terminal
+from tests.support.howto.pages import PRACTICE_CLUSTER, example, terminal
 
 
 @pytest.mark.process
@@ -27,6 +27,6 @@ def test_the_page_works_as_it_is_written(tmp_path: Path) -> None:
             wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
             wrapper.chmod(0o755)
         path = os.pathsep.join((str(tmp_path), os.path.dirname(sys.executable), os.environ["PATH"]))
-        for page in ("README.md", "real-application.md"):
-            for step in steps((PAGES / page).read_text()):
+        for page in (PRACTICE_CLUSTER, "howto/real-application.md"):
+            for step in example(page):
                 shell._replace(environ={"PATH": path}).follow(step)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, steps, terminal
+from tests.support.howto.pages import PRACTICE_CLUSTER, example, terminal
 
 PROVIDER = "TERRAFORM_PROVIDER_KONG_MESH"
 PROVIDER_VERSION = "0.8.1"
@@ -50,6 +50,6 @@ def test_the_page_works_as_it_is_written(program: str, tmp_path: Path) -> None:
         Path(os.environ[program]).resolve(), Path(os.environ[PROVIDER]).resolve(), tmp_path / "tools"
     )
     with terminal(tmp_path) as shell:
-        for page in ("README.md", "terraform.md"):
-            for step in steps((PAGES / page).read_text()):
+        for page in (PRACTICE_CLUSTER, "howto/terraform.md"):
+            for step in example(page):
                 shell._replace(environ=environ).follow(step)

@@ -59,7 +59,7 @@ RULES = {
         pattern=r"kind: Mesh(Service)?Subset|://[\w-]+\.mesh(?![\w.])",
         example="curl http://backend.mesh",
         remedy="select Dataplanes by labels, and call NAME.svc.mesh.local",
-        exceptions=("docs/traffic/gateways.md",),
+        exceptions=("docs/howto/open-a-gateway.md",),
     ),
     "token-file": Rule(
         pattern=r"generate dataplane-token|dp (run|install) .*--(dataplane-)?token-file|tls/server\.pem",

@@ -22,6 +22,7 @@ from chaos.waiting import eventually_blocking
 from tests.support.paths import ROOT
 
 PAGES = ROOT / "docs/howto"
+PRACTICE_CLUSTER = "howto/practice-cluster.md"
 BLOCK_S = 400
 OUTPUT_S = 90
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -35,12 +36,24 @@ class Step(NamedTuple):
 
 
 def reading_order() -> list[str]:
-    """The file names of the pages, as their links "Next" lead from one to the other."""
-    names = ["README.md"]
-    while following := re.search(r"^Next: \[.*\]\((.*)\)", (PAGES / names[-1]).read_text(), re.MULTILINE):
-        assert following[1] not in names
-        names.append(following[1])
-    return names
+    """The paths of the pages below docs/, as their links "Next" lead from one to the other."""
+    pages = [PRACTICE_CLUSTER]
+    while following := re.search(
+        r"^Next: \[.*\]\((.*)\)", (ROOT / "docs" / pages[-1]).read_text(), re.MULTILINE
+    ):
+        page = os.path.normpath(Path(pages[-1]).parent / following[1])
+        assert page not in pages
+        pages.append(page)
+    return pages
+
+
+def example(page: str) -> list[Step]:
+    """The steps of a page below docs/ that a reader pastes into the practice cluster.
+
+    A page that also has commands for real hosts marks where its example begins or ends.
+    """
+    text = (ROOT / "docs" / page).read_text()
+    return list(steps(text.split("<!-- example -->")[-1].split("<!-- end of example -->")[0]))
 
 
 def steps(text: str) -> Iterator[Step]:
