@@ -317,7 +317,7 @@ async def test_requests_balanced_across_zones_keep_succeeding_after_one_zone_los
         harness.proxy(west, "ingress-west"),
         *(harness.proxy(west, f"backend-{number}") for number in (2, 3, 4)),
     )
-    await global_.put(*yaml.safe_load_all(yaml_in("operations/zones.md", "localityAwareness")))
+    await global_.put(*yaml.safe_load_all(yaml_in("howto/zone-failover.md", "localityAwareness")))
     traffic = await harness.traffic(web, "backend", local, *remote, ports=web.ports_of("backend")[:1])
     await asyncio.gather(ingress.die(), west.replicas[0].die())
     lost_at = time.monotonic()

@@ -48,7 +48,8 @@ def lose_the_first_replica_of_global(hosts: dict[str, Terminal]) -> None:
 
 
 def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal]) -> None:
-    _, *parts = re.split(r"^<!-- on: (.+) -->$", (PAGES / "federation.md").read_text(), flags=re.MULTILINE)
+    example = (PAGES / "federation.md").read_text().partition("<!-- end of example -->")[0]
+    _, *parts = re.split(r"^<!-- on: (.+) -->$", example, flags=re.MULTILINE)
     for names, text in zip(parts[::2], parts[1::2], strict=True):
         for step in steps(text):
             printed = "".join(hosts[name].follow(step) for name in names.split())

@@ -299,7 +299,7 @@ async def calls_across_zones(journey: Journey) -> None:
 
 async def a_service_in_both_zones(journey: Journey) -> None:
     await journey.hosts["global"].shell(block_in(FAILOVER, "raftmesh apply"))
-    spreading = yaml_in("operations/zones.md", "localityAwareness")
+    spreading = yaml_in(FAILOVER, "localityAwareness")
     await journey.hosts["global"].shell(f"raftmesh apply -f - <<'EOF'\n{spreading}EOF\n")
     await start_probe_in_east(journey, "east-failover", FAILOVER)
     await journey.call("east-failover", TO_ANY_ZONE, "east", "west")
