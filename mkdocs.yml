@@ -104,6 +104,7 @@ nav:
 - Security:
   - security/profile.md
   - security/identity.md
+  - security/ca-rotation.md
   - security/external-authorities.md
   - security/tokens.md
   - security/roles.md

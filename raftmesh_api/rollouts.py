@@ -1,4 +1,4 @@
-"""CA rotations and identity migrations (docs/security/identity.md), and the steps of switching mTLS on or off."""
+"""CA rotations and identity migrations (docs/security/ca-rotation.md), and the steps of switching mTLS on or off."""
 
 from __future__ import annotations
 

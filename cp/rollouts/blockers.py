@@ -95,7 +95,7 @@ def _kuma_zones(state: MeshState) -> Iterator[str]:
     for zone in sorted({zone for zone, stream in streams if stream and slot_of(stream) == ("", 0)}):
         yield (
             f"zone {zone} runs Kuma, which does not report what its proxies applied; "
-            "see `raftmesh docs security/identity`"
+            "see `raftmesh docs security/ca-rotation`"
         )
 
 
@@ -115,7 +115,7 @@ def _unverifiable(rollout: Rollout, before: MeshState, after: MeshState) -> Iter
         if not creates_trust(identity):
             yield (
                 f'MeshIdentity "{identity.name}" needs the provider Bundled with meshTrustCreation: otherwise it is '
-                "unknown whether proxies get certificates that others trust; see `raftmesh docs security/identity`"
+                "unknown whether proxies get certificates that others trust; see `raftmesh docs security/ca-rotation`"
             )
     if not before.all("MeshIdentity") and not before.all("MeshTrust"):
         return

@@ -97,7 +97,12 @@ def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
 @pytest.mark.long
 def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
     with terminal(tmp_path) as made:
-        for page in (PRACTICE_CLUSTER, "start/services.md", "howto/any-replica.md", "howto/share-a-cluster.md"):
+        for page in (
+            PRACTICE_CLUSTER,
+            "start/services.md",
+            "howto/any-replica.md",
+            "howto/share-a-cluster.md",
+        ):
             for step in example(page):
                 made.follow(step)
 
