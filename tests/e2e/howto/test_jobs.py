@@ -153,7 +153,7 @@ def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cac
     start_backends = """
         for port in 8080 8081; do
           python3 -m raftmesh.demo.service --name backend --version $port --port $port > app-$port.log 2>&1 &
-          raftmesh dp run backend --port 8080:$port > backend-$port.log 2>&1 &
+          raftmesh dp run backend --port 8080:$port --join-token-file backend.join > backend-$port.log 2>&1 &
         done
     """
     both_respond = Step("curl -s 'http://127.0.0.1:10001/[1-20]' | grep -o '808.' | sort -u", "8080\n8081\n")
@@ -163,6 +163,9 @@ def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cac
         join = "--join-token $(raftmesh generate join-token --service web)"
         shell.follow(Step(f"{start_web} {join} {in_background}", None))
         shell.follow(Step("grep -c 'its replicas are .*, .*, ' web.log", "1\n"))
+        shell.follow(
+            Step("umask 077; raftmesh generate join-token --service backend --uses 2 > backend.join", None)
+        )
         # The destination does not exist yet, so only another replica can announce it.
         shell.follow(Step(f"kill -9 $(cat cp-1.pid); {start_backends}", None))
         shell.follow(both_respond)
