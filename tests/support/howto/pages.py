@@ -47,12 +47,12 @@ def reading_order() -> list[str]:
     return pages
 
 
-def example(page: str) -> list[Step]:
-    """The steps of a page below docs/ that a reader pastes into the practice cluster.
+def example(page: str, tree: Path = ROOT) -> list[Step]:
+    """The steps of a page below docs/ that a reader pastes.
 
     A page that also has commands for real hosts marks where its example begins or ends.
     """
-    text = (ROOT / "docs" / page).read_text()
+    text = (tree / "docs" / page).read_text()
     return list(steps(text.split("<!-- example -->")[-1].split("<!-- end of example -->")[0]))
 
 
@@ -70,7 +70,7 @@ def steps(text: str) -> Iterator[Step]:
 
 def block_in(page: str, fragment: str, tree: Path = ROOT) -> str:
     """Return the first step of a page below docs/ that contains the fragment."""
-    for step in steps((tree / "docs" / page).read_text()):
+    for step in example(page, tree):
         if fragment in step.script:
             return step.script
     raise AssertionError(f"docs/{page} has no block with {fragment!r}")
