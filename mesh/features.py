@@ -14,7 +14,7 @@ from mesh.records import CLUSTER_VERSION
 from mesh.resource import Resource
 
 # The oldest cluster version that this build runs at. A log has it until its first transaction sets one.
-OLDEST = 4
+OLDEST = 5
 
 
 class Gate(Enum):

@@ -8,10 +8,10 @@ from raftstore.errors import WrongDataDir
 RELEASE = "0.5.0"
 # The newest and the oldest cluster version that this build supports (ADR 272).
 VERSION = 6
-OLDEST_VERSION = 4
+OLDEST_VERSION = 5
 # How an older cluster gets to that version.
 UPGRADE_PATH = (
-    "run that cluster with raftmesh 0.4.0, run `raftmesh cluster finish-upgrade`, "
+    "run that cluster with raftmesh 0.5.0, run `raftmesh cluster finish-upgrade`, "
     "and then upgrade to this release"
 )
 

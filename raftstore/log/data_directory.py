@@ -241,7 +241,7 @@ def read_meta(path: Path | str) -> Meta | None:
     try:
         data = json.loads(file.read_bytes())
         check_supported(data["format"], str(path))
-        # Release 0.4.0 writes format 3 until its log tells it the cluster version.
+        # Release 0.5.0 writes format 4 until its log tells it the cluster version.
         if data["format"] < OLDEST_VERSION and _has_log(Path(path)):
             check_not_obsolete(data["format"], str(path))
         return Meta(

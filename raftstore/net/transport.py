@@ -305,7 +305,7 @@ class Transport:
         except build.TooOld as error:
             self.owner.fail(error)
             return str(error)
-        # Release 0.4.0 also announces version 3 while its log is empty. Only a replica that knows the
+        # Release 0.5.0 also announces version 4 while its log is empty. Only a replica that knows the
         # cluster's version can rule out that the peer would send it an obsolete log.
         if not self.is_version_logged:
             try:

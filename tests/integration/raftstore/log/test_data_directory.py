@@ -108,10 +108,10 @@ def content_of(path: Path) -> dict[Path, bytes | None]:
     return {entry: entry.read_bytes() if entry.is_file() else None for entry in path.rglob("*")}
 
 
-def test_a_directory_of_cluster_version_3_is_refused_and_left_untouched(tmp_path: Path) -> None:
-    path = shutil.copytree(FIXTURES / "datadir-v3", tmp_path / "data")
+def test_a_directory_of_cluster_version_4_is_refused_and_left_untouched(tmp_path: Path) -> None:
+    path = shutil.copytree(FIXTURES / "datadir-v4", tmp_path / "data")
     before = content_of(path)
-    with pytest.raises(WrongDataDir, match=r"cluster version 3\b.*0\.4\.0.*finish-upgrade"):
+    with pytest.raises(WrongDataDir, match=r"cluster version 4\b.*0\.5\.0.*finish-upgrade"):
         open_dir(path, "fixture", "n1")
     assert content_of(path) == before
 
@@ -119,7 +119,7 @@ def test_a_directory_of_cluster_version_3_is_refused_and_left_untouched(tmp_path
 @pytest.mark.slow
 @pytest.mark.process
 def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path: Path) -> None:
-    path = shutil.copytree(FIXTURES / "datadir-v3", tmp_path / "data")
+    path = shutil.copytree(FIXTURES / "datadir-v4", tmp_path / "data")
     before = content_of(path)
     command = replica_command()
     environ = {**os.environ, "RAFTMESH_RAFT_DATA_DIR": str(path)}
@@ -129,7 +129,7 @@ def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path:
 
 
 @pytest.mark.parametrize("has_entry", [False, True])
-def test_a_directory_of_format_3_opens_only_if_it_never_received_a_log(
+def test_a_directory_of_format_4_opens_only_if_it_never_received_a_log(
     tmp_path: Path, has_entry: bool
 ) -> None:
     with open_dir(tmp_path) as directory:
@@ -140,20 +140,20 @@ def test_a_directory_of_format_3_opens_only_if_it_never_received_a_log(
             wal.add(b"\x01", 2, 3)
         wal.close()
     meta_path = tmp_path / "meta.json"
-    meta_path.write_text(json.dumps(json.loads(meta_path.read_text()) | {"format": 3, "recovering": True}))
+    meta_path.write_text(json.dumps(json.loads(meta_path.read_text()) | {"format": 4, "recovering": True}))
     if has_entry:
-        with pytest.raises(WrongDataDir, match="cluster version 3"):
+        with pytest.raises(WrongDataDir, match="cluster version 4"):
             open_dir(tmp_path)
     else:
         open_dir(tmp_path).close()
-        assert read_meta(tmp_path) == Meta("c1", "n1", format=4, recovering=True)
+        assert read_meta(tmp_path) == Meta("c1", "n1", format=5, recovering=True)
         assert verify(tmp_path / "wal").vote == "n2"
 
 
-def test_a_backup_of_cluster_version_3_is_refused(tmp_path: Path) -> None:
+def test_a_backup_of_cluster_version_4_is_refused(tmp_path: Path) -> None:
     # The snapshot of this directory is from before its upgrade was finished.
-    (file,) = (FIXTURES / "datadir-v4" / "snapshots").iterdir()
-    with pytest.raises(WrongDataDir, match=r"cluster version 3\b.*finish-upgrade"):
+    (file,) = (FIXTURES / "datadir-v6" / "snapshots").iterdir()
+    with pytest.raises(WrongDataDir, match=r"cluster version 4\b.*finish-upgrade"):
         restore(file, tmp_path / "data", cluster_id="new", node_id="n1", voters=["n1"])
     assert not (tmp_path / "data").exists()
 

@@ -110,7 +110,7 @@ async def test_a_peer_from_before_0_4_0_is_rejected_with_the_upgrade_path(
     await replicas.start()
     try:
         await eventually(
-            lambda: "run that cluster with raftmesh 0.4.0" in caplog.text, "the peer is rejected"
+            lambda: "run that cluster with raftmesh 0.5.0" in caplog.text, "the peer is rejected"
         )
     finally:
         await replicas.close()
