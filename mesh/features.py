@@ -44,9 +44,6 @@ class Feature(Gate):
     A member's value is that version and its name in messages.
     """
 
-    DRAINS = 5, "draining an instance"
-    DIRECT_ACCESS = 5, "learning the services that hosts call by address"
-    FORMER_KEYS = 5, "accepting the tokens of both a former and a new Global"
     FAULT_HEADERS = 6, "limiting a fault to requests with a header"
 
 

@@ -24,7 +24,6 @@ from kds.rules.token_keys import as_former_key, is_public, replaced_by
 from mesh import write_hooks
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
-from mesh.features import Feature
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import Resource, ResourceKey
 from mesh.signing_secrets import former_keys
@@ -187,7 +186,7 @@ class Batch:
             return None
         if self._rules.owns(stored) or stored.spec == copy.spec:
             return None
-        return as_former_key(stored) if Feature.FORMER_KEYS.is_enabled(self._base) else None
+        return as_former_key(stored)
 
     def remove(self, key: ResourceKey) -> None:
         """Plan the deletion of a resource that the sender no longer has, unless it is absent or has another owner."""

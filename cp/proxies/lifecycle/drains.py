@@ -17,7 +17,6 @@ from cp.runtime.provenance import request_id
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.view.live import LiveView
-from mesh.features import Feature
 from mesh.kinds.observability.insights import Drain
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.insights import insight_key, registered_version
@@ -54,8 +53,6 @@ async def change_drain(
     """Begin or end a drain, and return when this worker's view has it. Raises Problem and StoreError."""
     for _ in range(WRITE_RACES_MAX):
         view = await live.confirmed()
-        if refusal := Feature.DRAINS.refusal(view):
-            raise Problem(409, TITLE, refusal)
         txn = plan_drain(view, key, request, actor)
         if txn is None:
             return

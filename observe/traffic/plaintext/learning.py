@@ -12,7 +12,6 @@ from typing import NamedTuple
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
-from mesh.features import Feature
 from mesh.proxies.coverage import has_mtls
 from mesh.proxies.installed_hosts import has_listed_access, host_at, learned_access, proven_address
 from mesh.records import DIRECT_ACCESS
@@ -61,7 +60,7 @@ def host_calls(view: View, sightings: Iterable[tuple[PlaintextCall, Sighting]]) 
 def new_records(view: View, config: Config, calls: Iterable[HostCall], now: float) -> list[Resource]:
     """Return the DIRECT_ACCESS records that these calls change. It may derive proxies, and so blocks."""
     wanted = [(found, grant) for found in calls if (grant := _missing_grant(view, found, now))]
-    if not wanted or not Feature.DIRECT_ACCESS.is_enabled(view):
+    if not wanted:
         return []
     proxies = {proxy.key for found, _ in wanted for proxy in (found.host, *found.servers)}
     with closing(Derivation(view, config)) as derivation:

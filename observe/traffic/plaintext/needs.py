@@ -8,7 +8,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesh.features import Feature
 from mesh.proxies.coverage import opens_undeclared_ports, permissive_ports
 from mesh.proxies.identity import caller_name
 from mesh.proxies.insights import insight_key
@@ -42,7 +41,7 @@ _REMEDIES: dict[Need, str] = {
     "permission": "direct access, which it gets within seconds if the call is allowed "
     "(`raftmesh mesh allow {caller} --to {service}`)",
     "direct-access": "`raftmesh dp install --direct-access {service}` on its host, because {service} reaches the "
-    "control plane from another address than its own, or an upgrade of the cluster is unfinished",
+    "control plane from another address than its own",
     "address": "to call {service} over IPv{version}, at the address of its Dataplane, because only that one has mTLS "
     "(remove the name's other DNS record, or call {service}.svc.mesh.local); and a proxy, if it has none",
     "proof": "a proxy that connects to the control plane from this address; a Dataplane only claims it. If the claim "
@@ -203,7 +202,7 @@ def _need(
         if any(server.spec.networking.address not in proven for server in servers):
             return "direct-access"
         if grant is None:
-            return "permission" if Feature.DIRECT_ACCESS.is_enabled(view) else "direct-access"
+            return "permission"
     return "reconnection"
 
 

@@ -43,11 +43,7 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
     Feature.FAULT_HEADERS: "MeshFaultInjection",
-    Feature.FORMER_KEYS: "zone-moves-to-a-new-global",
-    Feature.DRAINS: "drain-outlives-the-control-plane",
 }
-# Only hosts under systemd have these. tests/applications/test_running_application.py kills their control plane.
-OF_INSTALLED_HOSTS = {Feature.DIRECT_ACCESS}
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 
 
@@ -57,6 +53,6 @@ def test_every_policy_kind_has_a_chaos_workload_entry() -> None:
 
 def test_every_kind_and_cluster_feature_is_covered_by_a_chaos_workload() -> None:
     rows = {EVERY_CASE, *FEATURES, *OPERATIONS, *Workload, *declared()}
-    features = set(Feature) - OF_INSTALLED_HOSTS - {FEATURE_OF_KIND.get(kind) for kind in NOT_IN_PROXIES}
+    features = set(Feature) - {FEATURE_OF_KIND.get(kind) for kind in NOT_IN_PROXIES}
     subjects: list[str | Feature] = [*(KINDS.keys() - NOT_IN_PROXIES), *features]
     assert [subject for subject in subjects if COVERED_BY.get(subject, subject) not in rows] == [], REMEDY
