@@ -67,14 +67,14 @@ class Recorded(NamedTuple):
     """This Envoy's serving state, as the control plane has recorded it (mesh/proxies/readiness.py).
 
     Attributes:
-        applications: Those that the runner should watch; None from release 0.4.0, which ignores statuses and drains.
+        applications: Those that the runner should watch.
         strict_services: If requested, the services that would reject calls if this host left the mesh.
         peers: If requested, the names of the workload's other instances by their addresses.
     """
 
     state: str
     refused_ports: list[int]
-    applications: Sequence[Mapping[str, Any]] | None = None
+    applications: Sequence[Mapping[str, Any]] = ()
     strict_services: Sequence[str] = ()
     peers: Mapping[str, str] = {}
 
@@ -157,10 +157,10 @@ class Reports:
     async def change_drain(self, request: Mapping[str, Any], timeout_s: float) -> str:
         """Send a DrainRequest for this instance. Returns why it was not recorded, or ""."""
         try:
-            recorded = await _retry(partial(self._report, deregisters=False, drain=request), timeout_s)
+            await _retry(partial(self._report, deregisters=False, drain=request), timeout_s)
         except NotRecorded as error:
             return str(error)
-        return "its release does not support drains; upgrade it" if recorded.applications is None else ""
+        return ""
 
     async def watch(
         self, admin: Admin, on_problem: Callable[[str], None], *, is_adopted: bool = False
@@ -261,8 +261,7 @@ class Reports:
                     await asyncio.sleep(backoff.failed())
             else:
                 backoff.succeeded()
-                if recorded.applications is not None:
-                    instance.watch(recorded.applications)
+                instance.watch(recorded.applications)
 
     async def watch_proxyless(self) -> None:
         """Report storage errors and omitted server names, until cancelled. This is `watch` without an Envoy."""
@@ -340,7 +339,6 @@ class Reports:
         """Send one report with further fields, in hedged requests to the control planes. Raises NotRecorded."""
         options = self._options
         report = self._body(deregisters=deregisters) | {"drain": None, "plansToLeave": False} | fields
-        ignored: Recorded | None = None
         errors: list[NotRecorded] = []
         addresses = sorted(options.current_addresses(), key=lambda address: address != self._last_address)
         requests = (self._ask(address, report) for address in addresses)
@@ -348,16 +346,8 @@ class Reports:
             async for result in results:
                 if isinstance(result, NotRecorded):
                     errors.append(result)
-                elif (
-                    result.applications is None
-                    and (report["instance"] or report["drain"])
-                    and not deregisters
-                ):
-                    ignored = result  # during an upgrade, another replica may understand it
                 else:
                     return result
-        if ignored is not None and not any(error.may_succeed for error in errors):
-            return ignored
         reasons = "; ".join(map(str, errors))
         raise NotRecorded(
             reasons,
@@ -383,7 +373,7 @@ class Reports:
                 return Recorded(
                     str(document["state"]),
                     refused_ports,
-                    document.get("applications"),
+                    document["applications"],
                     strict,
                     dict(document.get("peers", {})),
                 )
