@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 # How a control plane says that it refuses a duplicate (cp/proxies/lifecycle/duplicates.py).
-# Runners of 0.4.0 look for this text in the control plane's error, so its wording must not change.
+# Runners of earlier releases look for this text in the control plane's error, so its wording must not change.
 IN_USE = "is in use by another machine"
 
 

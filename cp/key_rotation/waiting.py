@@ -69,7 +69,7 @@ def _awaited_proxies(rotation: KeyRotation, view: View) -> Iterator[str]:
         if not is_connected:
             yield f"proxy {name} is not connected, but perhaps still serving"
         elif follows:
-            yield f"proxy {name} has not fetched the new keys; a runner before 0.4.0 needs an upgrade"
+            yield f"proxy {name} has not fetched the new keys"
         else:
             yield f"proxy {name} needs a restart with --discover-replicas, or with a new token and CA file"
 
@@ -83,10 +83,7 @@ def _awaited_zones(rotation: KeyRotation, view: View) -> Iterator[str]:
             # Global does not know the proxies that it has got meanwhile.
             yield f"zone {link.zone} is not connected"
         elif keys is None or ZONE.is_retiring(view, keys.key_id):
-            yield (
-                f"zone {link.zone} has not renewed its token; "
-                "a zone that runs Kuma or a release before 0.4.0 needs --force"
-            )
+            yield f"zone {link.zone} has not renewed its token; a zone that runs Kuma needs --force"
         elif "kds" in rotation.servers and keys.cas and not _trusts(rotation, keys.cas):
             is_enrolled = ENROLLED_ZONE.stored(view, link.zone) is not None
             remedy = (

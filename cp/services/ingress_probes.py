@@ -46,7 +46,7 @@ class _Ingresses(NamedTuple):
     """The addresses that a zone advertises.
 
     Attributes:
-        identify: Whether its ingresses respond to PROBE_SNI. Those of Kuma and of release 0.4.0 do not.
+        identify: Whether its ingresses respond to PROBE_SNI. Those of Kuma do not.
     """
 
     zone: str

@@ -268,7 +268,7 @@ class Session:
             if "after" in following:
                 query["after"] = following["after"][0]
             else:
-                query.pop("after", None)  # this page is from Kuma, or from a replica of release 0.4.0
+                query.pop("after", None)  # this page is from Kuma
             if pin and response.index:
                 query["at"] = str(response.index)
 
