@@ -2,6 +2,7 @@
 
 The commands come from the documentation. Tokens and versions are substituted, and the proxies of the federation guides
 get the two flags of docs/start/services.md. No request may fail, and `doctor` must become clean after each step.
+The upgrade may change no proxy's identity, and no port's protocol.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from tests.support.howto.hosts import (
 )
 from tests.support.howto.pages import BLOCK_S, block_in, command_in, yaml_in
 from tests.support.paths import ROOT
+from tests.support.proxy_traits import Traits, traits_in
 
 MISSING = missing(["unshare", "ip", "iptables", "curl", "micromamba"])
 pytestmark = [
@@ -65,6 +67,8 @@ TO_ANY_ZONE = 10004
 NEED_WEST = {("west", TO_OWN_ZONE): "west", ("west", TO_EAST): "east", ("east-probe", TO_WEST): "west"}
 REPLICA = "cp"
 APPLICATION = "application"
+# At the time of the upgrade: four in east, and three in west.
+SIDECARS = 7
 ROW = "{:<24}{:>8}{:>10}{:>10}"
 
 
@@ -78,6 +82,7 @@ class Journey:
         replicas: The running replicas' hosts, by the name of their cluster.
         traffic: All traffic since the beginning.
         flowing: The traffic that is being sent, by the caller's host name and outbound port.
+        former_traits: Those of each sidecar before the upgrade, by its zone and name.
     """
 
     def __init__(
@@ -93,6 +98,7 @@ class Journey:
         self.replicas: dict[str, list[Host]] = {"east": [], "west": [], "global": []}
         self.traffic: list[Traffic] = []
         self.flowing: dict[tuple[str, int], Traffic] = {}
+        self.former_traits: dict[tuple[str, str], Traits] = {}
 
     async def new_host(self, name: str) -> Host:
         host = Host(name, self.network, await self.network.add(), self.directory)
@@ -237,6 +243,18 @@ async def upgrade_proxies(host: Host) -> None:
     await eventually(have_ended, f"the old Envoys of {host.name} have ended", OUTPUT_S, poll_s=1)
 
 
+async def read_traits(journey: Journey) -> dict[tuple[str, str], Traits]:
+    """Return the identities and protocols of each sidecar's Envoy, by its zone and name."""
+    traits = {}
+    for zone in ("east", "west"):
+        host = journey.replicas[zone][0]
+        for dataplane in json.loads(await host.shell("raftmesh get dataplanes -o json"))["items"]:
+            name = dataplane["name"]
+            dump = await host.shell(f"raftmesh inspect dataplane {name} --type config-dump")
+            traits[zone, name] = traits_in(dump)
+    return traits
+
+
 async def one_replica(journey: Journey) -> None:
     await start_replica(journey, "east", await journey.new_host("east-1"), command_in(CLUSTER, "cp run"))
 
@@ -315,6 +333,8 @@ async def a_zone_lost_and_back(journey: Journey) -> None:
 
 
 async def upgraded_replicas(journey: Journey) -> None:
+    journey.former_traits = await read_traits(journey)
+    assert len(journey.former_traits) == SIDECARS
     for cluster in journey.replicas:
         await journey.at(cluster, UPGRADE, "raftmesh backup")
     journey.version = journey.next_version
@@ -332,12 +352,15 @@ async def upgraded_replicas(journey: Journey) -> None:
 async def upgraded_proxies(journey: Journey) -> None:
     outdated = command_in(UPGRADE, "outdated-proxies")
     await journey.replicas["east"][0].expect(outdated, "…\n…backend…\n…\n")
+    # The former Envoys now have their configuration from the new replicas.
+    assert await read_traits(journey) == journey.former_traits
     for host in journey.hosts.values():
         await upgrade_proxies(host)
     for cluster, hosts in journey.replicas.items():
         await hosts[0].expect(outdated, f"no proxy is older than raftmesh {journey.version}…\n")
         await journey.at(cluster, UPGRADE, "finish-upgrade")
     journey.is_upgrading = False
+    assert await read_traits(journey) == journey.former_traits
 
 
 async def a_backup_and_a_restore(journey: Journey) -> None:
