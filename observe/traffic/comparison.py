@@ -1,7 +1,6 @@
 """Statistical comparisons of traffic, for problems, guards and canaries. Pure (ADR 201).
 
-There are three comparisons: `compare_with_baseline` (now with before), `compare_with_peers` (an instance with its
-siblings, or a version with another) and `compare_sent_with_received` (the two ends of the same calls).
+Most functions compare one aspect: failures, statuses, latency or rates. `compare_with_peers` combines the first three.
 
 All of them use one test: the one-sided likelihood-ratio test (G-test) with Yates's continuity correction. It is applied
 twice. Traffic is *worse* if it differs by significantly more than a margin. It is *no worse* if it differs by
@@ -74,7 +73,6 @@ FAILURE_MARGIN = Margin(0.005, 0.15)
 # Statuses and rates also depend on the users, whose requests are not independent. So their margins are wide.
 STATUS_MARGIN = Margin(0.1, 0.3)
 RATE_MARGIN = Margin(0.5, 0.75)
-LOSS_MARGIN = Margin(0.1, 0.5)
 # Many requests are somewhat slower, or some are much slower.
 SLOWDOWNS = (Slowdown(1.5, 25.0, Margin(0.3, 0.5)), Slowdown(2.0, 150.0, Margin(0.03, 0.25)))
 
@@ -127,11 +125,6 @@ class Difference(NamedTuple):
     def is_no_worse(self) -> bool:
         """Whether there is evidence against harm. This is not the opposite of `is_worse`."""
         return self.result is Result.NO_WORSE
-
-    @property
-    def may_be_worse(self) -> bool:
-        """Whether it seems worse, but more calls are needed to tell."""
-        return self.result is Result.INCONCLUSIVE and self.p_value < ALPHA_SUSPICIOUS
 
 
 class Sample(NamedTuple):
@@ -200,13 +193,11 @@ class Comparison(NamedTuple):
         failures: The share of failed calls.
         statuses: The share of the status that has most clearly become more common.
         latency: The share of slow requests.
-        throughput: The successes per second; between the two ends, the calls received and sent per second.
     """
 
     failures: Difference
     statuses: Difference
     latency: Difference
-    throughput: Difference
 
     @property
     def result(self) -> Result:
@@ -228,16 +219,7 @@ def mildest(differences: Iterable[Difference]) -> Difference:
     return max(differences, key=lambda found: (_RANKS[found.result], found.p_value))
 
 
-# --- the three comparisons ----------------------------------------------------------------
-
-
-def compare_with_baseline(now: Sample, before: Sample, alpha: float = ALPHA) -> Comparison:
-    """Compare calls with the same calls in an earlier period. Without earlier calls, the result is inconclusive."""
-    successes = Rate(now.successes, now.duration_s)
-    usual = Rate(before.successes, before.duration_s)
-    had_no_success = before.calls >= 1 > before.successes
-    throughput = NOT_APPLICABLE if had_no_success else compare_rates(successes, usual, alpha=alpha)
-    return compare_with_peers(now, [before], alpha)._replace(throughput=throughput)
+# --- whole samples ------------------------------------------------------------------------
 
 
 def compare_with_peers(one: Sample, peers: Sequence[Sample], alpha: float = ALPHA) -> Comparison:
@@ -249,19 +231,7 @@ def compare_with_peers(one: Sample, peers: Sequence[Sample], alpha: float = ALPH
         failures=compare_proportions(one.failed, others.failed, alpha=alpha),
         statuses=compare_statuses(one, others, alpha=alpha),
         latency=compare_latencies(one.buckets, others.buckets, alpha=alpha),
-        throughput=NOT_APPLICABLE,
     )
-
-
-def compare_sent_with_received(sent: Sample, received: Sample, alpha: float = ALPHA) -> Comparison:
-    """Compare the callers' view of some calls with the destination's.
-
-    "Worse" means that calls fail, are delayed or are lost between the proxies, and so not in the application.
-    The two ends report at different moments, so their samples are treated as independent, which is conservative.
-    """
-    arrived = Rate(received.calls, received.duration_s)
-    throughput = compare_rates(arrived, Rate(sent.calls, sent.duration_s), LOSS_MARGIN, alpha)
-    return compare_with_peers(sent, [received], alpha)._replace(throughput=throughput)
 
 
 # --- the aspects --------------------------------------------------------------------------

@@ -18,9 +18,7 @@ from observe.traffic.comparison import (
     compare_latencies,
     compare_proportions,
     compare_rates,
-    compare_sent_with_received,
     compare_statuses,
-    compare_with_baseline,
     compare_with_peers,
 )
 from observe.traffic.edges import LATENCY_BOUNDS_MS
@@ -77,13 +75,12 @@ def test_the_p_value_stays_between_0_and_1_for_extreme_counts() -> None:
         (sample(1, 1), sample(2), Result.INCONCLUSIVE),
         (sample(300, 30), sample(300), Result.WORSE),
         (sample(300, latency_ms=100), sample(300), Result.WORSE),
-        (sample(0), sample(300), Result.WORSE),
     ],
 )
 def test_current_traffic_is_classified_against_its_baseline(
     now: Sample, before: Sample, result: Result
 ) -> None:
-    assert compare_with_baseline(now, before).result is result
+    assert compare_with_peers(now, [before]).result is result
 
 
 def test_a_statistically_significant_but_tiny_error_increase_is_judged_no_worse() -> None:
@@ -94,13 +91,6 @@ def test_an_instance_is_judged_worse_only_if_it_fails_more_than_existing_peers()
     assert compare_with_peers(sample(40, 20), [sample(400), sample(400)]).failures.is_worse
     assert compare_with_peers(sample(40), [sample(400), sample(400)]).result is Result.NO_WORSE
     assert compare_with_peers(sample(40, 40), []).result is Result.INCONCLUSIVE
-
-
-def test_comparing_client_and_server_stats_separates_network_from_application_slowness() -> None:
-    slow = sample(300, latency_ms=900)
-    assert compare_sent_with_received(slow, slow).result is Result.NO_WORSE
-    assert compare_sent_with_received(slow, sample(300)).latency.is_worse
-    assert compare_sent_with_received(slow, sample(100)).throughput.is_worse
 
 
 def test_a_4xx_in_place_of_a_redirect_is_worse_but_not_the_reverse() -> None:
