@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
@@ -199,6 +199,3 @@ class PolicyStatus(Model):
     """The status of a policy."""
 
     conditions: tuple[OtelCondition, ...] | None = None
-
-
-FreeForm = Any

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from raftstore import limits
 from raftstore.build import check_not_obsolete
@@ -33,7 +33,6 @@ from raftstore.types import Key, Record, Scope
 if TYPE_CHECKING:
     from raftstore.replica.asyncio_replica import Replica
 
-T = TypeVar("T")
 
 _READ_BYTES = 1 << 20
 

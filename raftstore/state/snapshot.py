@@ -24,7 +24,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 import google_crc32c
 
@@ -37,8 +37,6 @@ from raftstore.state.cluster_version import version_of
 from raftstore.state.digest import MODULUS, hash_of
 from raftstore.state.records import Records, RecordsEdit, Requests, RequestsEdit, State, record_hash
 from raftstore.types import Record
-
-T = TypeVar("T")
 
 MAGIC = b"RMSNAP"
 _PREAMBLE_BYTES = len(MAGIC) + 1

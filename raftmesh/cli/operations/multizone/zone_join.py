@@ -79,7 +79,6 @@ TOKEN_VALID_FOR = "87600h"
 CERTIFICATE_BYTES_MAX = 1 << 20
 CONTEXT_CHARS_MAX = 300
 POLL_S = 0.5
-Document = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
