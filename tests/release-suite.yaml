@@ -111,6 +111,8 @@ running-application.md:
 - applications/test_running_application.py::test_an_application_joins_and_leaves_without_a_failed_request
 services.md, The upgrade from the previous release:
 - e2e/howto/test_journey.py::test_with_an_upgrade_from_the_newest_release
+The upgrade on Kubernetes:
+- kubernetes/test_upgrade.py
 template.md:
 - e2e/howto/test_template.py
 
@@ -126,3 +128,13 @@ The findings of compose test:
 - e2e/howto/test_compose_corpus.py
 The cost of an idle host:
 - e2e/dp/test_idle_host.py
+Clustered software:
+- applications/test_running_clusters.py::test_a_cluster_joins_and_leaves_without_a_split_or_a_lost_write
+- integration/repository/test_cluster_guide.py
+The complete check of a write:
+- unit/agreement/test_reach.py
+- integration/observe/zones/test_checks.py
+Unchanged Kubernetes manifests:
+- kubernetes/test_guides.py::test_the_guides_work_as_they_are_written
+Calls that leave the mesh:
+- applications/test_outside_calls.py::test_the_guide_fails_no_request_when_the_server_and_then_the_name_server_stop
