@@ -15,7 +15,7 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -230,17 +230,30 @@ async def lose_west(journey: Journey) -> None:
     )
 
 
-async def upgrade_proxies(host: Host) -> None:
-    old_envoys = set(host.pids("--config-path"))
-    proxies = host.applications.keys() - {REPLICA, APPLICATION}
+async def upgrade_proxy(host: Host, name: str) -> None:
+    await host.restart(name, signal.SIGKILL)
+
+    async def is_replaced() -> bool:
+        return "envoy: draining process" in host.applications[name].log_tail()
+
+    await eventually(is_replaced, f"the new Envoy of {name} on {host.name} has taken over", OUTPUT_S)
+
+
+async def upgrade_proxies(hosts: Collection[Host]) -> None:
+    """Upgrade all proxies in the order of the guide, and wait until no old Envoy is left."""
+    old_envoys = {pid for host in hosts for pid in host.pids("--config-path")}
+    proxies = [(host, name) for host in hosts for name in host.applications.keys() - {REPLICA, APPLICATION}]
     assert len(old_envoys) == len(proxies)
-    for name in proxies:
-        await host.restart(name, signal.SIGKILL)
+    # An old ingress keeps the connections of the sidecars, until their own upgrade closes them.
+    ingresses = [(host, name) for host, name in proxies if name == "ingress"]
+    sidecars = [(host, name) for host, name in proxies if name != "ingress"]
+    for host, name in (*ingresses, *sidecars):
+        await upgrade_proxy(host, name)
 
     async def have_ended() -> bool:
-        return old_envoys.isdisjoint(host.pids())
+        return all(old_envoys.isdisjoint(host.pids()) for host in hosts)
 
-    await eventually(have_ended, f"the old Envoys of {host.name} have ended", OUTPUT_S, poll_s=1)
+    await eventually(have_ended, "the old Envoys have ended", OUTPUT_S, poll_s=1)
 
 
 async def read_traits(journey: Journey) -> dict[tuple[str, str], Traits]:
@@ -354,8 +367,7 @@ async def upgraded_proxies(journey: Journey) -> None:
     await journey.replicas["east"][0].expect(outdated, "…\n…backend…\n…\n")
     # The former Envoys now have their configuration from the new replicas.
     assert await read_traits(journey) == journey.former_traits
-    for host in journey.hosts.values():
-        await upgrade_proxies(host)
+    await upgrade_proxies(journey.hosts.values())
     for cluster, hosts in journey.replicas.items():
         await hosts[0].expect(outdated, f"no proxy is older than raftmesh {journey.version}…\n")
         await journey.at(cluster, UPGRADE, "finish-upgrade")
