@@ -83,6 +83,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     """The fields that the mesh needs of a Service that selects pods.
 
     Attributes:
+        created: The time of its creation, in RFC 3339 and whole seconds.
         annotations: Only those of Kuma and of ingress controllers.
         cluster_ip: "" if it is headless.
         other_ips: The second cluster IP, if any.
@@ -97,6 +98,7 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     namespace: str
     name: str
     uid: str = ""
+    created: str = ""
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
     selector: dict[str, str] = {}
@@ -190,6 +192,7 @@ def service_of(document: Json) -> Service | None:
         namespace=metadata["namespace"],
         name=metadata["name"],
         uid=metadata.get("uid", ""),
+        created=metadata.get("creationTimestamp") or "",
         labels=dict(metadata.get("labels") or {}),
         annotations=_annotations(metadata, "kuma.io/") | _annotations(metadata, "/service-upstream"),
         selector=dict(spec["selector"]),

@@ -75,7 +75,20 @@ def inbound_ports(context: Context, pod: Pod, services: Sequence[Service]) -> li
     # The first inbound of a port gives its listener its tags, and other tags would close its connections.
     positions = {port.key: position for position, port in enumerate(stored)}
     ports = [port for port in (*current, *retained) if not is_ignored(port.service)]
+    mesh = context.mesh(pod)
+    # With Mesh.mtls, pods keep the names that Kuma gives them.
+    if mesh is not None and mesh.enabled_ca is None:
+        ports.sort(key=lambda port: _naming_rank(pod, port.service))
     return sorted(ports, key=lambda port: positions.get(port.key, len(stored)))
+
+
+def _naming_rank(pod: Pod, service: Service) -> tuple[bool, str]:
+    """Rank the Services of a new pod, whose calls are counted under the first: those named like its owner, by age.
+
+    So neither a later Service renames the pod at a restart, nor one that spans many workloads, as for their metrics.
+    """
+    is_namesake = service.name.startswith(pod.owner) or pod.owner.startswith(service.name)
+    return not is_namesake, service.created
 
 
 def has_own_service_tag(context: Context, pod: Pod) -> bool:

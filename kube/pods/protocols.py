@@ -11,7 +11,7 @@ from kube.pods.objects import Service, ServicePort
 from kube.source.transitions import Stage
 from mesh.kinds import checks
 from mesh.kinds.policy_structs import REQUESTS
-from mesh.kinds.services.port_protocols import protocol_by_name
+from mesh.kinds.services.port_protocols import is_named_as_tcp, protocol_by_name
 
 OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kubernetes.io/wss": "tcp"}
 """The values of `appProtocol` that Kubernetes defines, and our names for them."""
@@ -20,6 +20,11 @@ OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kuber
 def is_declared(service: Service, port: ServicePort) -> bool:
     """Return whether `appProtocol` or an annotation names any protocol for a port, even one that is not supported."""
     return any(_declarations(service, port))
+
+
+def states_protocol(service: Service, port: ServicePort) -> bool:
+    """Return whether a port's declaration or its name says what it speaks. Other ports are only TCP by default."""
+    return is_declared(service, port) or is_named_as_tcp(port.name) or bool(protocol_by_name(port.name))
 
 
 def protocol_of(context: Context, service: Service, port: ServicePort) -> str:
@@ -75,8 +80,23 @@ def _declarations(service: Service, port: ServicePort) -> tuple[str, str]:
     return port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", "")
 
 
+def _shares_target_with_tcp(service: Service, port: ServicePort) -> bool:
+    """Return whether a port that states TCP leads to the same container port, as when it serves both HTTP and TLS."""
+    for other in service.ports:
+        if other.target != port.target:
+            continue
+        if is_declared(service, other):
+            if _protocol(service, other, uses_names=False) not in REQUESTS:
+                return True
+        elif is_named_as_tcp(other.name):
+            return True
+    return False
+
+
 def _protocol(service: Service, port: ServicePort, *, uses_names: bool) -> str:
     if not is_declared(service, port):
-        return protocol_by_name(port.name) if uses_names else ""
+        return (
+            protocol_by_name(port.name) if uses_names and not _shares_target_with_tcp(service, port) else ""
+        )
     names = (OF_KUBERNETES.get(protocol, protocol.lower()) for protocol in _declarations(service, port))
     return next((name for name in names if name and not checks.protocol_error(name)), "")

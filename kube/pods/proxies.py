@@ -13,7 +13,7 @@ from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.differences import undeclared_ports, unlisted_ports
 from kube.pods.objects import Pod, Service
 from kube.pods.ports import ServedPort, has_own_service_tag, inbound_ports, ports_of, with_implied_ports
-from kube.pods.protocols import protocol_of_callers, protocol_of_pods
+from kube.pods.protocols import is_declared, protocol_of_callers, protocol_of_pods, states_protocol
 from kube.pods.services import (
     ZONE_PROXY_TYPE,
     is_ignored,
@@ -284,14 +284,20 @@ class _Derivation:
     def _protocol(self, sharing: list[ServedPort]) -> str:
         """Choose the protocol of a container port that several Services may target, with an Event if they disagree.
 
-        HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse.
+        HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse. However, the name of a port
+        never overrules an older Service, whose calls would then fail.
         """
         sharing = [port for port in sharing if port.is_active] or sharing
-        given = {
-            protocol_of_pods(self._context, served.service, served.port) or "tcp": served.service.name
-            for served in sharing
-        }
-        protocol = next((name for name in _HTTP if name in given), next(iter(given)))
+        stating = (served.service for served in sharing if states_protocol(served.service, served.port))
+        first_stated = min((service.created for service in stating), default="")
+        given: dict[str, str] = {}
+        counted = []
+        for service, port, _, _ in sharing:
+            wanted = protocol_of_pods(self._context, service, port) or "tcp"
+            given[wanted] = service.name
+            if not first_stated or service.created <= first_stated or is_declared(service, port):
+                counted.append(wanted)
+        protocol = next((name for name in _HTTP if name in counted), counted[0])
         if len(given) > 1:
             listed = " and ".join(f"{name} by {service}" for name, service in given.items())
             message = (

@@ -8,6 +8,7 @@ from mesh.kinds.proxies.pods import RESERVED_PORT, parse_service_tag
 
 # The longer prefix comes first. Browsers send gRPC-Web over HTTP/1.1.
 _BY_PREFIX = {"grpc-web": "http", "grpc": "grpc", "http2": "http2", "http": "http"}
+_OF_TCP = frozenset({"tcp", "tls", "https", "mongo", "mysql", "redis"})
 
 
 def protocol_by_name(port_name: str) -> str:
@@ -16,6 +17,11 @@ def protocol_by_name(port_name: str) -> str:
         if port_name == prefix or port_name.startswith(f"{prefix}-"):
             return protocol
     return ""
+
+
+def is_named_as_tcp(port_name: str) -> bool:
+    """Return whether a port's name says that it carries no plain HTTP, as `https` and `tcp-redis` do in Istio."""
+    return port_name.partition("-")[0] in _OF_TCP
 
 
 def declaring_command(name: str, namespace: str, port: int, protocol: str = "http") -> str:
@@ -43,4 +49,7 @@ def unseen_requests(name: str, namespace: str, port: int) -> str:
         # A host's calls by address are TCP, whatever the port declares.
         fact = f"{name}:{port} is reached as TCP" if port else f"{name} is reached as TCP"
         remedy = f"call it by name, and declare that, as with --port {port or 'PORT'}/http"
-    return f"{fact}, so its requests are not seen. If it speaks HTTP, {remedy} (for gRPC, use grpc)"
+    return (
+        f"{fact}, so its requests are not seen. If it speaks HTTP, {remedy} "
+        "(for gRPC, use grpc; open connections are cut once)"
+    )

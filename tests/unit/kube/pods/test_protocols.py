@@ -7,6 +7,7 @@ import pytest
 from chaos.builders import mesh
 from kube.pods.translators import SERVICES, is_switch
 from kube.source.transitions import Stage
+from mesh.proxies.identity import caller_name
 from observe.traffic.names import Names
 from tests.support.kubernetes.derived import (
     Json,
@@ -84,3 +85,48 @@ def test_pods_serve_http_before_their_callers_use_it_and_for_longer(of_mesh: Jso
 
     assert stages(web(), declared) == [("http", "tcp"), ("http", "tcp"), ("http", "http")]
     assert stages(declared, web()) == [("http", "http"), ("http", "http"), ("http", "tcp")]
+
+
+def service_with(port: Json, name: str, *, second: int) -> Json:
+    """Return one of several Services for the same port of the pod, which was created at that second."""
+    metadata = {"creationTimestamp": f"2026-01-01T00:00:{second:02}Z"}
+    return service(
+        name, f"10.96.0.{second}", metadata, selector={"app": "web"}, ports=[{"port": 8080, **port}]
+    )
+
+
+@pytest.mark.parametrize(
+    ("older", "newer", "protocol"),
+    [
+        ({"name": "tcp-redis"}, {"name": "http"}, "tcp"),
+        ({"name": "http", "appProtocol": "tcp"}, {"name": "http"}, "tcp"),
+        ({"name": "http"}, {"name": "grpc"}, "http"),
+        ({"name": "http"}, {"name": "tcp"}, "http"),
+        ({"name": "web"}, {"name": "http"}, "http"),
+        ({"name": "tcp"}, {"appProtocol": "http"}, "http"),
+    ],
+)
+def test_a_name_does_not_overrule_an_older_service(older: Json, newer: Json, protocol: str) -> None:
+    services = [service_with(older, "web", second=1), service_with(newer, "other", second=2)]
+    found = zone_of([namespace(), node(), pod(), *services], [BY_NAME])
+    inbounds = found.get("Dataplane", "web-1.shop")["networking"]["inbound"]
+    assert {inbound["protocol"] for inbound in inbounds} == {protocol}
+
+
+@pytest.mark.parametrize(("tls_target", "protocol"), [(8080, "tcp"), (8443, "http")])
+def test_a_container_port_that_also_serves_tls_stays_tcp(tls_target: int, protocol: str) -> None:
+    ports = [
+        {"name": "http", "port": 80, "targetPort": 8080},
+        {"name": "https", "port": 443, "targetPort": tls_target},
+    ]
+    found = zone(service(ports=ports), BY_NAME)
+    inbound, _ = found.get("Dataplane", "web-1.shop")["networking"]["inbound"]
+    assert (inbound["protocol"], called(found)) == (protocol, protocol)
+
+
+@pytest.mark.parametrize(("owner", "of_all_since"), [("storefront", 3), ("web", 1), ("web-v1", 1)])
+def test_a_service_for_all_pods_does_not_name_their_calls(owner: str, of_all_since: int) -> None:
+    owned = pod(ownerReferences=[{"kind": "StatefulSet", "name": owner, "controller": True}])
+    services = [service_with({}, "all", second=of_all_since), service_with({}, "web", second=2)]
+    (dataplane,) = zone_of([namespace(), node(), owned, *services], [BY_NAME]).view.list("Dataplane")
+    assert caller_name(dataplane) == "web_shop_svc_8080"
