@@ -120,6 +120,15 @@ def sharing_accounts(reader: Reader, mesh: str, service: str, zone: str, ids: Co
     return sorted({owner_name(proxy.labels) or proxy.name for proxy in sharing})
 
 
+def workloads_by_account(reader: Reader, mesh: str, service: str, zone: str) -> dict[str, set[str]]:
+    """Return the workloads that a local service selects, as OWNER.NAMESPACE, by their ServiceAccount."""
+    workloads: dict[str, set[str]] = {}
+    for proxy in _proxies_named(reader, mesh, service):
+        for account in filter(None, map(account_in, announced_ids(reader, proxy, zone))):
+            workloads.setdefault(account, set()).add(owner_name(proxy.labels) or proxy.name)
+    return workloads
+
+
 def local_caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
     """Return the SPIFFE IDs of a service in the local zone. It need not run yet. Raises UnknownService."""
     ids: set[str] = set()

@@ -172,7 +172,8 @@ def _permission_notes(
         yield f"omitted because they are denied now, for some proxies or all: calls from {format_names(denied)}"
     if unknown:
         yield (
-            f"omitted because one side has no ready sidecar in this zone and mesh: calls from {format_names(unknown)}"
+            "omitted because one side has no ready sidecar in this zone and mesh, or a route now leads elsewhere: "
+            f"calls from {format_names(unknown)}"
         )
     if not any(caller.uris for caller in reach.paths.callers.values()):
         yield f"permissions have no effect until mTLS is enabled in mesh {mesh!r}"
@@ -190,10 +191,19 @@ def _permission_notes(
 def _account_notes(reach: Reachability, mesh: str, allowed: set[str]) -> Iterator[str]:
     """Yield which workloads the allowed ServiceAccounts stand for, and which of them cannot be told apart."""
     workloads: dict[str, set[str]] = {}
+    accounts: dict[str, set[str]] = {}
     for source, callers in reach.callers.items():
         for uri in {uri for caller in callers.values() for uri in caller.uris} & allowed:
             if source.mesh == mesh and (account := account_in(uri)):
                 workloads.setdefault(account, set()).add(readable_name(source.name))
+                accounts.setdefault(readable_name(source.name), set()).add(account)
+    # Calls are counted by Service, and any pod of its namespace can have the labels that it selects.
+    for name, of_pods in sorted(accounts.items()):
+        if len(of_pods) > 1:
+            yield (
+                f"{name} selects pods of the ServiceAccounts {format_names(of_pods)}, so each is allowed to make "
+                "the calls of all; remove those that should not"
+            )
     for account, names in sorted(workloads.items()):
         if len(names) > 1:
             yield (

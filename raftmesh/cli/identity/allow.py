@@ -16,6 +16,7 @@ from mesh.kinds.policy_checks import DEPRECATED_SUBSET
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.callers import (
+    ACCOUNT_PREFIX,
     UnknownService,
     caller_ids,
     full_name,
@@ -24,6 +25,7 @@ from mesh.proxies.callers import (
     local_caller_ids,
     server_target,
     sharing_accounts,
+    workloads_by_account,
 )
 from mesh.proxies.identity import account_in
 from mesh.resource import ORIGIN, SERVICE_TAG
@@ -73,6 +75,10 @@ def allow(
     service, separator, zone = caller.partition("@")
     if not service or (separator and not zone):
         raise click.UsageError("SERVICE[@ZONE]: must be a name such as web or web@east")
+    if "/" in service.removeprefix(ACCOUNT_PREFIX) and not remove:
+        raise click.UsageError(
+            f"SERVICE[@ZONE]: only {ACCOUNT_PREFIX} may precede the name; use {service.rpartition('/')[2]}"
+        )
     # An unset shell variable must not open all services.
     if server == "":
         raise click.UsageError("--to: must name a service; omit it to allow the calls to all services")
@@ -185,6 +191,17 @@ def _confirm_side_effects(grant: _Grant, *, yes: bool) -> None:
         effects.append(
             f"this also allows the calls of {', '.join(workloads)}, because they share the ServiceAccount {accounts} "
             f"with {service}; to allow only {service}, give it a ServiceAccount of its own"
+        )
+    # Any pod of the namespace can give itself the labels that a Service selects.
+    if len(of_pods := sorted(set(filter(None, map(account_in, grant.ids))))) > 1:
+        owners = workloads_by_account(grant.view, grant.mesh, service, grant.zone)
+        listed = (
+            f"{account} (of {', '.join(sorted(owners.get(account) or ['another zone']))})"
+            for account in of_pods
+        )
+        effects.append(
+            f"this allows several ServiceAccounts, because {service} selects pods of each: {', '.join(listed)}; "
+            f"to allow only one, name it as {ACCOUNT_PREFIX}NAME.NAMESPACE"
         )
     if servers := indistinguishable_servers(grant.view, grant.mesh, grant.server):
         effects.append(

@@ -84,6 +84,18 @@ async def test_allow_and_doctor_say_when_workloads_share_an_account(make_api: Ap
     assert "identity-follows-services" not in rows
 
 
+async def test_allow_asks_before_it_admits_a_pod_that_has_copied_the_labels_of_the_caller(
+    make_api: ApiFactory, cli: Cli
+) -> None:
+    api = await shop(make_api, PATH_BY_ACCOUNT, of_deployment("intruder", "10.244.0.9", "web", "other"))
+    refused = await cli("mesh", "allow", "web", "--to", "cart", api=api)
+    assert "other.shop (of intruder.shop), web.shop (of storefront.shop)" in refused.err
+    assert "use storefront" in (await cli("mesh", "allow", "deployment/storefront", api=api)).err
+    assert not await allowed(api)
+    assert (await cli("mesh", "allow", "storefront", "--to", "cart", api=api)).status == 0
+    assert await allowed(api) == {"/ns/shop/sa/web"}
+
+
 async def test_doctor_names_the_migration_and_the_commands_that_declare_ports(
     make_api: ApiFactory, cli: Cli
 ) -> None:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.builders import TRANSPARENT, dataplane, mesh_service
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
+from mesh.proxies.identity import POD_PATH
 from observe.traffic.suggestions import permissions, reachable_backends
+from tests.support.identity.documents import identity
 from tests.support.observe.traffic.zone import API, DB, Zone, allowing, identities, load, routed
 from tests.support.xds.envoy.worlds import Json
 
@@ -86,3 +88,26 @@ def test_suggestions_for_pods_use_a_reachable_backends_annotation_and_namespaced
     )
     (item,), _ = permissions(zone.summary(), zone.reachability(), "default")
     assert item["spec"]["targetRef"]["labels"] == {"app": "db", "k8s.kuma.io/namespace": "shop"}
+
+
+def test_a_service_whose_pods_have_several_accounts_is_noted() -> None:
+    def pod(name: str, address: str) -> Json:
+        labels = {"k8s.kuma.io/namespace": "shop", "k8s.kuma.io/service-account": name}
+        tags = {"kuma.io/service": "all_shop_svc_80"}
+        return dataplane(name, address=address, networking=TRANSPARENT, tags=tags) | {"labels": labels}
+
+    main = identity("main", spiffeID={"trustDomain": "example.org", "path": POD_PATH}) | {
+        "status": {"trustDomain": "example.org"}
+    }
+    everybody = {"spiffeID": {"type": "Prefix", "value": "spiffe://example.org"}}
+    allowed = policy("MeshTrafficPermission", "all", rules=[{"default": {"allow": [everybody]}}])
+    zone = Zone(
+        mesh(meshServices={"mode": "Exclusive"}),
+        main,
+        allowed,
+        pod("web", "10.0.0.1"),
+        pod("job", "10.0.0.2"),
+    )
+    zone.report(web=[load(API)])
+    _, notes = permissions(zone.summary(), zone.reachability(), "default")
+    assert any("all.shop selects pods of the ServiceAccounts job.shop" in note for note in notes), notes
