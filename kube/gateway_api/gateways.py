@@ -22,7 +22,9 @@ from kube.gateway_api.deployments import (
 )
 from kube.gateway_api.listeners import ACCEPTED, CONFLICTS, NO_ROUTE, CheckedListener, check_listeners
 from kube.gateway_api.objects import (
+    ALL_CLASSES,
     CLASSES,
+    CONTROLLER_NAME,
     GATEWAY,
     GATEWAYS,
     ROUTES,
@@ -33,7 +35,7 @@ from kube.gateway_api.objects import (
 )
 from kube.gateway_api.policies import admitted, connection_route
 from kube.gateway_api.rules import Unsupported
-from kube.pods.translators import SERVICES
+from kube.pods.translators import SERVICES, context_of
 from kube.resources.conversion import missing_mesh
 from kube.source.translation import (
     Condition,
@@ -115,7 +117,7 @@ def translate(gateway: Gateway, inputs: Inputs) -> Translation:
     """
     gateway_class = inputs.get(CLASSES, "", gateway.spec.gateway_class_name)
     if gateway_class is None:
-        return Translation()
+        return Translation(refusal=_missing_class(gateway, inputs))
     mesh = mesh_of_gateway(gateway, inputs.get(NAMESPACES, "", gateway.metadata.namespace))
     listeners, certificates = check_listeners(inputs, gateway, mesh)
     accepted = gateway_problem(gateway, gateway_class) or _acceptance(listeners)
@@ -131,6 +133,17 @@ def translate(gateway: Gateway, inputs: Inputs) -> Translation:
         kept=[ResourceKey("Secret", mesh, cert.name) for cert in certificates if cert.bundle.problem],
         refusal=next(filter(None, problems), ""),
         detail=Checked(accepted, listeners, conflict),
+    )
+
+
+def _missing_class(gateway: Gateway, inputs: Inputs) -> str:
+    """Return a message if a Gateway in a namespace of the mesh has no class, and so no controller at all; else ""."""
+    name = gateway.spec.gateway_class_name
+    if inputs.get(ALL_CLASSES, "", name) or not context_of(inputs, gateway.metadata.namespace).may_inject:
+        return ""
+    return (
+        f"the GatewayClass {name} does not exist, so it and its routes have no effect; "
+        f"to let raftmesh serve it, create that class with the controllerName {CONTROLLER_NAME}"
     )
 
 
@@ -283,16 +296,19 @@ def report_class(
 def _report_disabled(gateway: Gateway, inputs: Inputs) -> Translation:
     """Reject a Gateway whose class names this controller, because the settings do not enable Gateways."""
     if inputs.get(CLASSES, "", gateway.spec.gateway_class_name) is None:
-        return Translation()
+        return Translation(refusal=_missing_class(gateway, inputs))
     return Translation(refusal=_DISABLED, events=[Event("GatewaysDisabled", _DISABLED)])
 
 
 def translators(config: Config) -> list[Translator[Any]]:
     """Return the translators of GatewayClasses and Gateways. If they are turned off, Gateways are only reported."""
     if not config.runtime.kubernetes.gateways:
-        return [Translator(watch=GATEWAYS, translate=_report_disabled, reads=(CLASSES,))]
+        return [
+            Translator(watch=GATEWAYS, translate=_report_disabled, reads=(CLASSES, ALL_CLASSES, NAMESPACES))
+        ]
     reads: Sequence[Watch[Any]] = (
         CLASSES,
+        ALL_CLASSES,
         NAMESPACES,
         GRANTS,
         secrets_watch(config),

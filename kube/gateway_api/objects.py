@@ -222,6 +222,7 @@ def _if_own(gateway_class: GatewayClass) -> GatewayClass | None:
 GATEWAYS: Watch[Gateway] = Watch(GATEWAY, Gateway, optional=True)
 CLASSES: Watch[GatewayClass] = Watch(GATEWAY_CLASS, GatewayClass, optional=True, keep=_if_own)
 """Only the classes that name this controller."""
+ALL_CLASSES: Watch[ApiObject] = Watch(GATEWAY_CLASS, ApiObject, optional=True)
 
 
 def instance_name(gateway: Gateway) -> str:

@@ -27,7 +27,7 @@ from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR
 from kube.gateway_api.policies import Backends, ListenerPolicies, Policies, ServicePolicies
 from kube.gateway_api.rules import Unsupported
 from kube.gateway_api.services import Target, find_service, is_foreign
-from kube.pods.translators import SERVICES
+from kube.pods.translators import SERVICES, context_of
 from kube.resources.conversion import missing_mesh
 from kube.source.translation import (
     Condition,
@@ -104,16 +104,28 @@ def translate(kind: str, route: Route, inputs: Inputs) -> Translation:
         kept=kept,
         events=[Event(_UNSUPPORTED, refusal)] if refusal else (),
         author=route.author,
-        refusal=refusal or rejection or _missing_grant(parents),
+        refusal=refusal or rejection or _missing_backend(parents) or _missing_gateway(route, inputs),
         detail=parents,
     )
 
 
-def _missing_grant(parents: Sequence[Parent]) -> str:
-    """Return the message for a backend that lacks its ReferenceGrant, or an empty string."""
+def _missing_backend(parents: Sequence[Parent]) -> str:
+    """Return the message for a backend that cannot be used, such as one without its ReferenceGrant; else ""."""
     for parent in parents:
-        if parent.accepted.ok and parent.resolved.reason == "RefNotPermitted":
-            return f"{parent.resolved.message}; until one does, the traffic for that backend fails"
+        if parent.accepted.ok and not parent.resolved.ok:
+            return f"{parent.resolved.message}; meanwhile, the traffic for that backend fails"
+    return ""
+
+
+def _missing_gateway(route: Route, inputs: Inputs) -> str:
+    """Return a message if a route names a Gateway that does not exist in a namespace of the mesh; else ""."""
+    watched = inputs.config.runtime.kubernetes.namespaces
+    for ref in route.spec.parent_refs:
+        named = gateway_of(ref, route.metadata.namespace)
+        if named is None or (watched and named.namespace not in watched):
+            continue
+        if inputs.get(GATEWAYS, *named) is None and context_of(inputs, named.namespace).may_inject:
+            return f"the Gateway {named.namespace}/{named.name} does not exist"
     return ""
 
 
@@ -209,14 +221,12 @@ def _is_own_status(entry: Json, config: Config) -> bool:
 def translators(config: Config) -> list[Translator[Route]]:
     """Return the translator of each kind of route that the settings enable."""
     has_gateways = config.runtime.kubernetes.gateways
-    of_gateways: tuple[Watch[Any], ...] = (
-        (GATEWAYS, CLASSES, SLICES, SERVICES_WITHOUT_SELECTOR) if has_gateways else ()
-    )
+    of_gateways: tuple[Watch[Any], ...] = (CLASSES, SLICES, SERVICES_WITHOUT_SELECTOR) if has_gateways else ()
     return [
         Translator(
             watch=watch,
             translate=partial(translate, kind),
-            reads=(SERVICES, NAMESPACES, GRANTS, *of_gateways),
+            reads=(SERVICES, NAMESPACES, GRANTS, GATEWAYS, *of_gateways),
             report=report,
             lifecycle=Lifecycle.CONFIGURATION,
         )

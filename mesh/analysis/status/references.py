@@ -10,6 +10,7 @@ from mesh.analysis.status.population import backend_refs, backends_of
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.errors import closest
 from mesh.kinds.mesh import MESH
+from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
 from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.naming import domain_prefix, service_id
@@ -160,8 +161,13 @@ class References:
             yield Missing(path, f"{describe_ref(ref)}, which has no instances", resolved[0].meta.display_name)
 
     def _needs_no_resource(self, route: Item, ref: TargetRef) -> bool:
-        """Return whether a backend at a Gateway of Kubernetes is outside the mesh, or is meant to close connections."""
-        if route.meta.labels.get(SOURCE_KIND) == "Gateway":
+        """Return whether a backend of the Gateway API is outside the mesh, or stands for one that cannot be used.
+
+        The Kubernetes object is then reported, with the name that its author wrote.
+        """
+        source = route.meta.labels.get(SOURCE_KIND, "")
+        is_of_gateway_api = source not in ("", *ROUTE_KINDS)
+        if source == "Gateway" or (is_of_gateway_api and ref.get("name") == UNRESOLVED_BACKEND):
             return True
         is_at_gateway = target_of(route)["kind"] == "MeshGateway"
         return is_at_gateway and OUTSIDE_BACKEND.get(self._reader, record_name(ref)) is not None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from cp.pki.certificates.x509 import Pair
 from cp.write.enforcement.budgets import namespace_refusal, needs_namespace_budget
 from kube.gateway_api.gateways import SUPPORTED_FEATURES
 from mesh.analysis.status.references import References
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.policy.matching.proxy import gateway_for
 from mesh.policy.metadata import Meta
 from mesh.records import OUTSIDE_BACKEND
@@ -350,9 +352,28 @@ def test_the_gateways_of_other_controllers_are_left_alone(environ: Json) -> None
 
 def test_gateways_are_only_reported_unless_the_setting_enables_them() -> None:
     foreign = gateway(listener(), name="foreign", gatewayClassName="other")
-    result = of(gateway(listener()), foreign, to("web"), environ={})
+    other = gateway_class("other", "example.com/a")
+    result = of(gateway(listener()), foreign, other, to("web"), environ={})
     assert (result.resources, result.patches) == ([], {})
     assert list(result.refusals) == ["edge"] and "gateways=true" in result.refusals["edge"]
+
+
+@pytest.mark.parametrize("environ", [{}, GATEWAYS])
+def test_a_missing_class_or_gateway_is_reported_in_the_namespaces_of_the_mesh(environ: Json) -> None:
+    classless = gateway(listener(), name="lost", gatewayClassName="absent")
+    outside = gateway(listener(), name="outside", namespace="plain", gatewayClassName="absent")
+    result = of(classless, outside, to("web"), environ=environ)
+    assert result.refusals.keys() == {"lost", "r"} and "r" not in result.patches
+    assert result.refusals["lost"].startswith("the GatewayClass absent does not exist")
+    assert result.refusals["r"] == "the Gateway shop/edge does not exist"
+
+
+def test_a_missing_backend_is_reported_once_and_by_its_name() -> None:
+    result = of(gateway(listener()), to("gone"))
+    assert result.refusals["r"].startswith("the Service shop/gone does not exist")
+    (policy,) = (resource for resource in result.resources if resource.kind == "MeshHTTPRoute")
+    stored = replace(policy, labels={**policy.labels, SOURCE_KIND: "HTTPRoute"})
+    assert not list(References(view_of([MESH]), "default", "east").missing(stored))
 
 
 # --- listeners and certificates ------------------------------------------------------------------

@@ -15,7 +15,15 @@ from kube.source.transitions import Stage
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.producers import confine_spec
 from tests.support.kubernetes.derived import Json, namespace, pod, service, switching, zone_of
-from tests.support.kubernetes.routes import Translated, grant, parent, route, translated
+from tests.support.kubernetes.routes import (
+    Translated,
+    gateway,
+    gateway_class,
+    grant,
+    parent,
+    route,
+    translated,
+)
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -292,7 +300,8 @@ def test_the_last_valid_version_of_a_route_is_dropped_when_its_reference_grant_i
 def test_the_parents_of_other_controllers_are_left_alone() -> None:
     others = [{"name": "edge"}, parent("plain", namespace="outside")]
     theirs = [{"parentRef": each, "controllerName": "example.com/a", "conditions": []} for each in others]
-    assert of(route("r", parents=others) | {"status": {"parents": theirs}}) == ([], {}, [], {})
+    foreign = gateway_class("other", "example.com/a"), gateway(gatewayClassName="other")
+    assert of(route("r", parents=others) | {"status": {"parents": theirs}}, *foreign) == ([], {}, [], {})
     obj = route("r", parents=[*others, parent("web")], resourceVersion="7") | {"status": {"parents": theirs}}
     patch = of(obj).patches["r"]
     assert (patch["metadata"], patch["status"]["parents"][:2]) == ({"resourceVersion": "7"}, theirs)
