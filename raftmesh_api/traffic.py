@@ -9,11 +9,18 @@ from raftmesh_api.endpoint import NO_BODY, Document, Endpoint, Model
 
 
 class Caller(Model, frozen=True):
-    """A calling service. `kind` is "Service", "Gateway", or the kind of a zone proxy."""
+    """A calling service.
+
+    Attributes:
+        name: Its `kuma.io/service`, by which other responses and metrics refer to it.
+        kind: "Service", "Gateway", or the kind of a zone proxy.
+        display_name: NAME.NAMESPACE of pods, as commands print and accept it; "" if that is `name`.
+    """
 
     name: str
     zone: str
     kind: str
+    display_name: str = ""
 
 
 class Destination(Model, frozen=True):

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import get_args
 
 from mesh.analysis.codes import BY_PATH, CODES
+from mesh.kinds.proxies.pods import readable_name
 from mesh.resource import Resource
 from raftmesh_api.problems import Diagnostic, Severity
 
@@ -37,7 +38,7 @@ def diagnostic(
     severity, remedy = CODES[code]
     if service and BY_PATH in remedy:
         mesh = "" if subject[1] in ("", "default") else f" --mesh {subject[1]}"
-        remedy = remedy.replace(BY_PATH, BY_PATH.replace("SERVICE", service) + mesh)
+        remedy = remedy.replace(BY_PATH, BY_PATH.replace("SERVICE", readable_name(service)) + mesh)
     return Diagnostic(severity, code, *subject, message, detail, remedy, service, instances)
 
 

@@ -21,9 +21,11 @@ _ID = re.compile(
     r"""
     [0-9]+                                          # a number
     | (?=.*[0-9])[0-9a-fA-F-]{8,}                   # a UUID, a hash or a date
-    | (?=(?:.*[0-9]){2})[0-9A-Z]{8,}                # a product code or a ULID
+    | (?=.*[0-9])[0-9A-Z]{8,}                       # a product code or a ULID
     | [A-Za-z]+[-_][0-9]{2,}                        # a number with a prefix, such as order-1234
     | (?=(?:.*[0-9]){3})[0-9A-Za-z_=-]{16,}         # a token
+    | eyJ[0-9A-Za-z_.=-]+                           # a JSON Web Token
+    | [^@]+(?:@|%40)[A-Za-z][^@]*\.[A-Za-z]+        # an email address
     """,
     re.VERBOSE,
 )
@@ -46,7 +48,14 @@ class _Counts:
 
 def without_ids(path: str) -> str:
     """Return a path with `{id}` in place of each segment that looks like an ID, as in `/orders/{id}/items`."""
-    return "/".join("{id}" if _ID.fullmatch(segment) else segment for segment in path.split("/"))
+    return "/".join(map(_without_id, path.split("/")))
+
+
+def _without_id(segment: str) -> str:
+    if _ID.fullmatch(segment):
+        return "{id}"
+    stem, _, extension = segment.rpartition(".")
+    return f"{{id}}.{extension}" if extension.isalpha() and _ID.fullmatch(stem) else segment
 
 
 class Paths:

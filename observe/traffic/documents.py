@@ -46,6 +46,7 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
     edges, hops = [], []
     inbounds: list[Json] = []
     handshakes: list[Json] = []
+    with_requests = {target.addressed() for _, target in summary.edges if target.protocol == "http"}
     for edge in by_importance(summary):
         target, values = edge[1], summary.edges[edge]
         if at is not None and values.first_seen > at:
@@ -75,7 +76,10 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
                 }
                 for addressed, rate in values.requested
             ]
-            edges.append(edge_document(edge, zone) | numbers | {"requested": requested} | _unseen(target))
+            # The edge from before a port's protocol was declared stays for an hour.
+            is_outdated = not values.rate and not values.active and target.addressed() in with_requests
+            unseen = {} if is_outdated else _unseen(target)
+            edges.append(edge_document(edge, zone) | numbers | {"requested": requested} | unseen)
     return {
         "time": timestamp(at or summary.now),
         "since": timestamp(summary.started and max(summary.started, summary.now - STEPS * STEP_S)),

@@ -534,9 +534,12 @@ def edge_document(edge: Edge, zone: str) -> dict[str, Any]:
     """
     source, target = edge
     destination = target._asdict()
+    caller = {"name": source.name, "zone": zone, "kind": source.kind}
+    if (readable := readable_name(source.name)) != source.name:
+        caller["displayName"] = readable
     return {
         "mesh": source.mesh,
-        "source": {"name": source.name, "zone": zone, "kind": source.kind},
+        "source": caller,
         "destination": destination,
         "protocol": destination.pop("protocol"),
     }

@@ -170,7 +170,7 @@ def _other_calls(
         if ends in affected or not is_wanted:
             continue
         call = f"{readable_name(ends[0])} to {readable_name(ends[1]) or 'addresses outside the mesh'}"
-        unseen = f"\n{edge.unseen}" if edge.unseen else ""
+        unseen = f". {edge.unseen}" if edge.unseen else ""
         if not edge.rate and edge.active and edge.protocol != "http":
             message = f"{call}: {pluralize(edge.active, 'open connection')}{unseen}"
             rows.append(CheckResult(subject, "calls", "unknown", message))

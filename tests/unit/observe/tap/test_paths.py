@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from mesh.analysis.diagnostic import diagnostic
 from observe.tap.messages import CALLER_GAVE_UP, Filter
 from observe.tap.paths import OTHER, PATHS_MAX, Paths, without_ids
 from raftmesh_api.inspection import PathSummary, TappedRequest
@@ -30,13 +31,29 @@ def rows_of(*requests: TappedRequest) -> list[PathSummary]:
 
 
 @pytest.mark.parametrize(
-    "segment", ["7", "0b9e4c1a-6f2d-4e8b-9a57-3c1d2e4f5a6b", "9f86d081884c", "66VCHSJNUP", "order-1234"]
+    "segment",
+    [
+        "7",
+        "0b9e4c1a-6f2d-4e8b-9a57-3c1d2e4f5a6b",
+        "9f86d081884c",
+        "66VCHSJNUP",
+        "order-1234",
+        "KTWPBRXN4Q",
+        "ada@example.com",
+        "eyJhbGciOiJub25lIn0.e30.",
+    ],
 )
 def test_an_id_is_replaced(segment: str) -> None:
     assert without_ids(f"/orders/{segment}/items") == "/orders/{id}/items"
 
 
-@pytest.mark.parametrize("path", ["/api/v1/products", "/oauth2/callback", "/static/app.js", "/decade", "/"])
+def test_an_id_keeps_its_extension() -> None:
+    assert without_ids("/orders/12.json") == "/orders/{id}.json"
+
+
+@pytest.mark.parametrize(
+    "path", ["/api/v1/products", "/logo@2x.png", "/oauth2/callback", "/static/app.js", "/decade", "/"]
+)
 def test_words_and_versions_stay(path: str) -> None:
     assert without_ids(path) == path
 
@@ -70,3 +87,10 @@ def test_many_paths_neither_fill_the_memory_nor_hide_a_failing_one() -> None:
 )
 def test_the_filter_for_errors_selects_what_top_counts(fields: dict[str, Any], is_error: bool) -> None:
     assert Filter(only_errors=True).matches(request(**fields)) == is_error
+
+
+def test_a_problem_names_the_command_with_the_service_as_users_know_it() -> None:
+    problem = diagnostic(
+        "grpc-errors", ("Service", "default", "cart", ""), "fails", service="cart_shop_svc_80"
+    )
+    assert "`raftmesh tap cart.shop --by-path`" in problem.remedy
