@@ -29,7 +29,12 @@ from kube.pods.protocols import is_declared, protocol_of
 from kube.pods.services import is_ignored
 from kube.pods.unmeshed import RUNNING, grouped, strict_ports
 from mesh.kinds.mesh import MESH, Mesh
-from mesh.kinds.services.port_protocols import declaring_command, protocol_by_name, unseen_requests
+from mesh.kinds.services.port_protocols import (
+    declaring_command,
+    is_named_as_tcp,
+    protocol_by_name,
+    unseen_requests,
+)
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.targetref import match_proxy
 from mesh.proxies.coverage import has_mtls, proxy_for
@@ -133,9 +138,11 @@ def _of_service(context: Context, service: Service, pods: list[AnyPod]) -> Itera
 def _undeclared(context: Context, service: Service) -> Iterator[str]:
     """Yield a message for each port that is TCP only because nothing gives it a protocol."""
     for port in service.ports:
-        if is_declared(service, port) or protocol_of(context, service, port):
+        if is_declared(service, port) or is_named_as_tcp(port.name) or protocol_of(context, service, port):
             continue
-        if protocol := protocol_by_name(port.name):
+        mesh = context.mesh(service)
+        ignores_names = mesh is None or not mesh.uses_port_names
+        if ignores_names and (protocol := protocol_by_name(port.name)):
             command = declaring_command(service.name, service.namespace, port.port, protocol)
             yield (
                 f"the port named {port.name} is TCP, so its requests are not seen, because this mesh does not take "

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from mesh.kinds.policy_checks import DEPRECATED_SUBSET
+from mesh.kinds.proxies.pods import readable_address, readable_name
 from mesh.resource import ORIGIN, SERVICE_TAG
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
@@ -64,6 +65,7 @@ def tls(
             warn(warning)
         show(output, state, *_lines(state))
         return 0
+    services = [tag for name in services for tag in _tags_of(name, state)]
     documents = [_policy(mesh, service, mode.title()) for service in dict.fromkeys(services)]
     operations = [Put(document) for document in documents]
     planned = check_write(client, operations, {}, yes=safeguards.yes, expected=[DEPRECATED_SUBSET])
@@ -73,17 +75,22 @@ def tls(
     for port in client.request(GET_PLAINTEXT, params={"mesh": mesh}).ports:
         if port.service in services and port.mode != mode.title():
             raise CommandError(
-                f"{port.service}:{port.port} is still {port.mode.lower()}, because another policy takes precedence or "
-                "the mesh has no mTLS; see `raftmesh get meshtlses` and `raftmesh mesh status`"
+                f"{readable_name(port.service)}:{port.port} is still {port.mode.lower()}, because another policy takes "
+                "precedence or the mesh has no mTLS; see `raftmesh get meshtlses` and `raftmesh mesh status`"
             )
     effect = "only mTLS" if mode == "strict" else "mTLS and plaintext, and is not protected"
     known = {port.service for port in state.ports}
     lines = [
-        f"{service} accepts {effect}"
+        f"{readable_address(service)} accepts {effect}"
         + ("" if service in known else "; no proxy in this zone has that service yet")
         for service in services
     ]
     return safeguards.report(client, written.guard, output, {"items": documents}, lines)
+
+
+def _tags_of(name: str, state: Plaintext) -> list[str]:
+    """Return the service tag of each port of a Kubernetes Service called NAME.NAMESPACE; any other name as it is."""
+    return sorted({port.service for port in state.ports if readable_name(port.service) == name}) or [name]
 
 
 def _require_known_callers(state: Plaintext, services: Sequence[str]) -> None:
@@ -123,14 +130,18 @@ def _policy(mesh: str, service: str, mode: str) -> Document:
 
 
 def _lines(state: Plaintext) -> Iterator[str]:
-    rows = [(port.service, str(port.port), port.mode.lower(), _verdict(port, state)) for port in state.ports]
+    rows = [
+        (readable_name(port.service), str(port.port), port.mode.lower(), _verdict(port, state))
+        for port in state.ports
+    ]
     yield table(("SERVICE", "PORT", "MODE", "STATE"), rows).rstrip()
     for caller in state.callers:
         how = ", on a connection from before the installation" if caller.predates_proxy else ""
         if caller.rejected:
             how = ", and is rejected"
         yield ""
-        yield f"{caller.client} calls {caller.service}:{caller.port} in plaintext{how} (last seen {caller.last_seen})"
+        call = f"{readable_name(caller.client)} calls {readable_name(caller.service)}:{caller.port}"
+        yield f"{call} in plaintext{how} (last seen {caller.last_seen})"
         yield f"  It needs {caller.remedy}."
 
 

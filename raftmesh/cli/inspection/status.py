@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from mesh.kinds.proxies.pods import readable_name
 from mesh.registry import KINDS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
@@ -85,7 +86,7 @@ def _lines(summary: Document, problems: Diagnosis) -> Iterator[str]:
     ]
     yield "\n" + table(("MESH", "mTLS", "PROXIES", "SERVICES", "POLICIES"), rows)
     for problem in problems.items[:PROBLEMS_SHOWN_MAX]:
-        name = "/".join(part for part in (problem.mesh, problem.name) if part)
+        name = "/".join(part for part in (problem.mesh, readable_name(problem.name)) if part)
         severity = "silenced" if problem.silence else problem.severity
         yield printable(f"{severity}: {problem.type} {name}: {problem.message}")
     count = problems.total

@@ -130,6 +130,16 @@ async def test_doctor_accepts_each_name_of_a_service(make_api: ApiFactory, cli: 
     assert "default/web.shop" in ran.out and "no such service" not in ran.out
 
 
+async def test_mesh_tls_prints_and_accepts_the_name_of_a_service(make_api: ApiFactory, cli: Cli) -> None:
+    api = await shop(make_api, PATH_BY_ACCOUNT)
+    listed = (await cli("mesh", "tls", api=api)).out
+    assert "cart.shop" in listed and "_svc" not in listed
+    ran = await cli("mesh", "tls", "permissive", "web.shop", api=api)
+    assert "web.shop:80 accepts mTLS and plaintext" in ran.out, ran.err
+    rows = [line.split() for line in (await cli("mesh", "tls", api=api)).out.splitlines()]
+    assert [row[0] for row in rows if "permissive" in row] == ["web.shop"]
+
+
 async def test_a_host_cannot_take_the_identity_of_an_account(make_api: ApiFactory) -> None:
     view = (await shop(make_api, PATH_BY_ACCOUNT)).worker.live.view
     *_, web = sorted(view.list("Dataplane"), key=lambda proxy: proxy.name)

@@ -308,6 +308,7 @@ def test_doctor_reports_strict_mtls_sidecars_only_if_namespace_injection_is_off(
 @pytest.mark.parametrize(("selection", "unseen"), [("Declared", [80, 81]), ("PortName", [81])])
 def test_doctor_gives_the_command_for_each_port_that_would_be_tcp(selection: str, unseen: list[int]) -> None:
     ports = [{"name": "http", "port": 80}, {"name": "api", "port": 81}, {"port": 82, "appProtocol": "tcp"}]
+    ports.append({"name": "tcp-redis", "port": 6379})
     context = Context(settings(), view_of([exclusive(protocolSelection=selection)], ZONE), Meta("shop"), str)
     found = review(
         context, [service_of(service(ports=ports))], msgspec.convert([unmeshed_pod()], list[AnyPod])
