@@ -124,6 +124,12 @@ class Annotations:
         port = self._get("kuma.io/envoy-admin-port", _port)
         return EnvoyAdmin(port=port) if port else None
 
+    def probe_port(self) -> int | None:
+        """Return the port on which the sidecar answers the kubelet's probes of the application; None without one."""
+        return self._get(
+            "kuma.io/application-probe-proxy-port", lambda text: None if text == "0" else _port(text)
+        )
+
     def metrics(self) -> MetricsBackend | None:
         """Return the Prometheus settings from a pod's annotations, which override `Mesh.metrics`; None without any."""
         names = sorted({match[1] for key in self._annotations if (match := _AGGREGATE.fullmatch(key))})

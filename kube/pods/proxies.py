@@ -202,7 +202,7 @@ class _Derivation:
         self, served: list[ServedPort], admin: EnvoyAdmin | None, proxying: TransparentProxying | None
     ) -> list[ServedPort]:
         """Drop and report service ports that collide with the sidecar's, so that the pod's other Services work."""
-        own = {admin.port} if admin else set()
+        own = {self.annotations.probe_port(), admin.port if admin else None}
         own |= {proxying.redirect_port_inbound, proxying.redirect_port_outbound} if proxying else set()
         for served_port in served:
             if served_port.target.number in own:

@@ -83,9 +83,11 @@ def test_a_pod_on_a_not_ready_node_stays_ready_while_its_proxy_is_connected() ->
         assert networking(found)["inbound"][0].get("state", "Ready") == state
 
 
-@pytest.mark.parametrize("port", [9901, 15001, 15006])
+@pytest.mark.parametrize("port", [9001, 9901, 15001, 15006])
 def test_a_service_port_that_collides_with_a_sidecar_port_gets_an_event_and_no_inbound(port: int) -> None:
-    found = zone(pod(), service(), service("odd", selector={"app": "web"}, ports=[{"port": port}]))
+    injected = pod()
+    injected["metadata"]["annotations"]["kuma.io/application-probe-proxy-port"] = "9001"
+    found = zone(injected, service(), service("odd", selector={"app": "web"}, ports=[{"port": port}]))
     assert [each["port"] for each in networking(found)["inbound"]] == [8080]
     assert found.reasons("web-1") == ["PortOfSidecar"]
 
