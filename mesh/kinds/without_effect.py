@@ -42,7 +42,6 @@ FIELDS: Mapping[str, Mapping[str, str]] = MappingProxyType(
             ),
             "conf.listeners[].tls.options": "there are no options",
         },
-        "MeshIdentity": {"provider.extension": _EXTENSION},
         "MeshTrust": {"origin": "the control plane writes status.origin"},
         "ZoneIngress": {
             "availableServices[].externalService": _LEGACY.format("ExternalService", "MeshExternalService")

@@ -107,6 +107,9 @@ _SHOWN: dict[str, dict[str, str]] = {
         f"{_STATUS}test_a_mesh_identity_generates_a_ca_and_mesh_trust_that_are_deleted_with_it": (
             "provider.bundled.autogenerate.enabled"
         ),
+        f"{_STATUS}test_an_identity_with_an_external_ca_is_ready_and_its_roots_are_trusted": (
+            "provider.extension.name provider.extension.config"
+        ),
         f"{_STATUS}test_an_identity_can_be_ready_without_a_meshtrust": (
             "provider.type provider.bundled.meshTrustCreation"
         ),

@@ -12,6 +12,7 @@ from cp.pki.certificates.issuer import backend_of_issuer
 from cp.pki.certificates.provisioned_cas import identity_cas
 from cp.pki.certificates.x509 import InvalidCa, Pair
 from cp.pki.controllers.identity_status import UNUSED_KEY_S, changes_of
+from mesh.analysis.analyzers.ignored_fields import without_effect
 from mesh.proxies.identity import is_in_use, is_ready
 from mesh.resource import Resource
 from mesh.view import View
@@ -155,6 +156,7 @@ def signed_by_vault(trust_domain: str = "", **config: str) -> Document:
 def test_an_identity_with_an_external_ca_is_ready_and_its_roots_are_trusted() -> None:
     view = judged(signed_by_vault())
     assert ("Ready", "True", "Ready") in conditions(view)
+    assert not list(without_effect(view.list("MeshIdentity")[0]))
     (stored,) = view.list("MeshTrust")
     assert (stored.spec.trust_domain, stored.spec.ca_bundles[0].pem.value) == (
         DOMAIN,
