@@ -108,7 +108,9 @@ class Pushes:
     def _requests(self) -> Iterator[bytes]:
         """Yield the OTLP requests of one export. The first one waits for the slowest application."""
         labels, scope = self._endpoint.published.extra_labels, Scope("kuma", self._endpoint.version)
-        resource = resource_attributes(os.environ, labels.get("kuma.workload") or labels.get("service", ""))
+        # A zone proxy has neither a workload nor a service in its labels, but a role such as `zone-egress`.
+        service = labels.get("kuma.workload") or labels.get("service") or labels.get("kuma.proxy_role", "")
+        resource = resource_attributes(os.environ, service)
         now_ns = time.time_ns()
         for batch in batches(self._endpoint.collected(), SAMPLES):
             yield encode_request(convert_families(batch, scope, labels), now_ns, resource)

@@ -6,6 +6,7 @@ import json
 import tempfile
 from pathlib import Path
 
+import pytest
 from aiohttp import web
 from opentelemetry.proto.metrics.v1 import metrics_pb2
 
@@ -16,7 +17,16 @@ from dp.metrics.families import Family, Sample
 from dp.metrics.push import Pushes, collectors_of
 
 
-async def test_metrics_are_posted_to_the_path_of_an_http_collector() -> None:
+@pytest.mark.parametrize(
+    ("labels", "service"),
+    [
+        ({"kuma.proxy_role": "sidecar", "kuma.workload": "web"}, "web"),
+        ({"kuma.proxy_role": "zone-egress", "service": ""}, "zone-egress"),
+    ],
+)
+async def test_metrics_are_posted_to_the_path_of_an_http_collector(
+    labels: dict[str, str], service: str
+) -> None:
     posted: list[bytes] = []
 
     async def collect(request: web.Request) -> web.Response:
@@ -31,10 +41,11 @@ async def test_metrics_are_posted_to_the_path_of_an_http_collector() -> None:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory, "collector.sock")
         backend = {"type": "OpenTelemetry", "openTelemetry": {"endpoint": str(path), "path": "/v1/metrics"}}
-        published = parse_published(
-            json.dumps({"observability": {"metrics": {"backends": [backend]}}}).encode()
-        )
-        pushes = Pushes(Endpoint(Address(path=f"{directory}/no-envoy"), "127.0.0.1", "1", own=lambda: [own]))
+        metrics = {"backends": [backend], "extraLabels": labels}
+        published = parse_published(json.dumps({"observability": {"metrics": metrics}}).encode())
+        endpoint = Endpoint(Address(path=f"{directory}/no-envoy"), "127.0.0.1", "1", own=lambda: [own])
+        endpoint.published = published
+        pushes = Pushes(endpoint)
         await web.UnixSite(server, str(path)).start()
         pushes.update(collectors_of(published))
         await eventually(lambda: posted, "the collector has a request")
@@ -42,3 +53,5 @@ async def test_metrics_are_posted_to_the_path_of_an_http_collector() -> None:
         await server.cleanup()
     (resource,) = metrics_pb2.MetricsData.FromString(posted[0]).resource_metrics
     assert [metric.name for metric in resource.scope_metrics[0].metrics] == ["orders"]
+    attributes = {pair.key: pair.value.string_value for pair in resource.resource.attributes}
+    assert attributes["service.name"] == service
