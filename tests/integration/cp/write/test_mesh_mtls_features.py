@@ -8,11 +8,14 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.builders import mesh, policy
+from chaos.builders import dataplane, mesh, policy
+from chaos.stored_resources import transaction_of, view_of
+from cp.api.administration.proxy_access import enforcement_warnings
+from mesh.documents.codec import decode
 from mesh.registry import KINDS
 from raftmesh.cli.processes.dp_dataplane import egress_dataplane
 from tests.support.cp.worker import ApiFactory
-from tests.support.identity.documents import identity
+from tests.support.identity.documents import identity, root, sidecar
 from tests.support.mesh.gateways import mesh_gateway
 
 Json = dict[str, Any]
@@ -68,6 +71,23 @@ async def test_a_write_names_the_cause_and_the_alternative(make_api: ApiFactory,
 @pytest.mark.parametrize("name", WORK_WITHOUT)
 async def test_a_feature_that_once_needed_it_is_accepted(make_api: ApiFactory, name: str) -> None:
     assert not re.search("mtls|crossMesh", await response_to(make_api, *WORK_WITHOUT[name]))
+
+
+async def test_global_names_the_alternative_to_the_egress_of_another_zone(make_api: ApiFactory) -> None:
+    api = await make_api(RAFTMESH_MODE="global")
+    in_west = dataplane("web") | {"labels": {"kuma.io/origin": "zone", "kuma.io/zone": "west"}}
+    outcome = await api.store.submit(transaction_of(README_MESH, decode(in_west)))
+    await api.worker.live.wait_for(outcome.index, 30)
+    response = await api.put(path_of(EXTERNAL), EXTERNAL | {"labels": {"kuma.io/zone": "west"}})
+    assert re.search("needs mtls in the Mesh.*an egress in each zone that calls it", str(response.json))
+
+
+def test_a_revocation_says_what_to_do_about_the_certificate_of_an_external_ca() -> None:
+    config = {"authority": "corp", "roots": root().certificate.decode()}
+    provider = {"type": "Extension", "extension": {"name": "vault", "config": config}}
+    view = view_of([README_MESH, identity(provider=provider), sidecar("web")])
+    (warning,) = enforcement_warnings(view, "default", view.get("Dataplane", "default", "web"))
+    assert re.search("external CA do not name it.*deny its SPIFFE ID", warning)
 
 
 @pytest.mark.slow
