@@ -14,13 +14,16 @@ from mesh.policy.metadata import Meta
 from mesh.policy.values import Item, TargetRef, elements, target_of
 from mesh.reader import Reader
 
+Sni = dict[str, str] | None
+"""The `sni` matcher of the one external service that a question is about; None if any server name will do."""
 
-def admitting(policies: Sequence[Item], spiffe_ids: Collection[str]) -> list[Item]:
-    """Return an inbound's permissions that may admit a caller. Conditions on tags or server names count as met."""
-    if any(lists_caller(policy, spiffe_ids, "deny") for policy in policies):
+
+def admitting(policies: Sequence[Item], spiffe_ids: Collection[str], sni: Sni = None) -> list[Item]:
+    """Return an inbound's permissions that may admit a caller. Conditions on tags count as met."""
+    if any(lists_caller(policy, spiffe_ids, "deny", sni=sni) for policy in policies):
         return []
     if any(policy.spec.get("rules") for policy in policies):
-        return [policy for policy in policies if lists_caller(policy, spiffe_ids, *ALLOWING)]
+        return [policy for policy in policies if lists_caller(policy, spiffe_ids, *ALLOWING, sni=sni)]
     return [
         policy
         for policy in policies
@@ -28,12 +31,12 @@ def admitting(policies: Sequence[Item], spiffe_ids: Collection[str]) -> list[Ite
     ]
 
 
-def lists_caller(policy: Item, spiffe_ids: Collection[str], *actions: str) -> bool:
+def lists_caller(policy: Item, spiffe_ids: Collection[str], *actions: str, sni: Sni = None) -> bool:
     """Return whether one of a permission's lists, such as "deny", matches one of the SPIFFE IDs."""
     for _, match in client_matches(policy, *actions):
-        sni = None if "deny" in actions else match.get("sni")
+        asked = sni or (None if "deny" in actions else match.get("sni"))
         for spiffe_id in spiffe_ids:
-            if covers(match, {"spiffeID": {"type": "Exact", "value": spiffe_id}, "sni": sni}):
+            if covers(match, {"spiffeID": {"type": "Exact", "value": spiffe_id}, "sni": asked}):
                 return True
     return False
 
@@ -77,15 +80,19 @@ def _selects_all(target: TargetRef) -> bool:
     return not any(target.get(field) for field in ("name", "labels", "tags"))
 
 
-def without_caller(spec: Mapping[str, Any], spiffe_ids: Collection[str]) -> dict[str, Any]:
+def without_caller(spec: Mapping[str, Any], spiffe_ids: Collection[str], sni: Sni = None) -> dict[str, Any]:
     """Return a permission's spec without the entries that allow exactly these IDs, and without emptied rules."""
     exact = [{"type": "Exact", "value": spiffe_id} for spiffe_id in spiffe_ids]
+
+    def is_removed(match: Mapping[str, Any]) -> bool:
+        return match.get("spiffeID") in exact and sni in (None, match.get("sni"))
+
     changed = copy.deepcopy(dict(spec))
     for rule in list(changed.get("rules") or ()):
         lists = rule["default"]
         for action in ALLOWING:
             matches = lists.get(action) or []
-            kept = [match for match in matches if match.get("spiffeID") not in exact]
+            kept = [match for match in matches if not is_removed(match)]
             if kept == matches:
                 continue
             lists[action] = kept

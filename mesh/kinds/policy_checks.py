@@ -408,7 +408,6 @@ _OLD_KINDS = {
     "MeshServiceSubset": _BY_LABELS,
     "MeshHTTPRoute": "{0} value for 'targetRef.kind' is deprecated, use {0} in spec.to[].targetRef",
 }
-DEPRECATED_SUBSET = _BY_LABELS.format("MeshSubset")
 _OLD_FROM = "'from' field is deprecated, use 'rules' instead"
 
 

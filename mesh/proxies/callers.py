@@ -29,6 +29,7 @@ from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.resource import K8S_NAMESPACE, SERVICE_TAG, Resource
 
+EXTERNAL_PREFIX = "MeshExternalService/"
 ACCOUNT_PREFIX = "serviceaccount/"
 """Begins a caller that is given as `serviceaccount/NAME.NAMESPACE`, and so need not run yet."""
 _BY_ACCOUNT = f"For a pod, you can also name its account, as {ACCOUNT_PREFIX}NAME.NAMESPACE"
@@ -228,6 +229,26 @@ def server_target(reader: Reader, mesh: str, service: str, zone: str) -> dict[st
             f"the zones select the proxies of {service!r} differently; run this in each zone"
         )
     return targets[0]
+
+
+def external_service_named(reader: Reader, mesh: str, name: str) -> Resource | None:
+    """Return the MeshExternalService that NAME or MeshExternalService/NAME means. Raises UnknownService.
+
+    Without the prefix, a service or workload with that name takes precedence.
+    """
+    if name in _known_names(reader, mesh):
+        return None
+    bare = name.removeprefix(EXTERNAL_PREFIX)
+    found = [
+        service
+        for service in reader.list("MeshExternalService", mesh)
+        if bare in (service.name, service.display_name, f"{service.display_name}.{service.namespace}")
+    ]
+    exact = [service for service in found if service.name == bare]
+    if len(found) > 1 and not exact:
+        stored = " or ".join(sorted(service.name for service in found)[:5])
+        raise UnknownService(f"several external services have the name {bare!r}; use {stored}")
+    return next(iter(exact or found), None)
 
 
 def _domains_of(reader: Reader, mesh: str, zone: str) -> set[str]:

@@ -133,7 +133,7 @@ def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied
     """Return one MeshTrafficPermission for each service that was called, which allows the identities of its callers."""
     selectors: dict[str, Json] = {}
     allowed: dict[str, set[str]] = {}
-    denied, unknown = [], []
+    denied, unknown, external = [], [], []
     for source, targets in _targets(summary).items():
         callers = {
             (id(caller.paths), caller.uris): caller for caller in reach.callers.get(source, {}).values()
@@ -151,7 +151,9 @@ def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied
                 denied.append(f"{readable_name(source.name)} to {target}")
                 if not with_denied:
                     continue
-            if not servers:
+            if target.kind == "MeshExternalService":
+                external.append(f"{readable_name(source.name)} to {target}")
+            elif not servers:
                 unknown.append(f"{readable_name(source.name)} to {target}")
             for server in servers:
                 name, selector = _selector(server, reach.view)
@@ -162,7 +164,13 @@ def permissions(summary: Summary, reach: Reachability, mesh: str, *, with_denied
         return Suggestion(items, [f"{LOCKED_OUT}: calls from {format_names(denied)}", *notes])
     denied = [] if with_denied else denied
     items = [_permission(mesh, name, selectors[name], allowed[name]) for name in sorted(allowed)]
-    return Suggestion(items, list(_permission_notes(reach, mesh, allowed, denied, unknown)))
+    notes = list(_permission_notes(reach, mesh, allowed, denied, unknown))
+    if external:
+        notes.append(
+            f"omitted because they leave the mesh: calls from {format_names(external)}; if they pass an egress, "
+            "allow each with `raftmesh mesh allow CALLER --to NAME`"
+        )
+    return Suggestion(items, notes)
 
 
 def _permission_notes(

@@ -9,16 +9,19 @@ from typing import Any
 
 import click
 
-from mesh.analysis.grants import TargetPermissions, admitting, lists_caller, without_caller
+from mesh.admission.labels import ZONE_EGRESS_LISTENER
+from mesh.analysis.grants import Sni, TargetPermissions, admitting, lists_caller, without_caller
 from mesh.analysis.status.binding import ALLOWING, client_matches
 from mesh.documents.codec import decode
-from mesh.kinds.policy_checks import DEPRECATED_SUBSET
+from mesh.naming import snis
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.callers import (
     ACCOUNT_PREFIX,
+    EXTERNAL_PREFIX,
     UnknownService,
     caller_ids,
+    external_service_named,
     full_name,
     indistinguishable_callers,
     indistinguishable_servers,
@@ -27,6 +30,7 @@ from mesh.proxies.callers import (
     sharing_accounts,
     workloads_by_account,
 )
+from mesh.proxies.external_access import may_connect
 from mesh.proxies.identity import account_in
 from mesh.resource import ORIGIN, SERVICE_TAG
 from mesh.view import View
@@ -50,7 +54,12 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
     metavar="SERVICE[@ZONE]",
     help="the calling service, Deployment or serviceaccount/NAME.NAMESPACE, and its zone if that is another one",
 )
-@click.option("--to", "server", metavar="SERVICE", help="the called service or Deployment (default: all)")
+@click.option(
+    "--to",
+    "server",
+    metavar="SERVICE",
+    help="the called service, Deployment or [MeshExternalService/]NAME (default: all)",
+)
 @click.option("--remove", is_flag=True, help="remove this permission, also from the policies of `suggest`")
 @mesh_option()
 @safeguard_options
@@ -70,7 +79,7 @@ def allow(
     """Allow a service to call another, or remove that permission.
 
     It writes a MeshTrafficPermission with the caller's SPIFFE ID. In a zone, it applies to the services of that zone;
-    on Global, to those of all zones.
+    on Global, to those of all zones. The permission for an external service applies at the egresses.
     """
     service, separator, zone = caller.partition("@")
     if not service or (separator and not zone):
@@ -111,7 +120,8 @@ class _Grant:
         zone: The caller's zone.
         server: The called service; "" for all.
         ids: The caller's SPIFFE IDs.
-        target: The targetRef that selects the called service.
+        target: The targetRef that selects the called service, or the egresses.
+        sni: The matcher by which the egresses recognize an external service; None for other services.
     """
 
     view: View
@@ -122,6 +132,7 @@ class _Grant:
     server: str
     ids: list[str]
     target: dict[str, Any]
+    sni: Sni
 
     @property
     def name(self) -> str:
@@ -129,6 +140,7 @@ class _Grant:
         name = self.caller.replace("@", "-of-")
         if self.server or "@" not in self.caller:
             name += f"-to-{self.server or 'all'}"
+        name = name.replace(EXTERNAL_PREFIX, "external-")
         return name.replace("_", "-").replace("/", "-")
 
 
@@ -150,13 +162,15 @@ def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: boo
         ids = local_caller_ids(view, mesh, service, own_zone)
     else:
         ids = caller_ids(view, mesh, service, zone)
-    try:
-        target = server_target(view, mesh, server, own_zone) if server else {"kind": "Mesh"}
-    except UnknownService:
-        if not remove:
-            raise
-        # A permission outlives its service. Generated MeshServices select their proxies by this tag.
-        target = {"kind": "MeshSubset", "tags": {SERVICE_TAG: server}}
+    sni = None
+    if external := external_service_named(view, mesh, server):
+        server = EXTERNAL_PREFIX + external.name
+        target = {"kind": "Dataplane", "labels": {ZONE_EGRESS_LISTENER: "enabled"}}
+        sni = {"type": "Exact", "value": snis(external)[0]["sni"]}
+        if may_connect(view, external, [service]):
+            warn(f"{service} may connect to {server} directly, where no permission applies; see its labels")
+    else:
+        target = _target_of(view, mesh=mesh, server=server, zone=own_zone, remove=remove)
     return _Grant(
         view=view,
         mesh=mesh,
@@ -166,13 +180,25 @@ def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: boo
         server=server,
         ids=ids,
         target=target,
+        sni=sni,
     )
+
+
+def _target_of(view: View, *, mesh: str, server: str, zone: str, remove: bool) -> dict[str, Any]:
+    """Return the targetRef that selects a service of the mesh, or all. Raises UnknownService."""
+    try:
+        return server_target(view, mesh, server, zone) if server else {"kind": "Mesh"}
+    except UnknownService:
+        if not remove:
+            raise
+        # A permission outlives its service. Generated MeshServices select their proxies by this tag.
+        return {"kind": "MeshSubset", "tags": {SERVICE_TAG: server}}
 
 
 def _view_of(client: Client, mesh: str) -> View:
     client.index()  # the replica must not be behind
     documents = [client.get("Mesh", mesh).document]
-    for kind in ("MeshIdentity", "MeshTrust", "MeshService", "Dataplane", PERMISSION):
+    for kind in ("MeshIdentity", "MeshTrust", "MeshService", "MeshExternalService", "Dataplane", PERMISSION):
         documents += client.list(kind, mesh=mesh)
     return View.of(map(decode, documents))
 
@@ -217,6 +243,8 @@ def _confirm_side_effects(grant: _Grant, *, yes: bool) -> None:
 def _addition(client: Client, grant: _Grant) -> Put:
     """Return the write that allows the caller. Raises CommandError if it would overwrite other rules."""
     matches = [{"spiffeID": {"type": "Exact", "value": spiffe_id}} for spiffe_id in grant.ids]
+    if grant.sni:
+        matches = [match | {"sni": grant.sni} for match in matches]
     spec: dict[str, Any] = {"rules": [{"default": {"allow": matches}}]}
     if grant.server:
         spec["targetRef"] = grant.target
@@ -232,7 +260,7 @@ def _addition(client: Client, grant: _Grant) -> Put:
     inbounds = TargetPermissions(grant.view, grant.mesh, grant.target).inbounds
     applied = {policy.meta.display_name: policy for policies in inbounds for policy in policies}
     for name, policy in applied.items():
-        if lists_caller(policy, grant.ids, "deny"):
+        if lists_caller(policy, grant.ids, "deny", sni=grant.sni):
             warn(f'{PERMISSION} "{name}" denies {grant.caller}, and takes precedence; edit or delete it')
     head = {"type": PERMISSION, "mesh": grant.mesh, "name": grant.name, "labels": {ORIGIN: grant.origin}}
     return Put({**head, "spec": spec}, if_version=version)
@@ -262,7 +290,7 @@ def _removal(client: Client, grant: _Grant) -> list[Operation]:
         if name != grant.name and not permissions.is_dedicated(policy):
             continue
         stored = client.get(PERMISSION, name, mesh=grant.mesh)
-        spec = without_caller(stored.document["spec"], grant.ids)
+        spec = without_caller(stored.document["spec"], grant.ids, grant.sni)
         if spec == stored.document["spec"]:
             continue
         if spec["rules"]:
@@ -277,7 +305,7 @@ def _removal(client: Client, grant: _Grant) -> list[Operation]:
         kept = [
             item_of(afterwards[policy.meta.name]) for policy in policies if policy.meta.name in afterwards
         ]
-        wider |= {f'"{policy.meta.display_name}"' for policy in admitting(kept, grant.ids)}
+        wider |= {f'"{policy.meta.display_name}"' for policy in admitting(kept, grant.ids, grant.sni)}
     call = f"{grant.caller} call {grant.server or 'other services'}"
     still_allowed = (
         f"{PERMISSION} {', '.join(sorted(wider))} still lets {call}; "
@@ -293,6 +321,5 @@ def _removal(client: Client, grant: _Grant) -> list[Operation]:
 
 
 def _write(client: Client, operations: Sequence[Operation], safeguards: Safeguards, reason: str) -> Written:
-    # Only a MeshSubset can select a service by its tags, so the advice to use labels cannot be followed.
-    planned = check_write(client, operations, {}, yes=safeguards.yes, expected=[DEPRECATED_SUBSET])
+    planned = check_write(client, operations, {}, yes=safeguards.yes)
     return safeguards.transact(client, operations, planned, reason)

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from mesh.kinds.policy_checks import DEPRECATED_SUBSET
 from mesh.kinds.proxies.pods import readable_address, readable_name
 from mesh.resource import ORIGIN, SERVICE_TAG
 from raftmesh.cli.command import command
@@ -68,7 +67,7 @@ def tls(
     services = [tag for name in services for tag in _tags_of(name, state)]
     documents = [_policy(mesh, service, mode.title()) for service in dict.fromkeys(services)]
     operations = [Put(document) for document in documents]
-    planned = check_write(client, operations, {}, yes=safeguards.yes, expected=[DEPRECATED_SUBSET])
+    planned = check_write(client, operations, {}, yes=safeguards.yes)
     if mode == "strict" and not safeguards.yes and not planned.ended_calls_total:
         _require_known_callers(state, services)
     written = safeguards.transact(client, operations, planned, reason or f"{mode} mTLS")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import describe_key
@@ -26,13 +26,8 @@ def check_write(
     *,
     yes: bool,
     linearizable: bool = False,
-    expected: Collection[str] = (),
 ) -> Plan:
-    """Plan a write, print its warnings to standard error, and prompt if it breaks calls. Raises CommandError.
-
-    Args:
-        expected: Warnings to omit, because they concern a choice of the command that the user cannot change.
-    """
+    """Plan a write, print its warnings to standard error, and prompt if it breaks calls. Raises CommandError."""
     with locate_errors(operations), checking():
         check_s = CHECK_S if yes else DECIDING_CHECK_S
         planned = client.plan(operations, proxies=False, linearizable=linearizable, check_s=check_s)
@@ -41,8 +36,7 @@ def check_write(
         *_lost_owners(planned.results),
         *ended_call_warnings(planned),
     ):
-        if warning not in expected:
-            warn(warning)
+        warn(warning)
     if planned.ended_calls_reason:
         warn(f"not all calls were checked: {planned.ended_calls_reason}")
     confirm_ended_calls(planned, yes)

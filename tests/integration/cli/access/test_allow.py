@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from chaos.builders import dataplane
+from chaos.builders import dataplane, policy
+from chaos.waiting import eventually
+from mesh.policy.binding import PERMISSION
+from raftmesh.cli.processes.dp_dataplane import egress_dataplane
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 
@@ -24,3 +27,72 @@ async def test_a_permission_for_one_of_a_hosts_two_services_needs_confirmation(a
         assert f"also allows the calls of {other}" in refused.err
     assert "-to-all" not in (await cli("get", "meshtrafficpermissions", api=api)).out
     assert (await cli("mesh", "allow", "db", "--yes", api=api)).status == 0
+
+
+async def create_mesh(api: Api, cli: Cli, *services: str) -> None:
+    async def has_identity() -> bool:
+        return bool((await api.get("/meshes/default/meshtrusts")).json["items"])
+
+    assert (await cli("mesh", "init", api=api)).status == 0
+    await eventually(has_identity, "the CA has been generated")
+    for service in services:
+        response = await api.put(f"/meshes/default/dataplanes/{service}", dataplane(service, 5432))
+        assert response.status < 300, response.json
+
+
+async def test_a_permission_for_one_service_tag_causes_no_warning(api: Api, cli: Cli) -> None:
+    await create_mesh(api, cli, "web", "db")
+    selector = {"dataplaneTags": {"kuma.io/service": "db"}}
+    await api.put(
+        "/meshes/default/meshservices/db",
+        policy("MeshService", "db", selector=selector, ports=[{"port": 5432}]),
+    )
+    ran = await cli("mesh", "allow", "web", "--to", "db", api=api)
+    assert ran.status == 0
+    assert "deprecated" not in ran.err
+
+    path = "/meshes/default/meshtrafficpermissions/web-to-db"
+    spec = (await api.get(path)).json["spec"]
+    assert spec["targetRef"]["kind"] == "MeshSubset"
+    assert "deprecated" not in str((await api.put(path, policy(PERMISSION, "web-to-db", **spec))).json)
+    spec["targetRef"]["tags"] = {"version": "v1"}
+    assert "deprecated" in str((await api.put(path, policy(PERMISSION, "web-to-db", **spec))).json)
+
+
+async def with_external_services(api: Api, cli: Cli, **labels: str) -> None:
+    await create_mesh(api, cli, "web", "cart")
+    await api.put("/meshes/default/dataplanes/egress-1", egress_dataplane("default", "egress-1", "10.0.0.1"))
+    for name in ("pay", "mail"):
+        endpoints = [{"address": f"{name}.test", "port": 80}]
+        service = policy("MeshExternalService", name, match={"port": 80}, endpoints=endpoints)
+        await api.put(f"/meshes/default/meshexternalservices/{name}", service | {"labels": labels})
+
+
+async def allowed_snis(api: Api) -> list[str]:
+    policies = (await api.get("/meshes/default/meshtrafficpermissions")).json["items"]
+    return sorted(
+        match["sni"]["value"] for item in policies for match in item["spec"]["rules"][0]["default"]["allow"]
+    )
+
+
+async def test_each_external_service_has_its_own_permission(api: Api, cli: Cli) -> None:
+    await with_external_services(api, cli)
+    for name in ("pay", "MeshExternalService/mail"):
+        ran = await cli("mesh", "allow", "web", "--to", name, api=api)
+        assert ran.status == 0, ran.err
+    mail, pay = await allowed_snis(api)
+    assert (".mail." in mail, ".pay." in pay) == (True, True)
+
+    ran = await cli("mesh", "allow", "web", "--to", "pay", "--remove", api=api)
+    assert (ran.status, "still lets" in ran.err) == (0, False)
+    assert await allowed_snis(api) == [mail]
+
+    await api.delete("/meshes/default/meshexternalservices/mail")
+    await cli("mesh", "allow", "web", "--to", "MeshExternalService/mail", "--remove", api=api)
+    assert await allowed_snis(api) == []
+
+
+async def test_a_permission_does_not_apply_to_direct_connections(api: Api, cli: Cli) -> None:
+    await with_external_services(api, cli, **{"direct.raftmesh.io/web": "true"})
+    assert "directly" in (await cli("mesh", "allow", "web", "--to", "pay", api=api)).err
+    assert "directly" not in (await cli("mesh", "allow", "cart", "--to", "pay", api=api)).err

@@ -111,3 +111,14 @@ def test_a_service_whose_pods_have_several_accounts_is_noted() -> None:
     zone.report(web=[load(API)])
     _, notes = permissions(zone.summary(), zone.reachability(), "default")
     assert any("all.shop selects pods of the ServiceAccounts job.shop" in note for note in notes), notes
+
+
+def test_the_calls_to_an_external_service_are_noted_with_the_command_that_allows_them() -> None:
+    service = policy(
+        "MeshExternalService", "pay", match={"port": 80}, endpoints=[{"address": "a.test", "port": 80}]
+    )
+    zone = Zone(service | {"status": {"vip": {"ip": "242.0.0.1"}}})
+    zone.report(web=[load("default_pay___extsvc_80")])
+    items, (note,) = permissions(zone.summary(), zone.reachability(), "default")
+    assert not items
+    assert "calls from web to pay:80" in note and "raftmesh mesh allow" in note
