@@ -110,20 +110,10 @@ class Outside:
         finally:
             self.name_server.send(signal.SIGCONT, "dnsmasq")
 
-    @contextlib.asynccontextmanager
-    async def slow_name_server(self, delay_s: float) -> AsyncIterator[None]:
-        """In the block, the name server reads its queries only at this interval."""
-
-        async def stutter() -> None:
-            while True:
-                async with self.silent_name_server():
-                    await asyncio.sleep(delay_s)
-                await asyncio.sleep(0.02)
-
-        async with asyncio.TaskGroup() as tasks:
-            task = tasks.create_task(stutter())
-            yield
-            task.cancel()
+    async def has_unread_query(self) -> bool:
+        """Return whether a query waits at the silent name server."""
+        sockets = await self.name_server.run("ss", "--udp", "--listening", "--no-header")
+        return any(line.split()[1] != "0" for line in sockets.splitlines())
 
     # --- servers ---
 

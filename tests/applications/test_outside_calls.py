@@ -40,6 +40,7 @@ pytestmark = [pytest.mark.long, pytest.mark.isolated(root=True, prepare=install_
 
 GUIDE = "traffic/external-https.md"
 CALLS = 4
+SLOW_ANSWER_S = 3.1
 OTELCOL = os.environ.get("OTELCOL", "")
 REACHABLE = {
     "ipv4": {"v4", "dual", "lost-v6"},
@@ -120,10 +121,11 @@ async def test_the_server_gets_its_own_name_in_each_request(harness: MeshHarness
             external_service(f"address-{path}", outside.primary.address, direct=direct, tls=tls),
             external_service(f"http2-{path}", name, direct=direct, port=8443, protocol="http2"),
             external_service(f"balanced-{path}", direct=direct, endpoints=balanced),
+            external_service(f"absolute-{path}", f"{name}.", direct=direct),
             external_service(f"checked-{path}", name, direct=direct),
             to_service("MeshHealthCheck", f"checked-{path}", check),
         )
-        services += [f"{kind}-{path}" for kind in ("address", "http2", "balanced", "checked")]
+        services += [f"{kind}-{path}" for kind in ("address", "absolute", "http2", "balanced", "checked")]
     provider = {"issuer": "shop", "audiences": ["shop"], "jwks": {"url": f"https://dual.{DOMAIN}/keys"}}
     at_gateway = {"kind": "MeshGateway", "name": "edge"}
     await outside.cluster.put(
@@ -142,6 +144,7 @@ async def test_the_server_gets_its_own_name_in_each_request(harness: MeshHarness
     primary, standby = [await curl(client, f"https://{host}.{DOMAIN}") for host in ("payments", "standby")]
     for path in ("direct", "egress"):
         assert await responses(client, urls[f"address-{path}"]) == {primary}
+        assert await responses(client, urls[f"absolute-{path}"]) == {primary}
         assert await responses(client, urls[f"checked-{path}"]) == {primary}
         assert await responses(client, urls[f"http2-{path}"]) == {await curl(client, f"https://{name}:8443")}
         found = {await curl(client, urls[f"balanced-{path}"]) for _ in range(30)}
@@ -184,13 +187,61 @@ async def test_a_silent_or_slow_name_server_delays_no_call_within_the_mesh(harne
     await until_response(client, urls["payments"], reference)
 
     await client.stop()
-    async with outside.slow_name_server(1.5):
+    async with outside.silent_name_server():
         await client.process.start()
-        await until_ready(client)
-        assert await curl(client, urls["payments"]) == reference
+        await eventually(outside.has_unread_query, "the proxy asks for the name", 60)
+        await asyncio.sleep(SLOW_ANSWER_S)
+    await until_ready(client)
+    assert await curl(client, urls["payments"]) == reference
 
     outside.publish(payments=outside.addresses_of(outside.standby))
     await until_response(client, urls["payments"], reference.replace("primary", "standby"))
+
+
+async def test_a_proxy_follows_a_change_of_resolv_conf(harness: MeshHarness) -> None:
+    outside = await start_outside(harness)
+    await outside.cluster.put(external_service("payments", f"payments.{DOMAIN}", direct=True))
+    client = await outside.host("client")
+    reference = await curl(client, f"https://payments.{DOMAIN}")
+    resolv_conf = harness.directory / "resolv.conf"
+    working = resolv_conf.read_text()
+    resolv_conf.write_text(f"nameserver {outside.primary.address}\n")
+    await outside.primary.run("iptables", "-A", "INPUT", "-p", "udp", "--dport", "53", "-j", "DROP")
+    urls = await outside.run_client(client, ["payments"])
+    assert (await curl(client, urls["payments"])).endswith("503")
+    resolv_conf.write_text(working)
+    await until_response(client, urls["payments"], reference)
+
+
+async def test_the_standby_serves_http2_when_the_host_of_the_first_server_is_dead(
+    harness: MeshHarness,
+) -> None:
+    outside = await start_outside(harness)
+    names = f"payments.{DOMAIN}", f"standby.{DOMAIN}"
+    await outside.cluster.put(external_service("payments", *names, port=8443, protocol="http2"))
+    client, egress = [await outside.host(name) for name in ("client", "egress")]
+    await outside.run_egress(egress)
+    urls = await outside.run_client(client, ["payments"])
+    # Each thread of the egress gets a connection, which Linux alone would keep for 15 minutes.
+    assert {(await curl(client, urls["payments"])).split()[0] for _ in range(20)} == {"primary"}
+    async with harness.cut([egress], [outside.primary]):
+        await asyncio.gather(*(curl(client, urls["payments"]) for _ in range(8)))
+        await until_response(client, urls["payments"], "standby", "--max-time", "8")
+
+
+async def test_an_egress_admits_the_callers_that_mesh_allow_names(harness: MeshHarness) -> None:
+    outside = await start_outside(harness)
+    services = ["payments", "standby"]
+    await outside.cluster.put(*(external_service(name, f"{name}.{DOMAIN}") for name in services))
+    client, egress = [await outside.host(name) for name in ("client", "egress")]
+    await outside.run_egress(egress)
+    urls = await outside.run_client(client, services)
+    await outside.cluster.raftmesh("mesh", "allow", "web", "--to", "payments")
+    await outside.cluster.raftmesh("delete", "meshtrafficpermission", "allow-all", "--yes")
+    await until_response(client, urls["standby"], "403")
+    assert (await curl(client, urls["payments"])).startswith("primary")
+    await outside.cluster.raftmesh("mesh", "allow", "web", "--to", "payments", "--remove", "--yes")
+    await until_response(client, urls["payments"], "403")
 
 
 async def test_a_name_is_looked_up_again_when_its_ttl_has_passed(harness: MeshHarness) -> None:

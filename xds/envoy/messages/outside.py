@@ -8,8 +8,11 @@ PREVIOUS_HOSTS = "envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPre
 PREVIOUS_PRIORITIES = "envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig"
 _C_ARES = "envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig"
 # Envoy starts no listener, and accepts no other cluster, until a new cluster's first lookup has ended. With its
-# defaults, that takes a minute or more at a silent name server; with these, two or three seconds.
-_BOUNDED_LOOKUP = {"query_timeout_seconds": wrap_value(1), "query_tries": wrap_value(2)}
+# defaults, that takes a minute or more at a silent name server; with these, four to seven seconds. That is about as
+# long as glibc waits for one answer.
+_BOUNDED_LOOKUP = {"query_timeout_seconds": wrap_value(1), "query_tries": wrap_value(3)}
+# Envoy otherwise keeps asking the name servers that resolv.conf had when the cluster was created.
+_FOLLOW_RESOLV_CONF = {"reinit_channel_on_timeout": True}
 _RECONNECT_NS = 50_000_000
 _HOST_SELECTIONS_MAX = 100
 # A priority keeps all of its traffic while one of a hundred addresses is healthy. By default, it loses 30 % if one of
@@ -30,9 +33,10 @@ def resolve_names(draft: Draft, *, ipv6: bool) -> None:
     draft["type"] = "LOGICAL_DNS" if is_logical else "STRICT_DNS"
     # The default, AUTO, uses only the IPv6 addresses of a dual-stack name.
     draft["dns_lookup_family"] = "ALL" if ipv6 else "V4_ONLY"
+    # Envoy prefers the extension DnsCluster, but with it would ignore a MeshProxyPatch for any of these fields.
     draft["respect_dns_ttl"] = True
     # Without a race, a host that has only IPv6 would spend attempts on the IPv4 addresses.
-    resolver = _BOUNDED_LOOKUP | {"filter_unroutable_families": ipv6 and not is_logical}
+    resolver = _BOUNDED_LOOKUP | _FOLLOW_RESOLV_CONF | {"filter_unroutable_families": ipv6 and not is_logical}
     draft["typed_dns_resolver_config"] = named_extension(
         "envoy.network.dns_resolver.cares", _C_ARES, resolver
     )

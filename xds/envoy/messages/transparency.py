@@ -32,6 +32,8 @@ CALLER_KEEPALIVE = {"interval": seconds(4), "timeout": seconds(7)}
 RTO_MAX = {"level": 6, "name": 44, "int_value": 2000}
 # TCP_USER_TIMEOUT stands in for pings: an HTTP/2 peer pauses streams by flow control, and never stops reading.
 USER_TIMEOUT = {"level": 6, "name": 18, "int_value": 10_000}
+# Outside the mesh, it is as long as TCP_KEEPALIVE takes, because the network may be slower to recover.
+OUTSIDE_USER_TIMEOUT = USER_TIMEOUT | {"int_value": 25_000}
 # That timeout also replaces the number of probes, so several must fit into it.
 EARLY_TCP_KEEPALIVE = TCP_KEEPALIVE | {"keepalive_time": wrap_value(4), "keepalive_interval": wrap_value(2)}
 # Without TCP_QUICKACK, Linux holds back the last packet of the TCP handshake for up to 200 ms, to send it with data.
@@ -264,8 +266,12 @@ def connect_with_hello(draft: Draft) -> None:
 
     All its connections must have TLS, because a server that speaks first would greet 200 ms late.
     """
+    _add_socket_option(draft, DELAYED_ACK)
+
+
+def _add_socket_option(draft: Draft, option: Draft) -> None:
     binding = draft.setdefault("upstream_bind_config", {})
-    binding["socket_options"] = [*binding.get("socket_options", ()), DELAYED_ACK]
+    binding["socket_options"] = [*binding.get("socket_options", ()), option]
 
 
 def _has_unix_socket(draft: Draft) -> bool:
@@ -308,8 +314,13 @@ def detect_dead_servers(draft: Draft) -> None:
     if _http2_options(draft) is None:
         return
     draft["upstream_connection_options"] = {"tcp_keepalive": EARLY_TCP_KEEPALIVE}
-    binding = draft.setdefault("upstream_bind_config", {})
-    binding["socket_options"] = [*binding.get("socket_options", ()), USER_TIMEOUT]
+    _add_socket_option(draft, USER_TIMEOUT)
+
+
+def detect_dead_outside_servers(draft: Draft) -> None:
+    """Let an external service's HTTP/2 cluster close the connection to a dead host, which all new requests share."""
+    if _http2_options(draft) is not None:
+        _add_socket_option(draft, OUTSIDE_USER_TIMEOUT)
 
 
 def complete_application_pool(draft: Draft, protocol: str) -> None:

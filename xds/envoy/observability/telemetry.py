@@ -71,7 +71,7 @@ def _tls_match(host: str) -> Draft:
     context = {"tls_params": version_range("TLSAuto", "TLS13")}
     fields: Draft = {"allow_renegotiation": True, "common_tls_context": context}
     if not _is_address(host):
-        fields["sni"] = host
+        fields["sni"] = host.removesuffix(".")
     return {
         "name": host,
         "match": Fields(),

@@ -153,7 +153,8 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
     draft = cluster.base(external.name, "STATIC")
     if is_http(external.protocol):
         cluster.set_http_version(draft, http2=external.protocol != "http")
-    server_names = [_server_name(endpoint, endpoints[0], tls) for endpoint in endpoints]
+    # A final dot only turns off the search domains. Neither an SNI nor a certificate has one.
+    server_names = [_server_name(endpoint, endpoints[0], tls).removesuffix(".") for endpoint in endpoints]
     if tls is not None:
         draft["transport_socket"] = _socket(ctx, external, tls, server_names[:1])
     hooks.CLUSTER.apply(draft, external)
@@ -169,6 +170,7 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
     transparency.complete_cluster(draft, caps_rto=external.caps_rto)
     if is_http(external.protocol):
         transparency.complete_server_pool(draft, transparency.TO_OUTSIDE)
+        transparency.detect_dead_outside_servers(draft)
     if tls is not None:
         _complete_tls(ctx, draft, external, tls, server_names)
     return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))

@@ -51,7 +51,8 @@ def server_cluster(ctx: Context, server: Server, system_ca: str, ipv6: bool) -> 
 
 
 def _verifying_socket(server: Server, system_ca: str) -> Draft:
-    name = {"san_type": "IP_ADDRESS" if is_ip(server.host) else "DNS", "matcher": {"exact": server.host}}
+    host = server.host.removesuffix(".")
+    name = {"san_type": "IP_ADDRESS" if is_ip(host) else "DNS", "matcher": {"exact": host}}
     trusted = (
         {"inline_bytes": b"".join(certificates_in(server.ca.encode()))}
         if server.ca
@@ -62,5 +63,5 @@ def _verifying_socket(server: Server, system_ca: str) -> Draft:
         "tls_params": {"tls_maximum_protocol_version": "TLSv1_3"},
         "alpn_protocols": ["h2"] if server.grpc else [],
     }
-    fields = {"common_tls_context": context, "sni": "" if is_ip(server.host) else server.host}
+    fields = {"common_tls_context": context, "sni": "" if is_ip(host) else host}
     return named_extension(SOCKET, TLS + "UpstreamTlsContext", fields)

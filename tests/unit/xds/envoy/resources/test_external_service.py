@@ -17,10 +17,12 @@ BY_ADDRESS = {"address": "192.0.2.1", "port": 443}
 OUTBOUND = "outbound:242.0.0.1:80"
 
 
-def calling(endpoints: list[Json], *policies: Json, ipv6: bool = False, **verification: Any) -> Sidecar:
+def calling(
+    endpoints: list[Json], *policies: Json, ipv6: bool = False, protocol: str = "http", **verification: Any
+) -> Sidecar:
     tls = {"enabled": True, "verification": verification}
     service = policy(
-        "MeshExternalService", "pay", match={"port": 80, "protocol": "http"}, endpoints=endpoints, tls=tls
+        "MeshExternalService", "pay", match={"port": 80, "protocol": protocol}, endpoints=endpoints, tls=tls
     )
     service |= {"labels": {"raftmesh.io/direct": "true"}, "status": {"vip": {"ip": "242.0.0.1"}}}
     return Sidecar(service, *policies, ipv6Enabled=ipv6)
@@ -101,3 +103,17 @@ def test_a_retry_goes_to_the_next_priority() -> None:
 @pytest.mark.parametrize("endpoints", [[PAY], [PAY, STANDBY]], ids=["logical", "strict"])
 def test_envoy_accepts_the_cluster(endpoints: list[Json], tmp_path: Path) -> None:
     calling(endpoints, ipv6=True).validate(tmp_path)
+
+
+def test_the_final_dot_of_a_name_is_only_used_to_resolve_it() -> None:
+    cluster = cluster_of(calling([{"address": "pay.example.com.", "port": 443}]))
+    (server,) = servers_of(cluster)
+    assert server["address"]["socketAddress"]["address"] == "pay.example.com."
+    assert "pay.example.com." not in str(cluster["transportSocket"]) + server["hostname"]
+
+
+@pytest.mark.parametrize(("protocol", "has_timeout"), [("grpc", True), ("http2", True), ("tcp", False)])
+def test_a_shared_connection_to_a_dead_host_times_out_on_any_kernel(protocol: str, has_timeout: bool) -> None:
+    binding = cluster_of(calling([PAY], protocol=protocol)).get("upstreamBindConfig", {})
+    user_timeout = {"level": "6", "name": "18", "intValue": "25000"}
+    assert (user_timeout in binding.get("socketOptions", ())) == has_timeout
