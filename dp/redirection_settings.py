@@ -70,7 +70,9 @@ def _of_rules(installed: Installed | None) -> Json:
     if installed is None:
         return {}
     rules = installed.settings["redirect"]
-    redirect = {flow: {key: rules[flow][key] for key in ("enabled", "port")} for flow in _FIELDS}
+    # Rules without outbound redirection wait for the proxy (dp/host/desired.py), so it must listen all the same.
+    keys = ("enabled", "port") if rules["outbound"]["enabled"] else ("port",)
+    redirect = {flow: {key: rules[flow][key] for key in keys} for flow in _FIELDS}
     redirect["inbound"]["preserveClientAddress"] = installed.preserves_client_address
     redirect |= {
         "dns": {key: rules["dns"][key] for key in ("port", "resolvConfigPath")},

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from dp.control_plane import bootstrap_request
+from dp.host.desired import with_protected_ports, without_proxy
 from dp.options import Options
 from dp.redirection_settings import disagreements, resolve
 from dp.transparent_proxy.record import Installed
@@ -59,6 +60,15 @@ def test_bootstrap_request_has_the_resolved_redirect_and_dns_ports(
         outbound_port,
         dns_port,
     )
+
+
+@pytest.mark.parametrize("ports", [[], [8080]])
+def test_proxy_listens_for_both_directions_while_the_reconciler_waits_for_it(ports: list[int]) -> None:
+    waiting = without_proxy(with_protected_ports(merge_settings([{"kumaDPUser": str(UID)}]), ports))
+    settings = resolve(FLAG, {}, Installed(msgspec.to_builtins(waiting)), UID).redirection
+    assert settings is not None
+    assert settings.redirect.inbound.enabled
+    assert settings.redirect.outbound.enabled
 
 
 @pytest.mark.parametrize(
