@@ -70,8 +70,10 @@ def _of_rules(installed: Installed | None) -> Json:
     if installed is None:
         return {}
     rules = installed.settings["redirect"]
-    # Rules without outbound redirection wait for the proxy (dp/host/desired.py), so it must listen all the same.
-    keys = ("enabled", "port") if rules["outbound"]["enabled"] else ("port",)
+    # The reconciler redirects at most the declared ports until the proxy listens for all traffic (dp/host/desired.py).
+    has_all_inbound_ports = rules["inbound"]["enabled"] and not rules["inbound"].get("includePorts")
+    is_waiting = not rules["outbound"]["enabled"] and not has_all_inbound_ports
+    keys = ("port",) if is_waiting else ("enabled", "port")
     redirect = {flow: {key: rules[flow][key] for key in keys} for flow in _FIELDS}
     redirect["inbound"]["preserveClientAddress"] = installed.preserves_client_address
     redirect |= {

@@ -71,6 +71,13 @@ def test_proxy_listens_for_both_directions_while_the_reconciler_waits_for_it(por
     assert settings.redirect.outbound.enabled
 
 
+def test_proxy_has_no_outbound_listener_if_the_rules_only_redirect_inbound_traffic() -> None:
+    rules = merge_settings([{"kumaDPUser": str(UID), "redirect": {"outbound": {"enabled": False}}}])
+    settings = resolve(FLAG, {}, Installed(msgspec.to_builtins(rules)), UID).redirection
+    assert settings is not None
+    assert not settings.redirect.outbound.enabled
+
+
 @pytest.mark.parametrize(
     ("running", "installed", "listening", "remedies"),
     [
