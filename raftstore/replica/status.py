@@ -72,8 +72,9 @@ class StatusReporter:
         reached = [peer for peer in node.voters if peer == me or self._links.connected(peer)]
         if 2 * len(reached) <= len(node.voters):
             others = " or ".join(peer for peer in node.voters if peer not in reached)
+            reachable = f"only {', '.join(reached)}" if reached else "none"
             return (
-                f"no quorum: of the voters {', '.join(node.voters)}, only {', '.join(reached) or 'none'} can be "
+                f"no quorum: of the voters {', '.join(node.voters)}, {reachable} can be "
                 f"reached; try {others}, which may have one"
             )
         if node.leader is not None and self._is_overloaded():
