@@ -16,6 +16,7 @@ injection.py      starts injector.py, with connections.py and replies.py, in the
 The analysis is pure:
 
 calls.py          the graph of dependencies
+decisions.py      whom a fault hits, how long it lasts, and whether traffic has met it
 symptoms.py       the signs of weaknesses in the waits of connections
 estimate.py       the time that is left
 logs.py           the lines of a log that are evidence

@@ -6,12 +6,13 @@ import asyncio
 import contextlib
 import signal
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from raftmesh.compose import faults
 from raftmesh.compose.errors import ComposeError
-from raftmesh.compose.resilience import symptoms
-from raftmesh.compose.resilience.calls import EXTERNAL, Call, count_packets, waits_of
+from raftmesh.compose.resilience import decisions, symptoms
+from raftmesh.compose.resilience.calls import EXTERNAL, Call
+from raftmesh.compose.resilience.decisions import Samples
 from raftmesh.compose.resilience.deployment import Container
 from raftmesh.compose.resilience.injector import Fault, Sample
 from raftmesh.compose.resilience.load import PHASES, POLL_S, Slowdown
@@ -20,23 +21,12 @@ from raftmesh.compose.resilience.scenarios import CALL_FAULTS, Scenario
 from raftmesh.compose.resilience.testbed import Testbed
 
 IDLE_S = 1.0
-# Before a service or a call is interrupted, its responses are late by this much. So each step between two calls lasts
-# long enough for one of the checks to be in it. Workers get the maximum, so that their queue is not empty.
-STEP_S = 0.3
-STEP_S_MAX = 0.4
-# The limits for the sum of these delays, in the requests of one call and of one check.
-CALL_STEPS_S_MAX = 1.2
-STEPS_S_MAX = 2.0
 # A timeout that equals the limit still passes.
 _TIMEOUT_MARGIN_S = 0.4
 _HANG_MARGIN_S = 0.7
-# A call with fewer requests for each check has a cache.
-_CACHED_REQUESTS_MAX = 0.5
 _DELAYED_ACK_S = 0.2
 _KILLED = 128 + signal.SIGKILL
 NO_DEPS_HINT = "if the check uses `docker compose run`, add --no-deps, or Compose starts the service again"
-
-Samples = Mapping[str, Sample]
 
 
 class NoTraffic(ComposeError):
@@ -65,7 +55,7 @@ class Experiment:
         self._was_in_use = False
         self._dropped_requests = 0
         self._began_s = 0.0
-        self._expects_hang = self._is_hang_known()
+        self._expects_hang = decisions.is_hang_known(scenario.target, self._graph, self._earlier)
 
     async def run(self) -> None:
         """Inject the fault, fill in the result, and remove the fault.
@@ -94,14 +84,6 @@ class Experiment:
 
     # --- under any fault --------------------------------------------------------------------------
 
-    def _is_hang_known(self) -> bool:
-        target = self._target
-        if target.action not in ("pause", "lose"):
-            return False
-        if target.action == "pause" and target.service in self._graph.entry_points:
-            return True
-        return any(row.symptoms.unbounded_wait and row.effect is Effect.HANGS for row in self._earlier)
-
     async def _is_hung(self, age_s: float) -> bool:
         if self._expects_hang:
             return age_s >= self._load.crowded_s + self._bed.settings.duration_s
@@ -110,9 +92,7 @@ class Experiment:
 
     def _longest_request_s(self, samples: Samples) -> float:
         owners = self._deployment.owners()
-        waits = [wait for name in self._graph.entry_points for wait in waits_of(samples, owners, name)]
-        # A serial check may have sent its request just before the fault.
-        return symptoms.longest_response_s(waits, -self._load.crowded_s - STEPS_S_MAX)
+        return decisions.longest_request_s(self._graph, samples, owners, check_s=self._load.crowded_s)
 
     async def _measure(self, is_met: Callable[[Samples, Sequence[Run]], bool], patience_s: float) -> None:
         """Run waves of checks until traffic has met the fault, and record the last. Raises NoTraffic."""
@@ -139,10 +119,9 @@ class Experiment:
         result.effect = classify(self._load.in_wave_s, runs)
         if result.effect is Effect.HANGS and not self._expects_hang:
             owners = self._deployment.owners()
-            responds = any(
-                sample.sent for name, sample in samples.items() if owners[name] in self._graph.entry_points
-            )
-            if responds and self._longest_request_s(samples) < self._bed.limits.call_s:
+            if decisions.fails_slowly(
+                self._graph, samples, owners, check_s=self._load.crowded_s, call_s=self._bed.limits.call_s
+            ):
                 result.effect = Effect.FAILS_SLOWLY
         result.checks = len(runs)
         result.failed_checks = len(failures)
@@ -154,7 +133,14 @@ class Experiment:
         load = self._load
         if not calls or load.is_long:
             return None
-        delays_s = self._delays_s(calls)
+        baseline = self._bed.baseline
+        delays_s = decisions.response_delays_s(
+            calls,
+            self._graph.workers,
+            usual_s=load.usual_s,
+            requests=baseline.requests,
+            polled=baseline.idle_requests,
+        )
         has_workers = any(call.caller in self._graph.workers for call in calls)
         # The second attempt is for an application whose timeouts are shorter than the delays.
         for share in (1.0, 0.2):
@@ -166,37 +152,12 @@ class Experiment:
             run = await load.check()
             if not run.failure:
                 step_s = share * max(delays_s.values())
-                if not has_workers:
-                    return Slowdown(run.duration_s, step_s, completions=1)
-                # A worker is only in one step at a time. So `kill` meets it in its first, and `lose` in its fourth,
-                # when it may also have fetched a batch from the backlog.
-                steps = 3.5 if self._target.action == "lose" else 0.5
-                return Slowdown(run.duration_s, step_s, completions=PHASES // 2, lead_s=steps * step_s)
+                return decisions.slowdown(
+                    self._target, check_s=run.duration_s, step_s=step_s, has_workers=has_workers
+                )
         self._slowed = {}
         await self._injectors.begin({})
         return Slowdown(load.usual_s, load.usual_s, completions=0)
-
-    def _delays_s(self, calls: Sequence[Call]) -> dict[Call, float]:
-        """Return the delay for each response of some calls."""
-        baseline = self._bed.baseline
-        # A slow check reaches each step less often.
-        step_s = min(max(STEP_S, self._load.usual_s / 2), STEP_S_MAX)
-        delays_s = {}
-        total_s = 0.0
-        for call in calls:
-            if call.caller not in self._graph.workers:
-                steps = max(1.0, baseline.requests.get(call.link, 0))
-                # The checks cannot occupy all steps of a long loop, so its time is left to the other calls.
-                delays_s[call] = min(step_s, (CALL_STEPS_S_MAX if steps <= PHASES else STEP_S_MAX) / steps)
-                total_s += steps * delays_s[call]
-        delays_s = {call: delay_s / max(1, total_s / STEPS_S_MAX) for call, delay_s in delays_s.items()}
-        # A worker should be found at its work, and not while it waits for the next job.
-        of_workers = [call for call in calls if call not in delays_s]
-        polls = [call for call in of_workers if call.is_subscription or call.link in baseline.idle_requests]
-        busy = {call.caller for call in of_workers if call not in polls}
-        for call in of_workers:
-            delays_s[call] = 0.0 if call in polls and call.caller in busy else STEP_S_MAX
-        return delays_s
 
     def _namespaces(self, service: str) -> list[str]:
         return [instance.namespace for instance in self._deployment.instances(service) if instance.namespace]
@@ -243,8 +204,7 @@ class Experiment:
 
     async def _stray_hits(self, call: Call) -> int:
         """Return the hits of a cached call that only acknowledge a response from before the fault."""
-        is_cached = self._bed.baseline.requests.get(call.link, 0) < _CACHED_REQUESTS_MAX
-        if not is_cached or call.is_subscription or call.caller in self._graph.workers:
+        if not decisions.may_have_stray_hits(call, self._graph, self._bed.baseline.requests):
             return 0
         await self._bed.sleep(_DELAYED_ACK_S)
         has_failed = any(run.failure for run in self._load.runs(self._load.interrupted))
@@ -334,16 +294,15 @@ class Experiment:
                 await self._bed.sleep(IDLE_S)
                 await self._begin(instances, undo)
             else:
-                workers = self._graph.direct_callers_of(target.service) & self._graph.workers
-                calls = [call for call in self._graph.calls if call.caller in (target.service, *workers)]
+                calls = decisions.calls_to_delay(target, self._graph)
                 slowdown = await self._slow_down(calls) if target.ends_service else None
                 await self._load.strike(lambda: self._begin(instances, undo), slowdown)
             if target.action == "stop":
                 await self._judge_shutdown()
-            # A warm cache may have hidden all calls from the observation, so each service gets one long wait.
-            is_unused = any(row.untested for row in self._earlier)
-            await self._measure(self._is_service_met, 0.0 if is_unused else self._bed.limits.recovery_s)
-            if self._expects_failover(instances):
+            patience_s = decisions.patience_s(self._earlier, self._bed.limits.recovery_s)
+            await self._measure(self._is_service_met, patience_s)
+            survivors = len(instances) - len(self.victims)
+            if decisions.expects_failover(target.service, self._graph, survivors=survivors):
                 await self._judge_failover()
             await self._require_state()
 
@@ -396,52 +355,27 @@ class Experiment:
         peers = self._graph.peers_of(self._target.service)
 
         def use(instance: Container) -> tuple[int, int]:
-            flows = samples.get(instance.namespace, Sample()).flows
-            flows = [(flow, count) for flow, count in flows if owners.get(flow.peer) not in peers]
-            return sum(count for flow, count in flows if flow.kind == "incoming"), sum(
-                count for _, count in flows
-            )
+            return decisions.replica_use(samples.get(instance.namespace, Sample()), owners, peers)
 
         is_single = self._target.fault.endswith("-one") or self._target.action == "partition"
         self.victims = [max(instances, key=use)] if is_single else list(instances)
         self._was_in_use = any(use(victim) > (0, 0) for victim in self.victims)
 
     def _is_service_met(self, samples: Samples, runs: Sequence[Run]) -> bool:
-        service = self._target.service
-        own = {victim.namespace for victim in self.victims}
-        if any(run.failure for run in runs):
-            return True
-        if self._target.action == "partition":
-            return any(samples[namespace].hits for namespace in own if namespace in samples)
-        if service in self._graph.workers:
-            return self._was_in_use or any(
-                call.caller == service and not call.is_rare for call in self._graph.calls
-            )
-        if any(sample.hits for namespace, sample in samples.items() if namespace not in own):
-            return True
-        owners = self._deployment.owners()
-        # Callers that have left a replica in use have met its fault.
-        if not self._was_in_use:
-            owners = {key: name for key, name in owners.items() if name != service}
-            owners |= {key: service for victim in self.victims for key in (victim.id, *victim.addresses)}
-        peers = self._graph.peers_of(service)
-        callers = {
-            caller for caller, callee, _ in count_packets(samples, owners, "request") if callee == service
-        }
-        callers |= {peer for name, peer, _ in count_packets(samples, owners, "incoming") if name == service}
-        return bool(callers - (peers & {service}))
-
-    def _expects_failover(self, instances: Sequence[Container]) -> bool:
-        service = self._target.service
-        has_others = len(self.victims) < len(instances) or bool(self._graph.peers_of(service) - {service})
-        # The check's own client cannot choose another replica.
-        return has_others and service not in self._graph.entry_points
+        victims = {key for victim in self.victims for key in (victim.namespace, *victim.addresses)}
+        return any(run.failure for run in runs) or decisions.is_service_met(
+            self._target,
+            self._graph,
+            samples,
+            self._deployment.owners(),
+            victims=victims,
+            was_in_use=self._was_in_use,
+        )
 
     async def _judge_failover(self) -> None:
         """Keep the fault until a whole wave of checks succeeds, or the time for a failover has passed."""
         result = self._result
-        is_known = any(row.symptoms.no_failover for row in self._earlier)
-        limit_s = 0.0 if is_known else self._bed.limits.call_s
+        limit_s = decisions.failover_limit_s(self._earlier, self._bed.limits.call_s)
         failed = result.failed_checks
         checks = result.checks
         wave_began_s = 0.0

@@ -1,0 +1,171 @@
+"""The decisions of an experiment: whom a fault hits, how long it lasts, and whether traffic has met it. Pure.
+
+`owners` maps each network namespace and address to its service, as `Deployment.owners` does. `earlier` has the results
+of the earlier scenarios of the same service.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from raftmesh.compose.resilience import symptoms
+from raftmesh.compose.resilience.calls import Call, Graph, Link, count_packets, waits_of
+from raftmesh.compose.resilience.injector import Sample
+from raftmesh.compose.resilience.load import PHASES, Slowdown
+from raftmesh.compose.resilience.results import Effect, Result, Target
+
+# Before a service or a call is interrupted, its responses are late by this much. So each step between two calls lasts
+# long enough for one of the checks to be in it. Workers get the maximum, so that their queue is not empty.
+STEP_S = 0.3
+STEP_S_MAX = 0.4
+# The limits for the sum of these delays, in the requests of one call and of one check.
+CALL_STEPS_S_MAX = 1.2
+STEPS_S_MAX = 2.0
+# A call with fewer requests for each check has a cache.
+_CACHED_REQUESTS_MAX = 0.5
+
+Samples = Mapping[str, Sample]
+Owners = Mapping[str, str]
+
+
+# --- before the fault -----------------------------------------------------------------------------
+
+
+def calls_to_delay(target: Target, graph: Graph) -> list[Call]:
+    """Return the calls whose steps are stretched before a service ends: its own, and those of its workers."""
+    workers = graph.direct_callers_of(target.service) & graph.workers
+    return [call for call in graph.calls if call.caller in (target.service, *workers)]
+
+
+def response_delays_s(
+    calls: Sequence[Call],
+    workers: Collection[str],
+    *,
+    usual_s: float,
+    requests: Mapping[Link, float],
+    polled: Collection[Link],
+) -> dict[Call, float]:
+    """Return the delay for each response of some calls.
+
+    Args:
+        usual_s: The check's duration without a fault.
+        requests: The number of each call's requests for one check.
+        polled: The calls that are also made without a check.
+    """
+    # A slow check reaches each step less often.
+    step_s = min(max(STEP_S, usual_s / 2), STEP_S_MAX)
+    delays_s = {}
+    total_s = 0.0
+    for call in calls:
+        if call.caller not in workers:
+            steps = max(1.0, requests.get(call.link, 0))
+            # The checks cannot occupy all steps of a long loop, so its time is left to the other calls.
+            delays_s[call] = min(step_s, (CALL_STEPS_S_MAX if steps <= PHASES else STEP_S_MAX) / steps)
+            total_s += steps * delays_s[call]
+    delays_s = {call: delay_s / max(1, total_s / STEPS_S_MAX) for call, delay_s in delays_s.items()}
+    # A worker should be found at its work, and not while it waits for the next job.
+    of_workers = [call for call in calls if call not in delays_s]
+    polls = [call for call in of_workers if call.is_subscription or call.link in polled]
+    busy = {call.caller for call in of_workers if call not in polls}
+    for call in of_workers:
+        delays_s[call] = 0.0 if call in polls and call.caller in busy else STEP_S_MAX
+    return delays_s
+
+
+def slowdown(target: Target, *, check_s: float, step_s: float, has_workers: bool) -> Slowdown:
+    """Return when a fault begins, given the duration of a delayed check and of its longest step."""
+    if not has_workers:
+        return Slowdown(check_s, step_s, completions=1)
+    # A worker is only in one step at a time. So `kill` meets it in its first, and `lose` in its fourth, when it may
+    # also have fetched a batch from the backlog.
+    steps = 3.5 if target.action == "lose" else 0.5
+    return Slowdown(check_s, step_s, completions=PHASES // 2, lead_s=steps * step_s)
+
+
+def replica_use(sample: Sample, owners: Owners, peers: Collection[str]) -> tuple[int, int]:
+    """Return a replica's incoming packets and all its packets, without those of its cluster. The busiest is greatest."""
+    flows = [(flow, count) for flow, count in sample.flows if owners.get(flow.peer) not in peers]
+    incoming = sum(count for flow, count in flows if flow.kind == "incoming")
+    return incoming, sum(count for _, count in flows)
+
+
+# --- whether traffic has met it -------------------------------------------------------------------
+
+
+def may_have_stray_hits(call: Call, graph: Graph, requests: Mapping[Link, float]) -> bool:
+    """Return whether a cut may only be hit by the acknowledgement of an earlier response, because of a cache."""
+    is_cached = requests.get(call.link, 0) < _CACHED_REQUESTS_MAX
+    return is_cached and not call.is_subscription and call.caller not in graph.workers
+
+
+def is_service_met(
+    target: Target,
+    graph: Graph,
+    samples: Samples,
+    owners: Owners,
+    *,
+    victims: Collection[str],
+    was_in_use: bool,
+) -> bool:
+    """Return whether traffic has met the fault of a service, although no check has failed.
+
+    Args:
+        victims: The namespaces and addresses of the replicas that have the fault.
+        was_in_use: One of them had traffic just before the fault.
+    """
+    service = target.service
+    if target.action == "partition":
+        return any(sample.hits for namespace, sample in samples.items() if namespace in victims)
+    if service in graph.workers:
+        return was_in_use or any(call.caller == service and not call.is_rare for call in graph.calls)
+    if any(sample.hits for namespace, sample in samples.items() if namespace not in victims):
+        return True
+    # Callers that have left a replica in use have met its fault. Otherwise, only calls to the victims count.
+    if not was_in_use:
+        owners = {key: name for key, name in owners.items() if name != service or key in victims}
+    callers = {caller for caller, callee, _ in count_packets(samples, owners, "request") if callee == service}
+    callers |= {peer for name, peer, _ in count_packets(samples, owners, "incoming") if name == service}
+    return bool(callers - (graph.peers_of(service) & {service}))
+
+
+def patience_s(earlier: Sequence[Result], recovery_s: float) -> float:
+    """Return how long the fault of a service waits for traffic."""
+    # A warm cache may have hidden all calls from the observation, so each service gets one long wait.
+    return 0.0 if any(row.untested for row in earlier) else recovery_s
+
+
+# --- how long it lasts ----------------------------------------------------------------------------
+
+
+def is_hang_known(target: Target, graph: Graph, earlier: Sequence[Result]) -> bool:
+    """Return whether the checks are bound to hang, so that they need not wait for the time limit."""
+    if target.action not in ("pause", "lose"):
+        return False
+    if target.action == "pause" and target.service in graph.entry_points:
+        return True
+    return any(row.symptoms.unbounded_wait and row.effect is Effect.HANGS for row in earlier)
+
+
+def longest_request_s(graph: Graph, samples: Samples, owners: Owners, *, check_s: float) -> float:
+    """Return the longest wait of a request to an entry point. `check_s` is the check's usual duration."""
+    waits = [wait for name in graph.entry_points for wait in waits_of(samples, owners, name)]
+    # A serial check may have sent its request just before the fault.
+    return symptoms.longest_response_s(waits, -check_s - STEPS_S_MAX)
+
+
+def fails_slowly(graph: Graph, samples: Samples, owners: Owners, *, check_s: float, call_s: float) -> bool:
+    """Return whether a check that ran out of time got each of its responses within `call_s`."""
+    responds = any(sample.sent for name, sample in samples.items() if owners[name] in graph.entry_points)
+    return responds and longest_request_s(graph, samples, owners, check_s=check_s) < call_s
+
+
+def expects_failover(service: str, graph: Graph, *, survivors: int) -> bool:
+    """Return whether the check should succeed during a service's fault, which has spared some of its replicas."""
+    has_others = survivors > 0 or bool(graph.peers_of(service) - {service})
+    # The check's own client cannot choose another replica.
+    return has_others and service not in graph.entry_points
+
+
+def failover_limit_s(earlier: Sequence[Result], call_s: float) -> float:
+    """Return the time that a failover may take; 0 if it is known not to happen."""
+    return 0.0 if any(row.symptoms.no_failover for row in earlier) else call_s

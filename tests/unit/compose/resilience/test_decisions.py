@@ -1,0 +1,118 @@
+"""Unit tests of raftmesh/compose/resilience/decisions.py."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftmesh.compose.resilience import decisions
+from raftmesh.compose.resilience.calls import Call, Graph
+from raftmesh.compose.resilience.connections import Wait
+from raftmesh.compose.resilience.injector import Flow, Sample
+from raftmesh.compose.resilience.results import Effect, Result, Symptoms, Target
+
+API = Call("web", "api", 80)
+QUEUE = Call("web", "queue", 80)
+POLL = Call("worker", "queue", 80)
+JOB = Call("worker", "api", 80)
+GRAPH = Graph(calls=[API, QUEUE, POLL, JOB], entry_points=["web"])
+# Here, a replica's namespace and its address have the same name.
+OWNERS = {"web-1": "web", "api-1": "api", "api-2": "api", "queue-1": "queue", "worker-1": "worker"}
+
+
+def row(effect: Effect = Effect.FAILS_FAST, **symptoms: Any) -> Result:
+    return Result("earlier", effect=effect, symptoms=Symptoms(**symptoms))
+
+
+def calling(*peers: str) -> Sample:
+    return Sample(flows=[(Flow("request", peer, 80), 1) for peer in peers])
+
+
+def delays_s(calls: list[Call], requests: float = 1) -> list[float]:
+    counts = {call.link: requests for call in calls}
+    found = decisions.response_delays_s(calls, {"worker"}, usual_s=0.05, requests=counts, polled={POLL.link})
+    return [found[call] for call in calls]
+
+
+def test_the_end_of_a_service_is_prepared_in_its_own_calls_and_those_of_its_workers() -> None:
+    assert decisions.calls_to_delay(Target("kill", "web"), GRAPH) == [API, QUEUE]
+    assert decisions.calls_to_delay(Target("kill", "queue"), GRAPH) == [POLL, JOB]
+
+
+def test_the_delays_of_one_check_are_limited() -> None:
+    assert delays_s([API]) == [decisions.STEP_S]
+    assert 100 * sum(delays_s([API], requests=100)) == pytest.approx(decisions.STEP_S_MAX)
+    assert 4 * sum(delays_s([API, QUEUE], requests=4)) == pytest.approx(decisions.STEPS_S_MAX)
+
+
+def test_a_worker_is_delayed_at_its_work_and_only_otherwise_at_its_queue() -> None:
+    assert delays_s([POLL, JOB]) == [0, decisions.STEP_S_MAX]
+    assert delays_s([POLL]) == [decisions.STEP_S_MAX]
+
+
+def test_a_kill_and_a_loss_meet_a_worker_in_different_steps() -> None:
+    def lead_s(fault: str, *, has_workers: bool) -> float:
+        return decisions.slowdown(Target(fault, "api"), check_s=1, step_s=0.4, has_workers=has_workers).lead_s
+
+    assert lead_s("kill", has_workers=True) < 0.4 < lead_s("lose", has_workers=True)
+    assert lead_s("lose", has_workers=False) == 0
+
+
+def test_the_traffic_within_a_cluster_makes_no_replica_the_busiest() -> None:
+    gossiping = Sample(flows=[(Flow("incoming", "api-2", 80), 99)])
+    serving = Sample(flows=[(Flow("incoming", "web-1", 80), 1)])
+    assert decisions.replica_use(serving, OWNERS, {"api"}) > decisions.replica_use(gossiping, OWNERS, {"api"})
+
+
+@pytest.mark.parametrize(
+    ("fault", "samples", "was_in_use", "is_met"),
+    [
+        ("kill-one", {"web-1": calling("queue-1")}, True, False),
+        ("kill-one", {"web-1": calling("api-1")}, False, True),
+        ("kill-one", {"web-1": calling("api-2")}, False, False),
+        ("kill-one", {"web-1": calling("api-2")}, True, True),
+        ("kill-one", {"web-1": Sample(hits=1)}, False, True),
+        ("lose-one", {"api-1": Sample(hits=1)}, False, False),
+        ("partition", {"api-1": Sample(hits=1)}, False, True),
+        ("partition", {"web-1": calling("api-1")}, True, False),
+    ],
+)
+def test_a_replicas_fault_is_met_by_a_call_to_it_or_by_a_caller_that_has_left_it(
+    fault: str, samples: dict[str, Sample], was_in_use: bool, is_met: bool
+) -> None:
+    target = Target(fault, "api")
+    found = decisions.is_service_met(target, GRAPH, samples, OWNERS, victims={"api-1"}, was_in_use=was_in_use)
+    assert found == is_met
+
+
+def test_only_a_cached_call_has_stray_hits() -> None:
+    assert decisions.may_have_stray_hits(API, GRAPH, {API.link: 0.1})
+    assert not decisions.may_have_stray_hits(API, GRAPH, {API.link: 1})
+    assert not decisions.may_have_stray_hits(JOB, GRAPH, {})
+
+
+def test_a_known_outcome_is_not_awaited_again() -> None:
+    assert decisions.patience_s([row()], 30) == 30
+    assert decisions.patience_s([Result("earlier", untested="no call")], 30) == 0
+    assert decisions.failover_limit_s([row()], 10) == 10
+    assert decisions.failover_limit_s([row(no_failover="it failed")], 10) == 0
+    hung = [row(Effect.HANGS, unbounded_wait="it waited")]
+    assert decisions.is_hang_known(Target("pause", "api"), GRAPH, hung)
+    assert decisions.is_hang_known(Target("pause", "web"), GRAPH, [])
+    assert not decisions.is_hang_known(Target("kill", "api"), GRAPH, hung)
+    assert not decisions.is_hang_known(Target("pause", "api"), GRAPH, [row(unbounded_wait="a worker waited")])
+
+
+@pytest.mark.parametrize(("seconds", "sent", "expected"), [(2, 5, True), (11, 5, False), (2, 0, False)])
+def test_a_check_fails_slowly_if_each_request_gets_its_response(
+    seconds: int, sent: int, expected: bool
+) -> None:
+    samples = {"web-1": Sample(waits=[Wait(True, "host", 80, 0.1, seconds, seconds)], sent=sent)}
+    assert decisions.fails_slowly(GRAPH, samples, OWNERS, check_s=0.1, call_s=10) == expected
+
+
+def test_a_failover_needs_a_survivor_and_a_caller_in_the_project() -> None:
+    assert decisions.expects_failover("api", GRAPH, survivors=1)
+    assert not decisions.expects_failover("api", GRAPH, survivors=0)
+    assert not decisions.expects_failover("web", GRAPH, survivors=1)
