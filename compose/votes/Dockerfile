@@ -7,6 +7,6 @@ RUN apt-get update \
 RUN cd /etc/postgresql/*/main \
  && printf "listen_addresses = '*'\nssl = off\n" >>postgresql.conf \
  && echo "host all all samenet trust" >>pg_hba.conf
-COPY ads.py vote.py nginx.conf /app/
+COPY ads.py vote.py nginx.conf nginx.mended.conf /app/
 RUN chmod -R a+rX /app
 WORKDIR /app

@@ -3,8 +3,7 @@ services:
   nginx:
     restart: unless-stopped
     stop_signal: SIGQUIT
-    environment:
-      READ_TIMEOUT: 4s
+    command: nginx -c /app/nginx.mended.conf
   vote:
     restart: unless-stopped
     command: /usr/bin/python3 vote.py --mended

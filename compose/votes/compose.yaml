@@ -1,4 +1,4 @@
-# A small poll with seven planted weaknesses, which `raftmesh compose test` finds (docs/start/compose-test.md).
+# A small poll with nine planted weaknesses, which `raftmesh compose test` finds (docs/start/compose-test.md).
 # compose.mended.yaml mends them.
 x-service: &service
   build:
@@ -13,10 +13,7 @@ x-service: &service
 services:
   nginx:
     <<: *service
-    # Weakness 1, a missing timeout: this is nginx's default, for which no visitor waits.
-    environment:
-      READ_TIMEOUT: 60s
-    command: sh -c 'echo "proxy_read_timeout $$READ_TIMEOUT;" >timeout.conf && exec nginx -c /app/nginx.conf'
+    command: nginx -c /app/nginx.conf
     ports: ["127.0.0.1:${WEB_PORT:-8080}:80"]
     depends_on: [vote]
   vote:

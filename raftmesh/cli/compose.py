@@ -279,7 +279,7 @@ class ScenarioFlags:
     call_timeout_s: float | None = flag(
         "--call-timeout",
         type=_LIFETIME,
-        help="the longest acceptable wait for one response, or for a failover (default: 10s, or more for slow ones)",
+        help="the longest acceptable wait for a response, a failover or a new address (default: 10s, or more if slow)",
     )
     check_timeout_s: float | None = flag(
         "--check-timeout",
@@ -444,7 +444,7 @@ def _add_repeat_commands(report: Report, check: Sequence[str]) -> None:
 
     for result in report.results:
         result.repeat = repeat([result.scenario])
-    for finding in report.findings:
+    for finding in (*report.findings, *report.notes):
         finding.repeat = repeat(finding.essential_scenarios)
 
 
@@ -455,6 +455,8 @@ def _report_lines(report: Report, directory: Path) -> list[str]:
             lines += [f"{number}. Accepted: {finding.title}", ""]
         else:
             lines += [f"{number}. {finding.title}", *reports.finding_lines(finding), ""]
+    for note in report.notes:
+        lines += [f"Note: {note.title}", *reports.finding_lines(note), ""]
     rows = [reports.cells(result, report) for result in report.results]
     lines += [fit_table(reports.COLUMNS, rows, reports.WIDTH, spare=()), ""]
     lines.append(f"Wrote {directory / 'report.html'}, with results.json and junit.xml beside it.")

@@ -30,6 +30,8 @@ class Call(Struct, frozen=True, order=True, rename="camel"):
         is_one_way: The callee has sent no data.
         is_rare: Some periods of the observation lack it, as if its results were cached.
         is_subscription: Without any fault, the caller waits for seconds, as for the next message of a queue.
+        is_unanswered: Each check sends something, but the callee does not respond to that. It may still greet a
+            new connection, or send heartbeats.
     """
 
     caller: str
@@ -40,18 +42,25 @@ class Call(Struct, frozen=True, order=True, rename="camel"):
     is_http: bool = False
     is_rare: bool = False
     is_subscription: bool = False
+    is_unanswered: bool = False
 
     @property
     def link(self) -> Link:
         """The caller, the callee and the port."""
         return self.caller, self.callee, self.port
 
+    @property
+    def expects_responses(self) -> bool:
+        """Whether a working callee responds to the requests."""
+        return not (self.is_one_way or self.is_unanswered)
+
 
 class Period(NamedTuple):
-    """A time of observation, with the traffic of each namespace."""
+    """A time of observation, with the traffic of each namespace and the number of checks that ran."""
 
     seconds: float
     samples: Mapping[str, Sample]
+    checks: int = 0
 
 
 class Graph(Struct, frozen=True, rename="camel"):
@@ -89,6 +98,12 @@ class Graph(Struct, frozen=True, rename="camel"):
     def direct_callers_of(self, service: str) -> set[str]:
         """Return the other services that call a service themselves."""
         return {call.caller for call in self.calls if call.callee == service} - {service}
+
+    def unanswered_callers_of(self, service: str) -> list[str]:
+        """Return the other services whose messages a service does not acknowledge, sorted."""
+        return sorted(
+            {call.caller for call in self.calls if call.callee == service and call.is_unanswered} - {service}
+        )
 
     def peers_of(self, service: str) -> set[str]:
         """Return the services with which a service forms a cluster: they call each other at the same port."""
@@ -131,6 +146,7 @@ def build_graph(
     answered = total("response")
     with_http = total("http")
     subscriptions = _subscriptions(idle, owners)
+    unanswered = {link for period in busy for link in _unanswered(period, owners)}
 
     calls = []
     untested = []
@@ -148,6 +164,7 @@ def build_graph(
             is_http=link in with_http,
             is_rare=is_rare,
             is_subscription=link in subscriptions,
+            is_unanswered=link in unanswered and link not in with_http,
         )
         calls.append(call)
     datagrams = {link[:2] for link in total("datagram") if link[1:] != (EXTERNAL, _DNS_PORT)}
@@ -184,6 +201,12 @@ def waits_of(samples: Mapping[str, Sample], owners: Mapping[str, str], service: 
     return waits
 
 
+def client_errors(samples: Mapping[str, Sample], owners: Mapping[str, str], service: str) -> set[int]:
+    """Return the 4xx statuses with which a service has responded."""
+    own = [sample for namespace, sample in samples.items() if owners.get(namespace) == service]
+    return {status for sample in own for status in sample.client_errors}
+
+
 def _subscriptions(idle: Period, owners: Mapping[str, str]) -> set[Link]:
     links = set()
     for service in set(owners.values()):
@@ -191,3 +214,10 @@ def _subscriptions(idle: Period, owners: Mapping[str, str]) -> set[Link]:
             if not wait.is_served and wait.seconds >= _SUBSCRIPTION_SHARE * idle.seconds:
                 links.add((service, wait.peer, wait.port))
     return links
+
+
+def _unanswered(period: Period, owners: Mapping[str, str]) -> set[Link]:
+    """Return the calls that had a request for each check of a period, but a response for fewer than half."""
+    requests = count_packets(period.samples, owners, "request")
+    responses = count_packets(period.samples, owners, "response")
+    return {link for link, count in requests.items() if 2 * responses[link] < period.checks <= count}

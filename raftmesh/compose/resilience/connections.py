@@ -17,6 +17,7 @@ WAITS_MAX = 500
 SHORTEST_WAIT_S = 0.02
 """Shorter waits are not reported."""
 _REQUEST_LINE = re.compile(rb"(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) (/|http://)")
+_CLIENT_ERROR = re.compile(rb"HTTP/1\.[01] (4\d\d)")
 # The headers of HTTP/2's frames SETTINGS (as an acknowledgement), PING and WINDOW_UPDATE, and of RST_STREAM.
 _HTTP2_CONTROL = (b"\0\0\0\4\1", b"\0\0\x08\6", b"\0\0\4\x08")
 _HTTP2_CONTROL_BYTES_MAX = 64
@@ -75,6 +76,12 @@ def is_opening(packet: Packet) -> bool:
 def begins_http_request(packet: Packet) -> bool:
     """Return whether a packet begins a request of HTTP/1 without TLS."""
     return _REQUEST_LINE.match(packet.payload) is not None
+
+
+def client_error(packet: Packet) -> int | None:
+    """Return the status of an outgoing packet that begins a 4xx response of HTTP/1 without TLS."""
+    found = None if packet.is_incoming else _CLIENT_ERROR.match(packet.payload)
+    return int(found[1]) if found else None
 
 
 class Connections:

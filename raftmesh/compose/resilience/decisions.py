@@ -6,13 +6,16 @@ of the earlier scenarios of the same service.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
 
 from raftmesh.compose.resilience import symptoms
 from raftmesh.compose.resilience.calls import Call, Graph, Link, count_packets, waits_of
 from raftmesh.compose.resilience.injector import Sample
 from raftmesh.compose.resilience.load import PHASES, Slowdown
 from raftmesh.compose.resilience.results import Effect, Result, Target
+from raftmesh.compose.resilience.settings import Limits
 
 # Before a service or a call is interrupted, its responses are late by this much. So each step between two calls lasts
 # long enough for one of the checks to be in it. Workers get the maximum, so that their queue is not empty.
@@ -83,7 +86,7 @@ def slowdown(target: Target, *, check_s: float, step_s: float, has_workers: bool
 
 
 def replica_use(sample: Sample, owners: Owners, peers: Collection[str]) -> tuple[int, int]:
-    """Return a replica's incoming packets and all its packets, without those of its cluster. The busiest is greatest."""
+    """Return a replica's incoming packets and all its packets, without those within its cluster."""
     flows = [(flow, count) for flow, count in sample.flows if owners.get(flow.peer) not in peers]
     incoming = sum(count for flow, count in flows if flow.kind == "incoming")
     return incoming, sum(count for _, count in flows)
@@ -96,6 +99,25 @@ def may_have_stray_hits(call: Call, graph: Graph, requests: Mapping[Link, float]
     """Return whether a cut may only be hit by the acknowledgement of an earlier response, because of a cache."""
     is_cached = requests.get(call.link, 0) < _CACHED_REQUESTS_MAX
     return is_cached and not call.is_subscription and call.caller not in graph.workers
+
+
+def is_call_met(
+    target: Target, graph: Graph, samples: Samples, owners: Owners, *, stray_hits: int = 0
+) -> bool:
+    """Return whether traffic has met the fault of a call."""
+    if hits(samples, owners, target.caller) > stray_hits:
+        return True
+    # A callee that does not respond gives the injector nothing to delay. But a worker's response may yet come.
+    may_respond = target.caller in graph.workers and target.caller not in graph.unanswered_callers_of(
+        target.service
+    )
+    has_sent = target.link in count_packets(samples, owners, "request")
+    return target.action in ("hang", "slow") and has_sent and not may_respond
+
+
+def hits(samples: Samples, owners: Owners, service: str) -> int:
+    """Return the number of a service's packets and lookups that have met the fault."""
+    return sum(sample.hits for namespace, sample in samples.items() if owners.get(namespace) == service)
 
 
 def is_service_met(
@@ -169,3 +191,124 @@ def expects_failover(service: str, graph: Graph, *, survivors: int) -> bool:
 def failover_limit_s(earlier: Sequence[Result], call_s: float) -> float:
     """Return the time that a failover may take; 0 if it is known not to happen."""
     return 0.0 if any(row.symptoms.no_failover for row in earlier) else call_s
+
+
+def awaits_health_checks(result: Result, graph: Graph) -> bool:
+    """Return whether a cut must go on, because a load balancer may yet remove a caller whose health check fails."""
+    target = result.target
+    return target.action == "cut" and not result.failed_checks and target.caller not in graph.workers
+
+
+def known_unrecovered(earlier: Sequence[Result]) -> set[str]:
+    """Return the services that are known not to recover from a fault of this service."""
+    # A failed start says nothing about a caller that keeps running.
+    return {service for row in earlier if not row.target.starter for service in row.symptoms.unrecovered}
+
+
+def ignores_stop_signal(service: str, results: Sequence[Result]) -> bool:
+    """Return whether a service is known to be killed after its grace period, so that waiting for it is useless."""
+    return any(row.target.service == service and row.symptoms.has_missed_grace_period for row in results)
+
+
+def must_start_alone(service: str, optional: Collection[str], earlier: Sequence[Result]) -> bool:
+    """Return whether a caller must work if it starts without a service: it is optional, and not known to be needed."""
+    return service in optional and not any(
+        row.failed_checks and row.target.fault == "kill" for row in earlier
+    )
+
+
+class Start(NamedTuple):
+    """A caller that was started while its callee is down.
+
+    Attributes:
+        started_s: The last time, since its start, at which it did not listen or work yet.
+        has_tried: It has looked up or called the callee.
+        has_exited: It has exited at least once. With `is_down`, nothing will start it again.
+    """
+
+    started_s: float = 0.0
+    is_starting: bool = False
+    has_tried: bool = False
+    has_exited: bool = False
+    is_down: bool = False
+
+    def limit_s(self, limits: Limits, *, awaits_success: bool) -> float:
+        """Return until when the callee stays down, in seconds since the caller's start.
+
+        Args:
+            awaits_success: The check should succeed without the callee, but does not yet.
+        """
+        if self.has_exited:
+            return limits.call_s if awaits_success and not self.is_down else 0.0
+        if self.is_starting and (awaits_success or not self.has_tried):
+            return limits.recovery_s
+        # A load balancer needs some time to notice that the caller is back.
+        return self.started_s + limits.call_s if awaits_success else 0.0
+
+
+class Move:
+    """Follows the callers of a service that has started at another address. Times are seconds since that start.
+
+    Attributes:
+        stale: For each caller that has not followed within the limit of a call, the time at which it still connected
+            to a former address, since the service was ready.
+    """
+
+    def __init__(self, service: str, graph: Graph, limits: Limits, earlier: Sequence[Result]) -> None:
+        self.stale: dict[str, float] = {}
+        self._service = service
+        self._limits = limits
+        self._patience_s = patience_s(earlier, limits.recovery_s)
+        self._unrecovered = known_unrecovered(earlier)
+        self._callers = graph.direct_callers_of(service)
+        self._regular = {call.caller for call in graph.calls if call.callee == service and not call.is_rare}
+        self._regular &= self._callers
+        self._followers: set[str] = set()
+        self._former_connects: Counter[str] = Counter()
+        self._started_s = 0.0
+        self._observed_s = 0.0
+        self._is_starting = True
+
+    @property
+    def is_met(self) -> bool:
+        """Whether the service has a caller that needs the new address."""
+        return bool(self._regular or self._followers or self._former_connects)
+
+    def observe(
+        self, now_s: float, samples: Samples, owners: Owners, *, former: Collection[str], is_starting: bool
+    ) -> None:
+        """Account for the traffic since the start. `former` has the addresses that the service has left."""
+        self._is_starting = is_starting
+        if is_starting:
+            self._started_s = now_s
+        connects: Counter[str] = Counter()
+        for namespace, sample in samples.items():
+            caller = owners.get(namespace, "")
+            for flow, count in sample.flows if caller in self._callers else ():
+                # Data for a former address proves nothing, because it may belong to an old connection.
+                if flow.kind == "connect" and flow.peer in former:
+                    connects[caller] += count
+                elif flow.kind == "request" and owners.get(flow.peer) == self._service:
+                    self._followers.add(caller)
+        if self._observed_s >= self._started_s + self._limits.call_s:
+            self.stale |= dict.fromkeys(connects - self._former_connects, self._observed_s - self._started_s)
+        for caller in self._followers:
+            self.stale.pop(caller, None)
+        self._former_connects = connects
+        self._observed_s = now_s
+
+    def limit_s(self, *, is_check_failing: bool) -> float:
+        """Return until when the service stays at its new address."""
+        limits = self._limits
+        if self._is_starting:
+            return limits.recovery_s
+        # Such a caller may pause before its next attempt, which tells whether it has looked up the name again.
+        if self._former_connects.keys() - self._followers - self.stale.keys():
+            return self._started_s + max(limits.recovery_s, 2 * limits.call_s)
+        if not self.is_met:
+            return self._patience_s
+        is_explained = bool(self.stale or self._unrecovered)
+        is_awaited = bool(self._regular - self._followers - self.stale.keys() - self._unrecovered)
+        return (
+            self._started_s + limits.call_s if is_awaited or (is_check_failing and not is_explained) else 0.0
+        )

@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 import ipaddress
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, NamedTuple
 
 import msgspec
@@ -49,6 +49,7 @@ class Container(NamedTuple):
         health_delay_s: How long Docker may need to notice that it is healthy.
         namespace: The ID of the container whose network it uses; "" unless that network is the project's own.
         addresses: Those of its own namespace; none if it shares another.
+        dynamic_networks: The networks in which Docker chooses its address at each start.
         names: The host names under which the project's other containers find it.
         chosen_ports: The host's endpoint for each published port that Docker chooses again at each start.
         started_at: The time of its last start, as in RFC 3339. `finished_at` is that of its last exit.
@@ -68,6 +69,7 @@ class Container(NamedTuple):
     health_delay_s: float
     namespace: str
     addresses: list[str]
+    dynamic_networks: list[str]
     names: set[str]
     chosen_ports: dict[str, Endpoint]
     started_at: str
@@ -107,6 +109,7 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
             health_delay_s=delay_ns / 1e9,
             namespace=namespaces.get(shared or details["Id"], ""),
             addresses=list(filter(None, addresses)),
+            dynamic_networks=_dynamic_networks(details),
             names=_host_names(details),
             chosen_ports=_chosen_ports(details),
             started_at=details["State"]["StartedAt"],
@@ -117,6 +120,13 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
         )
         containers.append(container)
     return sorted(containers, key=lambda container: container.name)
+
+
+def _dynamic_networks(details: Mapping[str, Any]) -> list[str]:
+    networks = details["NetworkSettings"]["Networks"]
+    return [
+        name for name, network in networks.items() if not (network.get("IPAMConfig") or {}).get("IPv4Address")
+    ]
 
 
 def _host_names(details: Mapping[str, Any]) -> set[str]:
@@ -149,6 +159,13 @@ def _gaps(network: Mapping[str, Any]) -> int:
     return int(max(used).ip) - int(used[0].network.network_address) - 1 - len(used)
 
 
+async def all_of(work: Sequence[Awaitable[object]]) -> None:
+    """Act on several containers at once. If one action fails, the others still finish, so that they can be undone."""
+    for outcome in await asyncio.gather(*work, return_exceptions=True):
+        if isinstance(outcome, BaseException):
+            raise outcome
+
+
 class Deployment(Cluster):
     """An application under test. Its methods raise ComposeError and EngineError.
 
@@ -168,6 +185,7 @@ class Deployment(Cluster):
         self._usual_log_shapes: set[str] = set()
         self._first_ports: dict[str, dict[str, Endpoint]] = {}
         self._unhealthy_before: set[str] = set()
+        self._own_networks: set[str] = set()
 
     @property
     def services(self) -> list[str]:
@@ -312,18 +330,25 @@ class Deployment(Cluster):
 
         Docker gives a restarted container the lowest free address, so only the first run would see one change.
         """
-        names = set()
-        for container in self.containers:
-            names.update((await self.engine.inspect(container.id))["NetworkSettings"]["Networks"])
         async with contextlib.AsyncExitStack() as placeholders:
-            for name in sorted(names):
-                network = await self.engine.network(name)
-                gaps = _gaps(network) if (network["Labels"] or {}).get(PROJECT) == self.project else 0
+            for name in sorted(self._own_networks):
+                gaps = _gaps(await self.engine.network(name))
                 # More gaps are those between static addresses, which do not change.
                 for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
-                    options = ("--rm", f"--label={LABEL}={self.project}", f"--network={name}")
-                    await placeholders.enter_async_context(idle_container(self._image, *options))
+                    await placeholders.enter_async_context(self._placeholder(name))
             yield
+
+    def movable_networks(self, container: Container) -> list[str]:
+        """Return the project's own networks in which a container can get another address."""
+        return [name for name in container.dynamic_networks if name in self._own_networks]
+
+    async def occupy(self, stopped: Collection[Container], stack: contextlib.AsyncExitStack) -> None:
+        """Occupy the addresses that stopped containers have left free, until a stack is closed."""
+        networks = [name for container in stopped for name in self.movable_networks(container)]
+        await all_of([stack.enter_async_context(self._placeholder(name)) for name in networks])
+
+    def _placeholder(self, network: str) -> AbstractAsyncContextManager[None]:
+        return idle_container(self._image, "--rm", f"--label={LABEL}={self.project}", f"--network={network}")
 
     async def start(self, containers: Collection[Container]) -> None:
         """Start containers in the order of their former addresses, which Docker then usually gives them again."""
@@ -354,10 +379,14 @@ class Deployment(Cluster):
                 await self._act(container, "restart")
         await self.refresh()
 
-    async def stop(self, container: Container) -> None:
-        """Stop a container as a deployment would: with its stop signal, and SIGKILL after its grace period."""
+    async def stop(self, container: Container, within_s: int = _STOP_TIMEOUT_S_MAX) -> None:
+        """Stop a container as a deployment would: with its stop signal, and SIGKILL after its grace period.
+
+        Args:
+            within_s: A limit for that period.
+        """
         await self.hooks.run("pre_stop", container.service, container.id)
-        await self.engine.act(container.id, "stop", t=str(min(container.stop_timeout_s, _STOP_TIMEOUT_S_MAX)))
+        await self.engine.act(container.id, "stop", t=str(min(container.stop_timeout_s, within_s)))
 
     async def restart(self, service: str) -> None:
         """Restart a service gracefully."""
@@ -398,6 +427,9 @@ class Deployment(Cluster):
                 self.replicas[container.service] = f"https://{container.service}:5682"
             if container.health == "unhealthy":
                 self._unhealthy_before.add(container.id)
+        for network in {name for container in self.containers for name in container.dynamic_networks}:
+            if ((await self.engine.network(network))["Labels"] or {}).get(PROJECT) == self.project:
+                self._own_networks.add(network)
         name = f"raftmesh-test-lock.{self.project}"
         running = ",".join(container.id for container in self.containers)
         labels = (f"--label={LABEL}={self.project}", f"--label={_RUNNING_LABEL}={running}")

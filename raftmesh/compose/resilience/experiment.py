@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import signal
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 
 from raftmesh.compose import faults
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.resilience import decisions, symptoms
-from raftmesh.compose.resilience.calls import EXTERNAL, Call
+from raftmesh.compose.resilience.calls import EXTERNAL, Call, client_errors, count_packets
 from raftmesh.compose.resilience.decisions import Samples
-from raftmesh.compose.resilience.deployment import Container
+from raftmesh.compose.resilience.deployment import Container, all_of
 from raftmesh.compose.resilience.injector import Fault, Sample
 from raftmesh.compose.resilience.load import PHASES, POLL_S, Slowdown
+from raftmesh.compose.resilience.recovery import Watch
 from raftmesh.compose.resilience.results import Effect, Result, Run, classify
 from raftmesh.compose.resilience.scenarios import CALL_FAULTS, Scenario
 from raftmesh.compose.resilience.testbed import Testbed
 
 IDLE_S = 1.0
+# While a service starts, the waves of checks are this short, because only the last one counts.
+_BRIEF_WAVE_S = 0.5
+# The grace period for a service that would only be killed at the end of its own.
+_SHORT_GRACE_S = 1
 # A timeout that equals the limit still passes.
 _TIMEOUT_MARGIN_S = 0.4
 _HANG_MARGIN_S = 0.7
@@ -71,6 +75,10 @@ class Experiment:
                 await self._disturb_mesh(scenario.mesh_fault(self._deployment))
             elif scenario.call is not None:
                 await self._disturb_call(scenario.call)
+            elif scenario.target.starter:
+                await self._start_without_callee()
+            elif scenario.target.action == "move":
+                await self._move()
             else:
                 await self._disturb_service()
             await self._injectors.begin({})
@@ -104,11 +112,14 @@ class Experiment:
                 self._record(runs, samples)
                 return
             if self._elapsed_s() >= patience_s:
-                source = f"from {self._target.caller} " if self._target.caller else ""
-                raise NoTraffic(
-                    f"no call {source}reached {self._target.service} in {self._elapsed_s():.0f} s, so this was not "
-                    "tested; make the check use it, raise --duration, or omit it with --exclude"
-                )
+                raise self._no_traffic()
+
+    def _no_traffic(self) -> NoTraffic:
+        source = f"from {self._target.caller} " if self._target.caller else ""
+        return NoTraffic(
+            f"no call {source}reached {self._target.service} in {self._elapsed_s():.0f} s, so this was not "
+            "tested; make the check use it, raise --duration, or omit it with --exclude"
+        )
 
     def _elapsed_s(self) -> float:
         return time.monotonic() - self._began_s
@@ -117,16 +128,20 @@ class Experiment:
         result = self._result
         failures = [run.failure for run in runs if run.failure]
         result.effect = classify(self._load.in_wave_s, runs)
-        if result.effect is Effect.HANGS and not self._expects_hang:
-            owners = self._deployment.owners()
-            if decisions.fails_slowly(
-                self._graph, samples, owners, check_s=self._load.crowded_s, call_s=self._bed.limits.call_s
-            ):
-                result.effect = Effect.FAILS_SLOWLY
+        owners = self._deployment.owners()
+        may_be_slow = result.effect is Effect.HANGS and not self._expects_hang
+        if may_be_slow and decisions.fails_slowly(
+            self._graph, samples, owners, check_s=self._load.crowded_s, call_s=self._bed.limits.call_s
+        ):
+            result.effect = Effect.FAILS_SLOWLY
         result.checks = len(runs)
         result.failed_checks = len(failures)
         result.slowest_seconds = round(max(run.duration_s for run in runs), 2)
         result.details += [f"during the fault, the check failed with {failure}" for failure in failures[-1:]]
+        for service in self._graph.entry_points if failures else ():
+            usual = self._bed.baseline.client_errors.get(service, ())
+            if evidence := symptoms.client_error(service, client_errors(samples, owners, service), usual):
+                result.symptoms.client_error = evidence
 
     async def _slow_down(self, calls: Sequence[Call]) -> Slowdown | None:
         """Delay the responses of some calls; None if nothing is delayed."""
@@ -159,6 +174,20 @@ class Experiment:
         await self._injectors.begin({})
         return Slowdown(load.usual_s, load.usual_s, completions=0)
 
+    def _instances(self, service: str) -> list[Container]:
+        if instances := self._deployment.instances(service):
+            return instances
+        raise ComposeError(f"{service} has finished meanwhile; omit it with --exclude")
+
+    def _without_names(self, ended: Sequence[Container]) -> Fault:
+        """Return the fault that hides the host names of some containers, unless the survivors have them, too."""
+        ids = {container.id for container in ended}
+        names = {name for container in ended for name in container.names}
+        names -= {
+            name for other in self._deployment.containers if other.id not in ids for name in other.names
+        }
+        return Fault(missing_names=sorted(names))
+
     def _namespaces(self, service: str) -> list[str]:
         return [instance.namespace for instance in self._deployment.instances(service) if instance.namespace]
 
@@ -185,7 +214,12 @@ class Experiment:
         await self._load.strike(lambda: self._injectors.begin(dict.fromkeys(callers, fault)), slowdown)
         launched = self._load.launched
         stray_hits = await self._stray_hits(call) if action == "cut" else 0
-        await self._measure(lambda samples, _: self._hits(samples) > stray_hits, self._bed.limits.recovery_s)
+
+        def is_met(samples: Samples, _: Sequence[Run]) -> bool:
+            owners = self._deployment.owners()
+            return decisions.is_call_met(self._target, self._graph, samples, owners, stray_hits=stray_hits)
+
+        await self._measure(is_met, self._bed.limits.recovery_s)
         if action == "slow":
             await self._judge_latency(call, fault)
             return
@@ -197,10 +231,27 @@ class Experiment:
         is_stalled = self._longest_request_s(await self._injectors.samples()) >= self._bed.limits.call_s
         if self._result.symptoms.unbounded_wait and is_stalled:
             self._result.effect = Effect.HANGS
+        await self._await_health_checks()
+
+    async def _await_health_checks(self) -> None:
+        """Keep a cut that seems harmless until a check fails, or the limit of a call has passed."""
+        result = self._result
+        while (
+            decisions.awaits_health_checks(result, self._graph)
+            and self._elapsed_s() < self._bed.limits.call_s
+        ):
+            harmless_s = self._elapsed_s()
+            runs = await self._load.wave(self._bed.settings.duration_s, self._is_hung)
+            if any(run.failure for run in runs):
+                self._record(runs, await self._injectors.samples())
+                result.symptoms.delayed_failure = (
+                    f"the checks succeeded for {harmless_s:.0f} s, and then {result.failed_checks} of "
+                    f"{result.checks} failed"
+                )
 
     def _hits(self, samples: Samples) -> int:
         """Return the number of the caller's packets that have met the fault."""
-        return sum(samples[name].hits for name in self._namespaces(self._target.caller) if name in samples)
+        return decisions.hits(samples, self._deployment.owners(), self._target.caller)
 
     async def _stray_hits(self, call: Call) -> int:
         """Return the hits of a cached call that only acknowledge a response from before the fault."""
@@ -283,9 +334,7 @@ class Experiment:
 
     async def _disturb_service(self) -> None:
         target = self._target
-        instances = self._deployment.instances(target.service)
-        if not instances:
-            raise ComposeError("the service has finished meanwhile; omit it with --exclude")
+        instances = self._instances(target.service)
         if target.fault == "kill" and not all(instance.has_restart_policy for instance in instances):
             self._result.symptoms.no_restart_policy = f"{target.service} has no restart policy"
         async with contextlib.AsyncExitStack() as undo:
@@ -304,7 +353,8 @@ class Experiment:
             survivors = len(instances) - len(self.victims)
             if decisions.expects_failover(target.service, self._graph, survivors=survivors):
                 await self._judge_failover()
-            await self._require_state()
+            if target.action != "partition":
+                await self._require_state(self.victims)
 
     async def _begin(self, instances: Sequence[Container], undo: contextlib.AsyncExitStack) -> None:
         """Choose the victims, begin their fault, and add its removal to a stack."""
@@ -316,7 +366,7 @@ class Experiment:
             pauses = [
                 undo.enter_async_context(faults.paused(deployment.engine, one.id)) for one in self.victims
             ]
-            await _all_of(pauses)
+            await all_of(pauses)
             return
         namespaces = [victim.namespace for victim in self.victims]
         if action == "partition":
@@ -327,11 +377,7 @@ class Experiment:
             ]
             await self._injectors.begin(dict.fromkeys(namespaces, Fault("isolate", addresses=peers)))
             return
-        # A name that the survivors have, too, still resolves.
-        ended = {victim.id for victim in self.victims}
-        names = {name for victim in self.victims for name in victim.names}
-        names -= {name for other in deployment.containers if other.id not in ended for name in other.names}
-        others = Fault(missing_names=sorted(names))
+        others = self._without_names(self.victims)
         own = {
             name: fault._replace(missing_names=others.missing_names) for name, fault in self._slowed.items()
         }
@@ -340,9 +386,9 @@ class Experiment:
         await self._injectors.begin(own, others)
         undo.push_async_callback(deployment.start, self.victims)
         if action == "stop":
-            await _all_of([deployment.stop(victim) for victim in self.victims])
+            await all_of([deployment.stop(victim) for victim in self.victims])
         else:
-            await _all_of([deployment.engine.act(victim.id, "kill") for victim in self.victims])
+            await all_of([deployment.engine.act(victim.id, "kill") for victim in self.victims])
         self._dropped_requests = symptoms.dropped_requests(await self._bed.waits(self._target.service))
         # The other replicas and the workers are no longer slowed down.
         await self._injectors.begin(
@@ -408,14 +454,168 @@ class Experiment:
             return
         self._result.symptoms.ungraceful_shutdown = evidence
 
-    async def _require_state(self) -> None:
+    async def _require_state(self, victims: Sequence[Container]) -> None:
         expected = "paused" if self._target.action == "pause" else "exited"
-        for victim in () if self._target.action == "partition" else self.victims:
+        for victim in victims:
             state = (await self._deployment.engine.inspect(victim.id))["State"]["Status"]
             if state != expected:
                 raise ComposeError(
                     f"the fault did not last: {victim.name} is {state}, and not {expected}; {NO_DEPS_HINT}"
                 )
+
+    # --- starts and replacements ------------------------------------------------------------------
+
+    async def _shut_down(self, instances: Sequence[Container]) -> None:
+        """Stop all replicas of a service gracefully."""
+        if decisions.ignores_stop_signal(instances[0].service, self._bed.report.results):
+            await all_of([self._deployment.stop(instance, _SHORT_GRACE_S) for instance in instances])
+        else:
+            await all_of([self._deployment.stop(instance) for instance in instances])
+
+    async def _take_down(self, instances: Sequence[Container]) -> None:
+        """Stop a service while no check runs, and hide its names."""
+        await self._load.forget()
+        await self._injectors.begin({}, self._without_names(instances))
+        await self._shut_down(instances)
+
+    async def _brief_wave(self, fault: Fault | None = None) -> tuple[list[Run], Samples]:
+        """Run checks while containers start, and return them with the traffic since the last fault."""
+        await self._deployment.refresh()
+        await self._deployment.attach_injectors()
+        if fault is not None:
+            # A container that has started has a new injector, which knows no fault.
+            await self._injectors.begin({}, fault)
+        runs = await self._load.wave(_BRIEF_WAVE_S, self._is_hung)
+        await self._deployment.refresh()
+        return runs, await self._injectors.samples()
+
+    async def _move(self) -> None:
+        """Start a service at another address, and then at its former one, because a gap would move others later."""
+        deployment = self._deployment
+        instances = self.victims = self._instances(self._target.service)
+        async with contextlib.AsyncExitStack() as undo:
+            undo.push_async_callback(deployment.start, instances)
+            await self._take_down(instances)
+            await deployment.occupy(instances, undo)
+            undo.push_async_callback(self._take_down, instances)
+            await deployment.start(instances)
+            await self._injectors.begin({})
+            await self._judge_move({address for instance in instances for address in instance.addresses})
+
+    async def _judge_move(self, addresses: set[str]) -> None:
+        """Run checks until the callers have followed a service from its former addresses, or are known not to."""
+        service = self._target.service
+        move = decisions.Move(service, self._graph, self._bed.limits, self._earlier)
+        watch = Watch(self._bed, self._target, started=[service])
+        self._began_s = time.monotonic()
+        while True:
+            runs, samples = await self._brief_wave()
+            former = addresses - set(self._addresses(service))
+            if not former:
+                raise ComposeError(
+                    f"Docker has given {service} its former address again; repeat the scenario"
+                )
+            is_starting = await watch.is_starting()
+            move.observe(
+                self._elapsed_s(), samples, self._deployment.owners(), former=former, is_starting=is_starting
+            )
+            if self._elapsed_s() >= move.limit_s(is_check_failing=any(run.failure for run in runs)):
+                break
+        if not move.is_met:
+            raise self._no_traffic()
+        self._record(runs, samples)
+        self._result.symptoms.stale_addresses = {
+            caller: f"{seconds:.0f} s after {service} had started at another address, {caller} still connected to "
+            "the former one"
+            for caller, seconds in move.stale.items()
+        }
+
+    async def _start_without_callee(self) -> None:
+        """Stop a caller and its callee, and start the caller first."""
+        deployment = self._deployment
+        callees = self._instances(self._target.service)
+        callers = self._instances(self._target.starter)
+        self.victims = [*callees, *callers]
+        owners = deployment.owners()
+        async with contextlib.AsyncExitStack() as undo:
+            placeholders = contextlib.AsyncExitStack()
+            undo.push_async_callback(self._bring_back, callees, callers, placeholders)
+            async with contextlib.AsyncExitStack() as restart:
+                restart.push_async_callback(deployment.start, callers)
+                await self._shut_down(callers)
+                # Docker gives out the lowest free address, so each service's addresses are held while it is down.
+                await deployment.occupy(callers, restart)
+                await self._take_down(callees)
+                await deployment.occupy(callees, placeholders)
+                since_s = time.time()
+            await self._judge_start(self._without_names(callees), owners, since_s)
+            await self._require_state(callees)
+
+    async def _judge_start(self, fault: Fault, owners: decisions.Owners, since_s: float) -> None:
+        """Run checks until a caller has met the outage of its callee and, if that is optional, works.
+
+        Args:
+            owners: Those of the addresses before the outage.
+            since_s: The Unix time of the caller's start.
+        """
+        caller = self._target.starter
+        callee = self._target.service
+        must_work = decisions.must_start_alone(callee, self._bed.settings.optional, self._earlier)
+        # A caller may accept connections while it waits for a service that it needs.
+        self._expects_hang = not must_work
+        watch = Watch(self._bed, self._target, started=[caller])
+        start = decisions.Start()
+        self._began_s = time.monotonic()
+        while True:
+            runs, samples = await self._brief_wave(fault)
+            instances = self._deployment.instances(caller)
+            exited = [instance for instance in instances if instance.restarts or instance.state != "running"]
+            is_starting = await watch.is_starting()
+            has_called = any(
+                link[:2] == (caller, callee) for link in count_packets(samples, owners, "request")
+            )
+            start = decisions.Start(
+                started_s=self._elapsed_s() if is_starting else start.started_s,
+                is_starting=is_starting,
+                has_tried=start.has_tried or has_called or decisions.hits(samples, owners, caller) > 0,
+                has_exited=bool(exited),
+                is_down=any(instance.state == "exited" for instance in instances),
+            )
+            awaits_success = must_work and any(run.failure for run in runs)
+            limit_s = start.limit_s(self._bed.limits, awaits_success=awaits_success)
+            if self._elapsed_s() >= limit_s and (
+                exited or self._elapsed_s() >= self._bed.settings.duration_s
+            ):
+                break
+        self._record(runs, samples)
+        if exited:
+            outcome = f"with status {exited[0].exit_code}" if start.is_down else "and was restarted"
+            self._result.symptoms.exit_at_start = f"{exited[0].name} exited {outcome} while {callee} was down"
+            self._result.logs[caller] = await self._deployment.log_excerpt(
+                exited[0], since_s, has_crashed=True
+            )
+
+    async def _bring_back(
+        self,
+        callees: Sequence[Container],
+        callers: Sequence[Container],
+        placeholders: contextlib.AsyncExitStack,
+    ) -> None:
+        """Start a callee at its former addresses, and then the callers that Docker keeps restarting."""
+        deployment = self._deployment
+        async with placeholders, contextlib.AsyncExitStack() as undo:
+            await deployment.refresh()
+            current = {container.id: container for container in deployment.containers}
+            exited = [
+                one for one in callers if current[one.id].restarts or current[one.id].state != "running"
+            ]
+            # Docker's delay before the next attempt has grown with the outage, and would count as the recovery.
+            looping = [caller for caller in exited if current[caller.id].state != "exited"]
+            undo.push_async_callback(deployment.start, looping)
+            await all_of([deployment.stop(caller, _SHORT_GRACE_S) for caller in looping])
+            await deployment.occupy(exited, undo)
+            await placeholders.aclose()
+            await deployment.start(callees)
 
     # --- the faults of the mesh -------------------------------------------------------------------
 
@@ -430,10 +630,3 @@ class Experiment:
         await load.settle(is_patient=True)
         self._expects_hang = True
         self._record(load.runs(load.disturbed), {})
-
-
-async def _all_of(work: Sequence[Awaitable[object]]) -> None:
-    """Act on all victims at once. If one action fails, the others still finish, so that they can be undone."""
-    for outcome in await asyncio.gather(*work, return_exceptions=True):
-        if isinstance(outcome, BaseException):
-            raise outcome

@@ -15,6 +15,8 @@ from raftmesh.compose.resilience.weaknesses import DATA_KINDS, TIMING_KINDS, WEA
 EVIDENCE_MAX = 2
 EVIDENCE_LENGTH_MAX = 200
 LOG_LINES_MAX = 4
+# A finding about the control plane shows this many lines of the application, and as many of the sidecars.
+_MESH_LOG_LINES_MAX = 5
 _EXIT_STATUS = re.compile(r"^exit status \d+:? ?")
 _NONZERO = re.compile(r"[\w.-]*[1-9][\w.-]*")
 _LIST = re.compile(r"#(?:\W+#)+")
@@ -27,6 +29,7 @@ class Cause:
     Attributes:
         shown_by: Each scenario that shows it, with its evidence.
         prelude: The earlier scenarios without which it may not show, as with a leak that builds up.
+        is_http: The service calls the callee with HTTP.
     """
 
     kind: str
@@ -34,6 +37,7 @@ class Cause:
     callee: str = ""
     shown_by: list[tuple[Result, str]] = field(default_factory=list)
     prelude: list[Result] = field(default_factory=list)
+    is_http: bool = False
 
     @property
     def id(self) -> str:
@@ -55,6 +59,8 @@ class Cause:
         """Whether a busy machine can cause the same evidence."""
         if self.kind == "ungraceful-shutdown":
             return all(result.symptoms.has_missed_grace_period for result, _ in self.shown_by)
+        if self.kind == "start-dependency":
+            return not any(result.symptoms.exit_at_start for result, _ in self.shown_by)
         return self.kind in TIMING_KINDS
 
     def involves(self, service: str) -> bool:
@@ -64,15 +70,16 @@ class Cause:
 
 
 class _Causes:
-    def __init__(self) -> None:
+    def __init__(self, graph: Graph) -> None:
         self.all: list[Cause] = []
+        self._http_calls = {(call.caller, call.callee) for call in graph.calls if call.is_http}
 
     def get(self, kind: str, service: str, callee: str = "") -> Cause:
         """Return a cause, which is added if it is new."""
         for cause in self.all:
             if (cause.kind, cause.service, cause.callee) == (kind, service, callee):
                 return cause
-        self.all.append(Cause(kind, service, callee))
+        self.all.append(Cause(kind, service, callee, is_http=(service, callee) in self._http_calls))
         return self.all[-1]
 
     def of_kind(self, *kinds: str) -> list[Cause]:
@@ -92,7 +99,7 @@ def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[st
     Args:
         optional: The services without which the check should succeed.
     """
-    causes = _Causes()
+    causes = _Causes(graph)
     for result in results:
         _add_direct_symptoms(causes, result, optional)
     # A fault of one call is more precise than a fault of a whole service, so it names the cause.
@@ -104,6 +111,8 @@ def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[st
             _add_missing_recovery(causes, result)
     for result in filter(_is_stuck_after_own_sidecar, results):
         _add_missing_reconnection(causes, result)
+    for result in results:
+        _add_failed_start(causes, result, optional)
     damaged = [result for result in results if result.data is Data.FAILED]
     for result in sorted(damaged, key=lambda result: _damage_order(result, graph)):
         cause = _cause_of_damage(causes, result, damaged, graph)
@@ -114,6 +123,43 @@ def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[st
         if len(cause.scenarios) == 1:
             cause.prelude = _earlier_failures(cause, results)
     return causes.all
+
+
+def find_notes(results: Sequence[Result], graph: Graph, causes: Sequence[Cause]) -> list[Cause]:
+    """Return the observations that deserve attention, but fail no scenario, given the causes of the findings."""
+    notes = _Causes(graph)
+    known_ids = {cause.id for cause in causes}
+    hangs = [cause for cause in causes if cause.kind in ("missing-timeout", "missing-failover")]
+    for result in results:
+        target = result.target
+        symptoms = result.symptoms
+        if symptoms.multiplied_latency:
+            note = notes.get("multiplied-latency", target.caller, target.service)
+            note.shown_by.append((result, symptoms.multiplied_latency))
+        if symptoms.delayed_failure and f"required-dependency:{target.service}" not in known_ids:
+            note = notes.get("delayed-failure", target.caller, target.service)
+            note.shown_by.append((result, symptoms.delayed_failure))
+        if symptoms.client_error and target.service:
+            notes.get("misleading-status", target.service).shown_by.append((result, symptoms.client_error))
+        # Only the check itself could time out on an entry point, and a start may wait for a service that it needs.
+        is_inevitable = bool(target.starter) or (not target.caller and target.service in graph.entry_points)
+        is_explained = any(result.scenario in cause.scenarios for cause in hangs)
+        if result.effect is Effect.HANGS and target.service and not (is_inevitable or is_explained):
+            evidence = (
+                f"{result.failed_checks} of {result.checks} checks failed, and the slowest had no result"
+            )
+            evidence += f" after {result.slowest_seconds:.0f} s"
+            notes.get("hang", target.service).shown_by.append((result, evidence))
+    return [note for note in notes.all if note.id not in known_ids]
+
+
+def claims(causes: Sequence[Cause]) -> set[tuple[str, str]]:
+    """Return the findings that a repetition must confirm: each ID, with a scenario if that must show it by itself."""
+    found = {(cause.id, "") for cause in causes}
+    for cause in causes:
+        if cause.kind == "control-plane":
+            found |= {(cause.id, scenario) for scenario in cause.scenarios}
+    return found
 
 
 def _earlier_failures(cause: Cause, results: Sequence[Result]) -> list[Result]:
@@ -141,9 +187,12 @@ def doubtful_scenarios(results: Sequence[Result], graph: Graph, optional: Collec
     needed: set[str] = set()
     for cause in causes:
         doubtful |= _sole_interruption(cause) | _sole_wait(cause)
-        if len(cause.scenarios) > 1 or cause.kind == "no-restart-policy":
+        if cause.kind == "control-plane":
+            # On a busy machine, a check may fail by chance in each of several scenarios.
+            doubtful |= cause.scenarios
+        elif len(cause.scenarios) > 1 or cause.kind == "no-restart-policy":
             continue
-        if cause.depends_on_timing or cause.damage & explained:
+        elif cause.depends_on_timing or cause.damage & explained:
             doubtful |= cause.scenarios
         else:
             needed |= cause.scenarios
@@ -180,7 +229,8 @@ def _add_direct_symptoms(causes: _Causes, result: Result, optional: Collection[s
     symptoms = result.symptoms
     of_call = {
         "missing-timeout": symptoms.unbounded_wait,
-        "multiplied-latency": symptoms.multiplied_latency,
+        # Unless the delay makes the check fail, this is only a note.
+        "multiplied-latency": symptoms.multiplied_latency if result.failed_checks else "",
         "retry-storm": symptoms.retry_storm,
     }
     of_service = {
@@ -188,10 +238,14 @@ def _add_direct_symptoms(causes: _Causes, result: Result, optional: Collection[s
         "ungraceful-shutdown": symptoms.ungraceful_shutdown,
         "no-restart-policy": symptoms.no_restart_policy,
     }
-    if result.failed_checks and target.service in optional:
-        of_service["required-dependency"] = f"{result.failed_checks} of {result.checks} checks failed"
-    if result.failed_checks and not target.service:
-        of_service["control-plane"] = "; ".join(result.details)
+    failures = f"{result.failed_checks} of {result.checks} checks failed"
+    if result.failed_checks and target.service in optional and target.action not in ("start", "move"):
+        of_service["required-dependency"] = symptoms.delayed_failure or failures
+    if result.failed_checks and not target.service and not result.failed_control_checks:
+        control = f"{failures}, but none of {result.control_checks} without a fault"
+        of_service["control-plane"] = "; ".join([control, *result.details])
+    for caller, evidence in symptoms.stale_addresses.items():
+        causes.get("stale-address", caller, target.service).shown_by.append((result, evidence))
     for kind, evidence in of_call.items():
         if evidence:
             causes.get(kind, target.caller, target.service).shown_by.append((result, evidence))
@@ -201,7 +255,7 @@ def _add_direct_symptoms(causes: _Causes, result: Result, optional: Collection[s
     for service, evidence in symptoms.crashes.items():
         # It may also crash because the fault has reached it through another service.
         known = [cause for cause in causes.of_kind("crash") if cause.service == service]
-        indirect = [cause for cause in known if cause.callee == target.caller]
+        indirect = [cause for cause in known if cause.callee == (target.caller or target.starter)]
         callee = target.caller if service == target.service and target.caller else target.service
         (indirect[0] if indirect else causes.get("crash", service, callee)).shown_by.append(
             (result, evidence)
@@ -213,7 +267,7 @@ def _add_missing_recovery(causes: _Causes, result: Result) -> None:
     # The crash is the cause, and its remedy is the same.
     if result.symptoms.crashes:
         return
-    unrecovered = result.symptoms.unrecovered
+    unrecovered = [service for service in result.symptoms.unrecovered if service != target.starter]
     kinds = ["no-recovery"]
     if target.action == "lose":
         # Nobody closes the connections of a lost host, so a caller without a timeout waits for ever.
@@ -229,6 +283,34 @@ def _add_missing_recovery(causes: _Causes, result: Result) -> None:
         else:
             cause = causes.get("no-recovery", service, target.service or "the control plane")
         cause.shown_by.append((result, result.symptoms.obstacle))
+
+
+def _add_failed_start(causes: _Causes, result: Result, optional: Collection[str]) -> None:
+    """Blame a caller that does not work after a start without its callee, unless a known cause has that effect."""
+    caller = result.target.starter
+    callee = result.target.service
+    symptoms = result.symptoms
+    if caller in symptoms.unrecovered:
+        evidence = symptoms.obstacle
+        known = [("no-recovery", caller, callee)]
+    elif caller and result.failed_checks and callee in optional:
+        evidence = f"{result.failed_checks} of {result.checks} checks failed, although {callee} is optional"
+        known = [("required-dependency", callee, "")]
+    else:
+        return
+    if symptoms.exit_at_start:
+        causes.get("start-dependency", caller, callee).shown_by.append(
+            (result, f"{symptoms.exit_at_start}; {evidence}")
+        )
+        return
+    # The crash of another service is the cause.
+    if symptoms.crashes:
+        return
+    explanations = [cause for cause in causes.all if (cause.kind, cause.service, cause.callee) in known]
+    # The caller's own callers may not outlast its restart.
+    explanations += [cause for cause in causes.of_kind("no-recovery") if cause.callee == caller]
+    cause = explanations[0] if explanations else causes.get("start-dependency", caller, callee)
+    cause.shown_by.append((result, evidence))
 
 
 def _is_stuck_after_own_sidecar(result: Result) -> bool:
@@ -285,6 +367,15 @@ def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result],
         return causes.get("lost-data", target.service)
     makes_calls = any(call.caller == target.service != call.callee for call in graph.calls)
     candidates = [cause for cause in alike if cause.involves(target.service)]
+    if target.starter:
+        candidates += [cause for cause in alike if cause.involves(target.starter)]
+    elif target.ends_service:
+        # A service that is ended ignores no error, so that damage has a cause of its own.
+        candidates = [
+            cause
+            for cause in candidates
+            if (cause.kind, cause.service) != ("unhandled-failure", target.service)
+        ]
     if target.ends_service:
         candidates = [
             cause for cause in known if cause.kind == "lost-data" and cause.service == target.service
@@ -297,6 +388,10 @@ def _cause_of_damage(causes: _Causes, result: Result, damaged: Sequence[Result],
         candidates += [cause for cause in known if cause.involves(target.service)]
     if candidates:
         return candidates[0]
+    if publishers := graph.unanswered_callers_of(target.service):
+        return causes.get("missing-acknowledgement", publishers[0], target.service)
+    if target.starter:
+        return causes.get("unhandled-failure", target.starter, target.service)
     if target.ends_service or not graph.direct_callers_of(target.service):
         return causes.get(
             "lost-data" if graph.is_store(target.service) else "interrupted-write",
@@ -312,6 +407,11 @@ def _cause_of_damage_by_call(
 ) -> Cause:
     target = result.target
     shape = signature(result.symptoms.damage)
+    if any(call.is_unanswered for call in graph.calls if call.link == target.link):
+        return causes.get("missing-acknowledgement", target.caller, target.service)
+    # The caller has reported success although its call failed. Only a worker reports nothing to the check.
+    if target.action in ("cut", "error") and not result.failed_checks and target.caller not in graph.workers:
+        return causes.get("unhandled-failure", target.caller, target.service)
     for cause in alike:
         is_same_call = cause.service == target.caller and cause.callee in (target.service, "")
         # A verification without output gives no reason to join the damage of different calls.
@@ -363,7 +463,7 @@ def describe(causes: Sequence[Cause]) -> list[Finding]:
                 subjects=[subject_of(cause) for cause in group],
                 title=weakness.title.format_map(names),
                 impact=weakness.impact.format_map(names),
-                remedy=weakness.remedy.format_map(names),
+                remedy=weakness.advice(is_http=group[0].is_http).format_map(names),
                 evidence=_evidence(shown_by),
                 scenarios=list(dict.fromkeys(result.scenario for result, _ in shown_by)),
                 essential_scenarios=[name for cause in group for name in _essential_scenarios(cause)],
@@ -397,8 +497,23 @@ def _evidence(shown_by: Sequence[tuple[Result, str]]) -> list[str]:
 def _log_lines(cause: Cause) -> list[str]:
     """Return the logs of a cause's clearest scenario, those of the service to change first."""
     result, _ = cause.shown_by[0]
+    if cause.kind == "control-plane":
+        return _mesh_log_lines(result)
     services = [cause.service]
     if cause.kind != "crash":
         services += [service for service in result.logs if service != cause.service]
     lines = [f"{service} | {line}" for service in services for line in result.logs.get(service, [])]
     return lines[:LOG_LINES_MAX]
+
+
+def _mesh_log_lines(result: Result) -> list[str]:
+    """Return lines of the application's logs and then of the sidecars', with the first of each service first."""
+    of_application: list[str] = []
+    of_sidecars: list[str] = []
+    for lines in itertools.zip_longest(*result.logs.values()):
+        for service, line in zip(result.logs, lines, strict=True):
+            if line is not None:
+                (of_sidecars if service.endswith("-sidecar") else of_application).append(
+                    f"{service} | {line}"
+                )
+    return [*of_application[:_MESH_LOG_LINES_MAX], *of_sidecars[:_MESH_LOG_LINES_MAX]]

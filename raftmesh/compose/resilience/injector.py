@@ -28,6 +28,7 @@ from raftmesh.compose.resilience.connections import (
     Key,
     Wait,
     begins_http_request,
+    client_error,
     is_opening,
     key_of,
 )
@@ -86,12 +87,12 @@ class Flow(NamedTuple):
     """The packets of one kind that were exchanged with one peer.
 
     Attributes:
-        kind: `request` and `response` belong to a TCP call of this namespace, and `http` counts its HTTP requests.
-            `datagram` is UDP that it sends, and `incoming` is a connection to it.
+        kind: `request` and `response` belong to a TCP call of this namespace. `http` counts its HTTP requests, and
+            `connect` its attempts to connect. `datagram` is UDP that it sends, and `incoming` is a connection to it.
         port: The server's port.
     """
 
-    kind: Literal["request", "response", "http", "datagram", "incoming"]
+    kind: Literal["request", "response", "http", "connect", "datagram", "incoming"]
     peer: str
     port: int
 
@@ -104,6 +105,7 @@ class Sample(NamedTuple):
         hits: The number of packets and lookups that met the fault.
         sent: The number of TCP packets with data that the namespace has sent.
         listening_ports: Its servers' TCP ports. Once it has served a request, those that were ever called count.
+        client_errors: The HTTP statuses from 400 to 499 with which it has responded.
     """
 
     flows: Sequence[tuple[Flow, int]] = ()
@@ -111,6 +113,7 @@ class Sample(NamedTuple):
     hits: int = 0
     sent: int = 0
     listening_ports: Sequence[int] = ()
+    client_errors: Sequence[int] = ()
 
 
 def rules(fault: Fault, *, ipv6: bool) -> dict[str, list[str]]:
@@ -273,6 +276,7 @@ class _Injection:
         self._datagram_peers: set[Key] = set()
         self._hits = 0
         self._sent = 0
+        self._client_errors: set[int] = set()
         self._connections.reset(time.monotonic())
 
     def serve(self) -> None:
@@ -306,6 +310,7 @@ class _Injection:
             hits=self._hits,
             sent=self._sent,
             listening_ports=sorted(self._server_ports if self._has_served else self._listening_ports),
+            client_errors=sorted(self._client_errors),
         )
 
     def finish(self) -> None:
@@ -332,6 +337,8 @@ class _Injection:
             self._sent += packet.has_data and not packet.is_incoming
             if self._is_served(packet):
                 self._has_served |= packet.has_data and not packet.is_incoming
+                if status := client_error(packet):
+                    self._client_errors.add(status)
                 self._deliver(packet)
             elif packet.is_incoming:
                 self._treat_response(packet)
@@ -359,6 +366,7 @@ class _Injection:
         key = key_of(packet)
         if is_opening(packet):
             self._taken_over.pop(key, None)
+            self._count(Flow("connect", packet.destination, packet.destination_port))
         if key in self._taken_over and not packet.flags & RST:
             self._queue.decide(packet.id, Verdict.DROP)
             if packet.has_data or packet.flags & FIN:

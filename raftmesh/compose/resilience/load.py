@@ -100,6 +100,10 @@ class Load:
         return self.usual_s >= LONG_S
 
     @property
+    def _steady_pace_s(self) -> float:
+        return max(self.usual_s / PHASES, POLL_S)
+
+    @property
     def _successes_needed(self) -> int:
         # Fewer successes may have missed a broken replica or connection.
         return 1 if self.is_long else 2 * self._replicas + 1
@@ -132,9 +136,16 @@ class Load:
     async def burst(self) -> list[Run]:
         """Run enough staggered checks to reach each replica and pooled connection, and return them."""
         count = self._successes_needed if self.is_serial else max(PHASES, self._successes_needed)
+        return await self._run(count, self.usual_s / PHASES)
+
+    async def control(self, count: int) -> list[Run]:
+        """Run a number of checks at the pace of `during`, and return them."""
+        return await self._run(count, self._steady_pace_s)
+
+    async def _run(self, count: int, pace_s: float) -> list[Run]:
         group: Group = []
         try:
-            await self._launch(group, self.usual_s / PHASES, lambda: len(group) >= count)
+            await self._launch(group, pace_s, lambda: len(group) >= count)
             return list(await asyncio.gather(*group))
         finally:
             await self._cancel(group)
@@ -213,7 +224,7 @@ class Load:
         """Run checks until some work is done, and count them as disturbed."""
         working = asyncio.ensure_future(work)
         try:
-            await self._launch(self.disturbed, max(self.usual_s / PHASES, POLL_S), working.done)
+            await self._launch(self.disturbed, self._steady_pace_s, working.done)
         finally:
             await working
 

@@ -29,12 +29,14 @@ class Recovery(NamedTuple):
         obstacle: The reason why it did not.
         suspects: The services that seem to be the cause.
         is_concurrent: The check only fails while others run beside it.
+        healthy_s: The time until the containers' health checks had passed, too.
     """
 
     seconds: float | None
     obstacle: str = ""
     suspects: Collection[str] = ()
     is_concurrent: bool = False
+    healthy_s: float = 0.0
 
 
 class _Probe:
@@ -109,6 +111,8 @@ class Watch:
         confirmed = asyncio.ensure_future(probe.is_confirmed.wait())
         # Workers and containers that were seen to be not ready prolong the recovery.
         unready_s = began_s
+        # A health check does not, because its interval says nothing about the application.
+        unhealthy_s = began_s
         started_s = began_s
         try:
             while True:
@@ -128,8 +132,12 @@ class Watch:
                     obstacles.append(f"{worker} has not resumed its calls to {self._target.service}")
                 now_s = time.monotonic()
                 if not obstacles and not probe.failure:
-                    return Recovery(round(max(probe.working_s, unready_s) - began_s, 1))
-                if obstacles:
+                    seconds = round(max(probe.working_s, unready_s) - began_s, 1)
+                    return Recovery(seconds, healthy_s=round(unhealthy_s - began_s, 1))
+                unhealthy = [container for container in unready if container.state == "running"]
+                if unhealthy:
+                    unhealthy_s = now_s
+                if len(obstacles) > len(unhealthy):
                     unready_s = now_s
                 if starting:
                     started_s = now_s
@@ -174,7 +182,9 @@ class Watch:
             # Some servers listen long before their workers have started.
             waits = [wait for sample in own if not sample.sent for wait in sample.waits]
             if any(wait.is_served and wait.outcome == "open" for wait in waits):
-                starting.update({service} - {call.callee for call in self._graph.calls if call.is_one_way})
+                starting.update(
+                    {service} - {call.callee for call in self._graph.calls if not call.expects_responses}
+                )
             is_regular = any(call.caller == service and not call.is_rare for call in self._graph.calls)
             # A response proves nothing, because it may be meant for the process that the fault has ended.
             has_called = any(flow.kind == "request" for sample in own for flow, _ in sample.flows)
@@ -189,7 +199,7 @@ class Watch:
         for call in self._graph.calls:
             if call.callee != self._target.service or self._target.caller not in ("", call.caller):
                 continue
-            traffic = count_packets(samples, owners, "request" if call.is_one_way else "response")
+            traffic = count_packets(samples, owners, "response" if call.expects_responses else "request")
             # After a failover, another service may have taken the callee's place.
             is_active = any((caller, port) == (call.caller, call.port) for caller, _, port in traffic)
             if not (is_active or call.is_rare or call.caller == call.callee):
@@ -203,8 +213,12 @@ class Watch:
         if target.caller:
             return {target.caller}
         broken = {container.service for container in unready}
-        if target.service in broken | starting:
-            return {target.service}
+        # The callee may still be starting, but that does not bring back a caller that has exited.
+        if any(one.service == target.starter and one.state == "exited" for one in unready):
+            return {target.starter}
+        for service in (target.service, target.starter):
+            if service in broken | starting:
+                return {service}
         callers = self._graph.direct_callers_of(target.service)
         # While the check fails, workers may only be silent because they get no jobs.
         if is_check_failing and (silent or callers) - self._graph.workers:

@@ -22,6 +22,7 @@ ACCEPTED_BYTES_MAX = 1 << 22
 _CHECK = "your check"
 # XML cannot contain these, not even escaped.
 _UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+_CODE = re.compile("`([^`]+)`")
 _NODE_HEIGHT = 48
 _ROW_PITCH = 84
 _COLUMN_GAP = 190
@@ -72,14 +73,31 @@ def finding_lines(finding: Finding) -> list[str]:
     return [*lines, f"   {'Repeat:':<10}{finding.repeat}"]
 
 
-def summary(report: Report) -> list[str]:
-    """Return sentences that name the required services and the untested scenarios, and then the verdict."""
-    required = [
-        row.target.service for row in report.results if row.target.fault == "kill" and row.failed_checks
+def _required_services(report: Report) -> list[str]:
+    """Return sentences about the services without which the check fails."""
+    rows = [
+        row
+        for row in report.results
+        if row.effect is not None and row.target.service in report.graph.services
     ]
+    outages = [row for row in rows if row.target.fault in ("kill", "cut")]
+    required = {row.target.service for row in outages if row.failed_checks}
+    stalls = [row for row in rows if row.target.fault in ("hang", "pause", "lose")]
+    awaited = {row.target.service for row in stalls if row.failed_checks} - required
+    untested = set(report.graph.services) - {row.target.service for row in outages} - awaited
     lines = []
     if required:
         lines.append(f"The check fails if any of these is down: {', '.join(sorted(required))}.")
+    if awaited:
+        lines.append(f"The check fails if any of these stops responding: {', '.join(sorted(awaited))}.")
+    if lines and untested:
+        lines.append(f"This run has not tested whether it needs {', '.join(sorted(untested))}.")
+    return lines
+
+
+def summary(report: Report) -> list[str]:
+    """Return sentences that name the required services and the untested scenarios, and then the verdict."""
+    lines = _required_services(report)
     gaps: dict[str, list[str]] = {}
     for result in report.results:
         reason = result.error or result.untested
@@ -148,7 +166,8 @@ def junit(report: Report) -> str:
         ElementTree.SubElement(add_case(name), "skipped", message="the test ended early")
     if report.error:
         ElementTree.SubElement(add_case("the test is complete"), "error", message=report.error)
-    ElementTree.SubElement(suite, "system-out").text = report.verdict
+    notes = [f"Note: {note.title}" for note in report.notes]
+    ElementTree.SubElement(suite, "system-out").text = "\n".join([*notes, report.verdict])
     for attribute, tag in {
         "tests": "testcase",
         "failures": "failure",
@@ -169,20 +188,22 @@ def page(report: Report) -> str:
         summary="".join(f"<p>{escape(line)}</p>" for line in (*summary(report), *notices)),
         graph=_drawing(report),
         findings="\n".join(map(_entry, report.findings)),
+        notes="\n".join(_entry(note, is_note=True) for note in report.notes),
         rows="\n".join(_row(result, report) for result in report.results),
     )
 
 
-def _entry(finding: Finding) -> str:
+def _entry(finding: Finding, *, is_note: bool = False) -> str:
     links = ", ".join(f'<a href="#{escape(name)}">{escape(name)}</a>' for name in finding.scenarios)
     logs = escape("\n".join(finding.logs))
+    remedy = _CODE.sub(r"<code>\1</code>", escape(finding.remedy))
     return (
-        f'<li class="{"untested" if finding.is_accepted else "bad"}">'
-        f"<h3>{escape(finding.title)}{' (accepted)' if finding.is_accepted else ''}</h3>"
+        f'<li class="{"untested" if finding.is_accepted or is_note else "bad"}">'
+        f"<h3>{'Note: ' if is_note else ''}{escape(finding.title)}{' (accepted)' if finding.is_accepted else ''}</h3>"
         f"<p>{escape(finding.impact)}</p>"
         + "".join(f"<p><b>Evidence:</b> {escape(evidence)}</p>" for evidence in finding.evidence)
         + (f"<pre>{logs}</pre>" if logs else "")
-        + f"<p><b>Remedy:</b> {escape(finding.remedy)}</p><p><b>Scenarios:</b> {links}</p>"
+        + f"<p><b>Remedy:</b> {remedy}</p><p><b>Scenarios:</b> {links}</p>"
         + f"<code>{escape(finding.repeat)}</code></li>"
     )
 
@@ -197,6 +218,8 @@ def _headline(result: Result | None) -> tuple[str, str]:
         return "crash", "bad"
     if not result.recovered:
         return "no recovery", "bad"
+    if result.symptoms.stale_addresses:
+        return "stale address", "bad"
     return result.effect, result.effect.split()[0]
 
 

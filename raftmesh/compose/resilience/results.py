@@ -50,7 +50,7 @@ class Status(_Ranked):
     """The judgement of a scenario.
 
     FAILED shows a finding, and ACCEPTED only accepted ones. No traffic met the fault of NOT_TESTED, INCONCLUSIVE
-    follows damage to the data, and the fault of ERROR could not be injected.
+    follows damage to the data or has a failed control, and the fault of ERROR could not be injected.
     """
 
     PASSED = "passed"
@@ -95,12 +95,14 @@ class Target(Struct, frozen=True):
         fault: The first part of the scenario's name, such as `cut` or `kill-one`.
         service: The disturbed service, or the callee of the disturbed call; "" for the control plane.
         caller: The caller of the disturbed call; "" for a fault of a service.
+        starter: The caller that is restarted while the service is down, if any.
     """
 
     fault: str = ""
     service: str = ""
     caller: str = ""
     port: int = 0
+    starter: str = ""
 
     @property
     def link(self) -> Link:
@@ -115,13 +117,17 @@ class Target(Struct, frozen=True):
     @property
     def ends_service(self) -> bool:
         """Whether the fault ends containers of the application."""
-        return bool(self.service) and self.action in ("kill", "lose", "stop")
+        return bool(self.service) and self.action in ("kill", "lose", "stop", "move", "start")
 
 
 class Symptoms(Struct, rename="camel", omit_defaults=True):
     """The signs of weaknesses in one scenario. Each text is a clause that states the evidence; "" if there is none.
 
     Attributes:
+        delayed_failure: The check succeeded at first, and failed when the fault had lasted for a while.
+        client_error: An entry point responded with a 4xx status that it does not use without a fault.
+        exit_at_start: The restarted caller exited while its callee was down.
+        stale_addresses: The evidence for each caller that kept connecting to the service's former address.
         crashes: How each service ended that the fault should not have ended.
         unrecovered: The services that did not work again by themselves.
         damage: The failure of the verification.
@@ -136,6 +142,10 @@ class Symptoms(Struct, rename="camel", omit_defaults=True):
     no_failover: str = ""
     ungraceful_shutdown: str = ""
     no_restart_policy: str = ""
+    delayed_failure: str = ""
+    client_error: str = ""
+    exit_at_start: str = ""
+    stale_addresses: dict[str, str] = {}
     crashes: dict[str, str] = {}
     unrecovered: list[str] = []
     obstacle: str = ""
@@ -153,6 +163,7 @@ class Result(Struct, rename="camel"):
         effect: That on the checks which began during the fault; None if the fault did not take effect.
         checks: The number of those checks.
         interrupted_checks: The number of checks that were running when the fault began.
+        control_checks: The number of checks that ran without a fault, after some failed during one of the mesh.
         recovery_seconds: The time from the end of the fault until the check succeeded for good; None if the
             application did not recover by itself.
         untested: The reason why no traffic met the fault.
@@ -173,6 +184,8 @@ class Result(Struct, rename="camel"):
     failed_checks: int = 0
     interrupted_checks: int = 0
     failed_interrupted_checks: int = 0
+    control_checks: int = 0
+    failed_control_checks: int = 0
     slowest_seconds: float = 0.0
     recovery_seconds: float | None = None
     data: Data = Data.NOT_VERIFIED
@@ -237,6 +250,7 @@ class Report(Struct, rename="camel"):
     Attributes:
         verdict: The last line of the command's output.
         findings: The gravest first.
+        notes: Observations that fail no scenario.
         error: The reason why the test ended early.
         not_run: The scenarios that were left at that time.
     """
@@ -246,6 +260,7 @@ class Report(Struct, rename="camel"):
     exit_status: int = 0
     is_data_verified: bool = False
     findings: list[Finding] = []
+    notes: list[Finding] = []
     graph: Graph = Graph()
     results: list[Result] = []
     warnings: list[str] = []

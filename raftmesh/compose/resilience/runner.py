@@ -12,9 +12,10 @@ from raftmesh.compose.docker_api import EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.faults import paused
 from raftmesh.compose.resilience.commands import Command
+from raftmesh.compose.resilience.decisions import known_unrecovered
 from raftmesh.compose.resilience.deployment import Container, Interrupted
 from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
-from raftmesh.compose.resilience.findings import find_causes, signature
+from raftmesh.compose.resilience.findings import claims, find_causes, signature
 from raftmesh.compose.resilience.load import Unstable
 from raftmesh.compose.resilience.recovery import Watch, describe
 from raftmesh.compose.resilience.results import UNVERIFIABLE, Data, Result, Run, Symptoms, Target
@@ -152,6 +153,8 @@ class Runner:
             self._report.results.append(result)
             if not is_working:
                 await self._repair_all(scenario)
+            if result.failed_checks and not scenario.target.service:
+                await self._run_control(result)
             await self._judge_durability(scenario, result)
         except Interrupted:
             await self._clean_up(scenario)
@@ -159,33 +162,45 @@ class Runner:
         result.seconds = round(time.monotonic() - began_s, 1)
         return result
 
+    async def _run_control(self, result: Result) -> None:
+        """Run as many checks without a fault as ran during it, to see whether they fail anyway."""
+        runs = await self._bed.load.control(result.checks)
+        failures = [run.failure for run in runs if run.failure]
+        result.control_checks = len(runs)
+        result.failed_control_checks = len(failures)
+        result.details += [f"without a fault, the check failed with {failure}" for failure in failures[-1:]]
+
     async def repeat(self, scenario: Scenario) -> Result:
         """Run a scenario again, and replace its result if a finding does not recur. Returns the one that counts."""
         results = self._report.results
         index = [row.scenario for row in results].index(scenario.name)
         first = results[index]
-        unconfirmed = self._finding_ids()
+        unconfirmed = self._claims()
         for _ in range(REPETITIONS):
             # The first result would shorten the waits, and so confirm itself.
             del results[index]
             try:
                 again = await self.run(scenario)
-                unconfirmed -= self._finding_ids()
+                unconfirmed -= self._claims()
             finally:
                 results[:] = [row for row in results if row.scenario != scenario.name]
                 results.insert(index, first)
             if not unconfirmed or again.effect is None or again.data in UNVERIFIABLE:
                 return first
+            if again.failed_control_checks:
+                # The check fails by itself, so a further repetition would prove nothing.
+                results[index] = again
+                return again
         results[index] = again
+        names = sorted({name for name, _ in unconfirmed})
         self._report.warnings.append(
-            f"{scenario.name} showed {', '.join(sorted(unconfirmed))} once, but not in {REPETITIONS} repetitions, "
+            f"{scenario.name} showed {', '.join(names)} once, but not in {REPETITIONS} repetitions, "
             "so that is no finding; the machine may have been too busy"
         )
         return again
 
-    def _finding_ids(self) -> set[str]:
-        causes = find_causes(self._report.results, self._report.graph, self._settings.optional)
-        return {cause.id for cause in causes}
+    def _claims(self) -> set[tuple[str, str]]:
+        return claims(find_causes(self._report.results, self._report.graph, self._settings.optional))
 
     def _earlier_without_traffic(self, target: Target) -> Result | None:
         for row in self._report.results:
@@ -272,10 +287,12 @@ class Runner:
         started = {container.service for container in ended} | result.symptoms.crashes.keys()
         watch = Watch(bed, target, affected=self._affected, started=started)
         similar = [row for row in self._report.results if row.target.service == target.service]
-        known = {service for row in similar for service in row.symptoms.unrecovered}
+        known = known_unrecovered(similar)
         began_s = time.monotonic()
         recovery = await watch.wait(bed.limits.recovery_s, known=known)
         result.recovery_seconds = recovery.seconds
+        if recovery.seconds is not None and recovery.healthy_s > recovery.seconds:
+            result.details.append(f"the containers' health checks passed after {recovery.healthy_s:.1f} s")
         if (recovery.seconds or 0) > bed.limits.recovery_s:
             self._report.warnings.append(
                 f"after {scenario.name}, the application needed {recovery.seconds:.0f} s to start; "
@@ -373,6 +390,9 @@ class Runner:
         graph = self._report.graph
         if self._verifier is None or scenario.target.fault != "kill" or result.data is not Data.FAILED:
             return
+        # Without acknowledgements, even a service at rest may not have stored its last messages.
+        if graph.unanswered_callers_of(service):
+            return
         if service in graph.workers or (graph.is_store(service) and not is_ambiguous):
             return
         await self._prepare_data()
@@ -427,8 +447,13 @@ class Runner:
                 )
 
     async def _record_logs(self, result: Result) -> None:
+        # A fault of the control plane affects no service in particular.
+        is_anywhere = bool(result.failed_checks) and not result.target.service
         for container in self._deployment.containers:
-            if container.service in self._affected and not result.logs.get(container.service):
+            is_relevant = (
+                container.role in ("", "sidecar") if is_anywhere else container.service in self._affected
+            )
+            if is_relevant and not result.logs.get(container.service):
                 lines = await self._deployment.log_excerpt(container, self._began_at_s, has_crashed=False)
                 if lines:
                     result.logs[container.service] = lines

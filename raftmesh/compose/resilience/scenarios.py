@@ -27,8 +27,10 @@ CALL_FAULTS: dict[Action, str] = {
 SERVICE_FAULTS = {
     "pause": "{victims} is frozen, and its connections stay open.",
     "kill": "{victims} is killed, which closes its connections, and is then started again.",
-    # This precedes `lose`, whose half-open connections would keep a graceful shutdown waiting.
+    # These three precede `lose`, whose half-open connections would keep a graceful shutdown waiting.
     "stop": "{victims} gets its stop signal, as in a deployment, and is then started again.",
+    "move": "{victims} is stopped, and starts at another address, as when its container is replaced.",
+    "start-without": "{caller} restarts while {callee} is down.",
     "lose": "{victims} disappears without closing its connections, and is then started again.",
     "lose-idle": "{victims} disappears while its clients wait for messages, and is then started again.",
     "partition": "{victims} is cut off from its peers, but not from its clients.",
@@ -82,7 +84,26 @@ def application_scenarios(deployment: Deployment, graph: Graph, latency_s: float
             scenarios.append(scenario)
     for kind in SERVICE_FAULTS:
         for service in graph.services:
-            scenarios += _service_scenarios(deployment, graph, kind, service)
+            if kind == "start-without":
+                scenarios += _start_scenarios(deployment, graph, service)
+            else:
+                scenarios += _service_scenarios(deployment, graph, kind, service)
+    return scenarios
+
+
+def _start_scenarios(deployment: Deployment, graph: Graph, callee: str) -> list[Scenario]:
+    scenarios = []
+    for caller in sorted(graph.direct_callers_of(callee)):
+        owners = [deployment.instances(service)[0] for service in (caller, callee)]
+        guests = {guest.service for owner in owners for guest in deployment.guests(owner)}
+        scenario = Scenario(
+            name=f"start-without:{caller}:{callee}",
+            description=SERVICE_FAULTS["start-without"].format(caller=caller, callee=callee),
+            target=Target("start-without", callee, starter=caller),
+            services={caller, callee, *guests},
+            clients=graph.callers_of(callee),
+        )
+        scenarios.append(scenario)
     return scenarios
 
 
@@ -97,6 +118,8 @@ def _service_scenarios(deployment: Deployment, graph: Graph, kind: str, service:
     if kind == "partition" and not graph.peers_of(service):
         return []
     calls = [call for call in graph.calls if call.callee == service != call.caller]
+    if kind == "move" and not (calls and deployment.movable_networks(instances[0])):
+        return []
     polls = [call for call in calls if call.caller in graph.workers and not call.is_http]
     if kind == "lose-idle" and not (polls or any(call.is_subscription for call in calls)):
         return []
@@ -110,7 +133,7 @@ def _service_scenarios(deployment: Deployment, graph: Graph, kind: str, service:
         variants = {kind: service}
     elif kind == "partition":
         variants = {kind: one}
-    elif kind == "lose-idle":
+    elif kind in ("lose-idle", "move"):
         variants = {kind: every}
     elif kind == "stop":
         # A deployment replaces one replica at a time.

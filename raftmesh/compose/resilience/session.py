@@ -102,9 +102,7 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
         async with deployment.fixed_addresses():
             try:
                 await _run_with_progress(runner, scenarios, bed)
-                # In a selection, most findings have only one scenario, and the user is already repeating it.
-                if not plan.patterns and not plan.tests_control_plane:
-                    await _confirm_findings(runner, scenarios, bed)
+                await _confirm_findings(runner, scenarios, bed, is_selection=bool(plan.patterns))
             finally:
                 for (_, former), (_, current) in deployment.forwarders.moves.items():
                     report.warnings.append(f"the published port {former} has changed, and is now {current}")
@@ -130,10 +128,14 @@ def _planned_s(scenario: Scenario, bed: Testbed) -> float:
     )
 
 
-async def _confirm_findings(runner: Runner, scenarios: Sequence[Scenario], bed: Testbed) -> None:
+async def _confirm_findings(
+    runner: Runner, scenarios: Sequence[Scenario], bed: Testbed, *, is_selection: bool
+) -> None:
     doubtful = doubtful_scenarios(bed.report.results, bed.report.graph, bed.settings.optional)
     for scenario in scenarios:
-        if scenario.name in doubtful:
+        # In a selection, most findings have only one scenario, and the user is already repeating it.
+        # But the control plane is never blamed for a single sample.
+        if scenario.name in doubtful and not (is_selection and scenario.target.service):
             await _show("again, to rule out chance", runner.repeat, scenario)
 
 
@@ -215,6 +217,9 @@ def _outcome(result: Result) -> str:
     words += [f"{service} crashed" for service in result.symptoms.crashes]
     if result.symptoms.unbounded_wait:
         words.append("no timeout")
+    words += [f"{service} kept the former address" for service in result.symptoms.stale_addresses]
+    if result.failed_control_checks:
+        words.append("also without a fault")
     if result.symptoms.unrecovered:
         words.append("no recovery")
     if result.data is Data.FAILED:

@@ -6,7 +6,7 @@ times in a row is not taken for a hang, and a worker's hang is seen although the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from raftmesh.compose.resilience.calls import Call
@@ -24,6 +24,8 @@ _UNANSWERED_S = 1.0
 _ACCEPTED_S = 0.04
 # The times of a wait are rounded to milliseconds.
 _ROUNDING_S = 0.003
+# These 4xx statuses tell a client to try again: Request Timeout, and Too Many Requests.
+_TEMPORARY_STATUSES = {408, 429}
 
 
 class CallerState(NamedTuple):
@@ -150,3 +152,11 @@ def dropped_requests(waits: Sequence[Wait]) -> int:
     """Return the number of HTTP requests that a server had read, and closed without a response."""
     dropped = [wait for wait in waits if wait.is_served and wait.is_http and wait.outcome == "dropped"]
     return sum(wait.seconds >= _ACCEPTED_S for wait in dropped)
+
+
+def client_error(service: str, statuses: Collection[int], usual: Collection[int]) -> str:
+    """Return the evidence that a server blames its clients for a fault, given its 4xx statuses with and without it."""
+    unusual = sorted(set(statuses) - set(usual) - _TEMPORARY_STATUSES)
+    if not unusual:
+        return ""
+    return f"{service} responded with the status {', '.join(map(str, unusual))}, but never did so without a fault"

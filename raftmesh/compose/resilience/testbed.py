@@ -5,10 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from raftmesh.compose.resilience.calls import Link, Period, build_graph, count_packets, waits_of
+from raftmesh.compose.resilience.calls import (
+    Link,
+    Period,
+    build_graph,
+    client_errors,
+    count_packets,
+    waits_of,
+)
 from raftmesh.compose.resilience.commands import Shell
 from raftmesh.compose.resilience.connections import Wait
 from raftmesh.compose.resilience.deployment import Deployment
@@ -32,6 +39,7 @@ class Baseline(NamedTuple):
         requests: The packets with which each call is made for one check.
         idle_requests: The same for one second without a check.
         ports: Those at which each service was called.
+        client_errors: The 4xx statuses with which each service responded.
     """
 
     response_s: Mapping[str, float] = {}
@@ -39,6 +47,7 @@ class Baseline(NamedTuple):
     requests: Mapping[Link, float] = {}
     idle_requests: Mapping[Link, float] = {}
     ports: Mapping[str, set[int]] = {}
+    client_errors: Mapping[str, Collection[int]] = {}
 
 
 class Testbed:
@@ -88,7 +97,7 @@ class Testbed:
         await deployment.injectors.begin({})
         began_s = time.monotonic()
         runs = await load.warm_up(BUSY_S)
-        alone = await self._end_period(began_s)
+        alone = await self._end_period(began_s, checks=len(runs))
         self.limits = self.settings.limits(usual_s=max(run.duration_s for run in runs))
         print(
             f"The check takes {load.usual_s:.2f} s. Observing the calls without it, and under load.",
@@ -104,6 +113,7 @@ class Testbed:
         idle = await self._end_period(began_s)
 
         began_s = time.monotonic()
+        launched = load.launched
         burst = await load.burst()
         wave = burst if load.is_long else await load.wave(BUSY_S)
         await load.forget()
@@ -114,25 +124,23 @@ class Testbed:
             await load.warm_up(BUSY_S)
         else:
             load.calibrate(burst=burst, wave=wave)
-        crowded = await self._end_period(began_s)
+        crowded = await self._end_period(began_s, checks=load.launched - launched)
 
         await deployment.forget_jobs()
         owners = deployment.owners()
         graph = build_graph(deployment.services, owners, idle, [alone, crowded], first, aftermath)
         self.report.graph = graph
-        self.baseline = _baseline(owners, alone=alone, checks=len(runs), idle=idle, crowded=crowded)
+        self.baseline = _baseline(owners, alone=alone, idle=idle, crowded=crowded)
         response_s = max((self.baseline.crowded_response_s[name] for name in graph.entry_points), default=0.0)
         self.limits = self.settings.limits(usual_s=load.crowded_s, response_s=response_s)
 
-    async def _end_period(self, began_s: float) -> Period:
-        period = Period(time.monotonic() - began_s, await self.deployment.injectors.samples())
+    async def _end_period(self, began_s: float, checks: int = 0) -> Period:
+        period = Period(time.monotonic() - began_s, await self.deployment.injectors.samples(), checks)
         await self.deployment.injectors.begin({})
         return period
 
 
-def _baseline(
-    owners: Mapping[str, str], *, alone: Period, checks: int, idle: Period, crowded: Period
-) -> Baseline:
+def _baseline(owners: Mapping[str, str], *, alone: Period, idle: Period, crowded: Period) -> Baseline:
     services = set(owners.values())
 
     def response_times(samples: Mapping[str, Sample]) -> dict[str, float]:
@@ -153,9 +161,14 @@ def _baseline(
     return Baseline(
         response_s=response_times(alone.samples),
         crowded_response_s=response_times(crowded.samples),
-        requests=requests(alone, checks),
+        requests=requests(alone, alone.checks),
         idle_requests=requests(idle, idle.seconds),
         ports=ports,
+        client_errors={
+            service: client_errors(alone.samples, owners, service)
+            | client_errors(crowded.samples, owners, service)
+            for service in services
+        },
     )
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
-from raftmesh.compose.resilience.findings import Cause, describe, find_causes
+from raftmesh.compose.resilience.findings import Cause, describe, find_causes, find_notes
 from raftmesh.compose.resilience.results import UNVERIFIABLE, Accepted, Data, Report, Result, Status
 from raftmesh.compose.resilience.weaknesses import DATA_KINDS, RECOVERY_KINDS
 
@@ -37,6 +37,7 @@ def judge(report: Report, accepted: Mapping[str, Accepted], optional: Collection
     for finding in known:
         finding.is_accepted = True
     report.findings = [*describe(new), *known]
+    report.notes = describe(find_notes(report.results, report.graph, causes))
 
     for result in report.results:
         result.findings = [cause.id for cause in causes if result.scenario in cause.scenarios]
@@ -46,7 +47,7 @@ def judge(report: Report, accepted: Mapping[str, Accepted], optional: Collection
 
 def _regression(result: Result, limit: Accepted | None) -> str:
     """Return how a result is worse than the accepted one, apart from the symptoms that have their own findings."""
-    if limit is None or result.effect is None:
+    if limit is None or result.effect is None or result.failed_control_checks:
         return ""
     if result.data is Data.NOT_VERIFIED and limit.data is Data.PASSED and result.recovered:
         return "the accepted result has verified data, but --verify is missing"
@@ -74,6 +75,11 @@ def _status(result: Result, new_ids: Collection[str], limit: Accepted | None) ->
         return Status.NOT_TESTED, [result.untested]
     if new := [name for name in result.findings if name in new_ids]:
         return Status.FAILED, new
+    if result.failed_control_checks:
+        counts = f"{result.failed_control_checks} of {result.control_checks}"
+        return Status.INCONCLUSIVE, [
+            f"{counts} checks also failed without a fault; the machine may be too busy"
+        ]
     # It is not to blame for the earlier damage, but it has not passed either.
     if result.data in UNVERIFIABLE and (limit is None or limit.data is not Data.FAILED):
         return Status.INCONCLUSIVE, ["the data cannot be verified after earlier damage; add --reset"]
@@ -114,7 +120,7 @@ def accept(results: Sequence[Result], earlier: Mapping[str, Accepted]) -> dict[s
     """Return the accepted results by scenario, with those replaced that were tested and judged now."""
     accepted = dict(earlier)
     for result in results:
-        if result.effect is not None and result.data not in UNVERIFIABLE:
+        if result.effect is not None and result.data not in UNVERIFIABLE and not result.failed_control_checks:
             accepted[result.scenario] = Accepted(
                 result.effect, result.recovered, result.data, result.findings
             )

@@ -152,7 +152,16 @@ def test_a_failing_check_is_reported() -> None:
     command = (
         f"raftmesh compose test --control-plane --scenario pause-leader --duration 5s -- sh -c '{check}'"
     )
-    assert "(Paused)" in shell(command, status=1)
+    output = shell(command, status=1)
+    assert "(Paused)" in output and "again, to rule out chance" in output and "without a fault" in output
+
+
+def test_a_check_that_also_fails_without_a_fault_does_not_blame_the_control_plane() -> None:
+    # Once the scenarios begin, every 30th run fails. So the recovery succeeds, but not the control.
+    Path("flaky").write_text("test ! -e runs || { echo >>runs; test $(($(wc -l <runs) % 30)) != 0; }")
+    flags = "--control-plane --scenario pause-leader --verify 'touch runs' --duration 5s"
+    output = shell(f"raftmesh compose test {flags} -- flock flaky sh flaky", status=2)
+    assert "checks also failed without a fault" in " ".join(output.split()) and "No findings" in output
 
 
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])

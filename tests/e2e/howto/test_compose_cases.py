@@ -56,6 +56,10 @@ def findings() -> list[str]:
     return [f"{finding['kind']}:{finding['subjects'][0]}" for finding in report()["findings"]]
 
 
+def notes() -> list[str]:
+    return [f"{note['kind']}:{note['subjects'][0]}" for note in report()["notes"]]
+
+
 def column(name: str) -> dict[str, Any]:
     return {result["scenario"]: result[name] for result in report()["results"]}
 
@@ -114,7 +118,7 @@ def test_a_finding_that_does_not_recur_is_only_a_warning() -> None:
     run("--duration 1s --recovery-timeout 8s", status=1)
     assert "cut:web:api:8000 showed no-recovery:web:api once" in str(report()["warnings"])
     assert "no-recovery:web:api" not in findings()
-    assert len(report()["results"]) == 12
+    assert len(report()["results"]) == 14
 
 
 def test_only_the_worker_without_a_timeout_is_named() -> None:
@@ -186,3 +190,51 @@ def test_the_name_of_a_dead_service_does_not_depend_on_the_resolver() -> None:
     start(web={"dns": resolver, "dns_search": "example.test"}, resolver={"command": "api"})
     run("--scenario kill:api --scenario lose:api", status=0)
     assert all("gaierror(-2" in str(lines) for lines in column("logs").values())
+
+
+@pytest.mark.parametrize(("policy", "expected"), [("no", ["start-dependency:web:api"]), ("always", [])])
+def test_a_caller_that_exits_at_its_start_needs_a_restart_policy(policy: str, expected: list[str]) -> None:
+    start()
+    start(web={"command": "eager_web", "restart": policy})
+    output = run("--scenario start-without", status=len(expected))
+    assert findings() == expected
+    assert ("web | urllib.error.URLError" in output) == bool(expected)
+    assert "another address" not in str(report())
+
+
+def test_a_moved_service_gets_its_address_back() -> None:
+    start()
+    show_addresses = "docker compose exec -T api hostname -I; docker compose exec -T web hostname -I"
+    before = compose.shell(show_addresses)
+    run("--scenario move", status=0)
+    assert column("effect") == {"move:api": "unaffected"}
+    assert compose.shell(show_addresses) == before
+
+
+def test_a_service_with_a_static_address_is_not_moved() -> None:
+    networks = {"default": {"ipam": {"config": [{"subnet": "10.251.93.0/24"}]}}}
+    Path("compose.override.yaml").write_text(yaml.safe_dump({"networks": networks}))
+    start(api={"networks": {"default": {"ipv4_address": "10.251.93.200"}}})
+    assert "--scenario move: matches nothing" in run("--scenario move", status=2)
+
+
+def test_the_recovery_is_that_of_the_check_and_not_of_dockers_health_check() -> None:
+    start(api={"healthcheck": {"test": "true", "interval": "15s"}})
+    output = run("--scenario kill:api", status=0)
+    (detail,) = [line for line in column("details")["kill:api"] if "health checks passed" in line]
+    assert column("recoverySeconds")["kill:api"] < float(detail.split()[-2]) / 2
+    assert "This run has not tested whether it needs web." in output
+
+
+@pytest.mark.parametrize(
+    ("role", "scenario", "note"),
+    [
+        ("authenticating_web", "kill:api", "misleading-status:api"),
+        ("chatty_web", "slow:web", "multiplied-latency:web:api"),
+        ("retrying_web", "pause:api", "hang:api"),
+    ],
+)
+def test_a_note_fails_no_scenario(role: str, scenario: str, note: str) -> None:
+    start(web=role)
+    assert "\nNote: " in run(f"--scenario {scenario}", status=0)
+    assert notes() == [note]

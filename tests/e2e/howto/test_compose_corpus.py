@@ -1,10 +1,11 @@
-"""`raftmesh compose test` on three applications with planted weaknesses, and on their twins without any."""
+"""`raftmesh compose test` on four applications with planted weaknesses, and on their twins without any."""
 
 from __future__ import annotations
 
 import json
 import shutil
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -15,10 +16,16 @@ pytestmark = [pytest.mark.compose, pytest.mark.long]
 
 CORPUS = Path(__file__).with_name("compose_corpus")
 TRUTH = yaml.safe_load((CORPUS / "truth.yaml").read_text())
-FLAGS = {"tickets": "--optional reviews"}
+FLAGS = {"tickets": "--optional reviews", "news": "--optional recs"}
+# A delay of its six calls fails no check, so it is only a note.
+NOTES = {"multiplied-latency:web:prices"}
 BUILD = (
     f"docker build --quiet --network host --build-arg BASE=$RAFTMESH_BASE --tag raftmesh-test-corpus {CORPUS}"
 )
+
+
+def ids(findings: list[dict[str, Any]]) -> set[str]:
+    return {f"{finding['kind']}:{subject}" for finding in findings for subject in finding["subjects"]}
 
 
 @pytest.mark.parametrize("twin", ["weak", "mended"])
@@ -34,9 +41,8 @@ def test_the_findings_are_the_planted_weaknesses(application: str, twin: str, tm
             compose.shell(f"{command} -- curl -fsS http://localhost:8080/ 2>&1", status=int(twin == "weak"))
         )
         report = json.loads(Path("raftmesh-report/results.json").read_text())
-    found = {
-        f"{finding['kind']}:{subject}" for finding in report["findings"] for subject in finding["subjects"]
-    }
-    assert found == (set(TRUTH[application]) if twin == "weak" else set())
+    planted = set(TRUTH[application]) if twin == "weak" else set()
+    assert ids(report["findings"]) == planted - NOTES
+    assert ids(report["notes"]) & NOTES == planted & NOTES
     assert {result["status"] for result in report["results"]} <= {"passed", "failed"}
     assert not report["error"]

@@ -75,7 +75,7 @@ async def test_all_weaknesses_are_found() -> None:
     assert with_effect("hangs") == HANGING and with_effect("slower") >= SLOWER
     assert ": 0 lost" not in results()["kill:redis"]["symptoms"]["damage"]
     assert ": 0 lost" in results()["hang:vote:redis:6379"]["symptoms"]["damage"]
-    assert len(ElementTree.parse("raftmesh-report/junit.xml").findall(".//failure")) == 8
+    assert len(ElementTree.parse("raftmesh-report/junit.xml").findall(".//failure")) == 10
     assert (
         max(len(line) for line in output[output.index("\n1. ") :].splitlines() if "Repeat:" not in line)
         <= 120
@@ -85,8 +85,9 @@ async def test_all_weaknesses_are_found() -> None:
     async with chromium() as browser:
         page = await browser.new_page()
         await page.goto(Path("raftmesh-report/report.html").resolve().as_uri())
-        assert await page.locator("ol h3").count() == 8
+        assert await page.locator("ol h3").count() == 10
         assert await page.get_by_text(output.splitlines()[-1]).count() == 1
+        assert "restart: unless-stopped" in await page.locator("p code").all_inner_texts()
         assert await page.locator("svg rect").count() == 6
         await page.get_by_text("5432: no recovery").click()
         await page.locator("tr:target summary").click()
@@ -109,7 +110,7 @@ def test_none_is_reported_for_the_mended_twin() -> None:
     shell("docker compose down; docker compose -f compose.yaml -f compose.mended.yaml up --detach")
     output = shell(TEST.script)
     assert output.endswith(
-        "The check fails if any of these is down: db, nginx, redis, vote.\nNo findings. Scenarios: 37 passed, 0 failed."
+        "The check fails if any of these is down: db, nginx, redis, vote.\nNo findings. Scenarios: 45 passed, 0 failed."
     ), output
     # Only the check itself could time out on a frozen entry point.
     assert with_effect("hangs") == {"pause:nginx"}

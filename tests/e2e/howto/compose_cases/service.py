@@ -29,6 +29,11 @@ def web():
     call()
 
 
+def eager_web():
+    """It also calls api when it starts."""
+    call()
+
+
 def sticky_web():
     call(max(socket.gethostbyname_ex("api")[2]), timeout=None)
 
@@ -74,12 +79,32 @@ def unlucky_web():
         raise
 
 
+def authenticating_web():
+    try:
+        call()
+    except OSError:
+        raise PermissionError from None
+
+
 def banking_web():
     key = time.time_ns()
     for name in ("debits", "credits"):
         time.sleep(0.5 if name == "credits" else 0)
         with open(name, "a") as file:
             print(key, file=file)
+
+
+def chatty_web():
+    for _ in range(5):
+        call()
+
+
+def retrying_web():
+    """Give up after 12 s."""
+    for _ in range(6):
+        with suppress(TimeoutError):
+            return call()
+    raise TimeoutError
 
 
 def queueing_web():
@@ -108,13 +133,15 @@ class Handler(BaseHTTPRequestHandler):
         try:
             ROLE()
         except OSError as error:
-            self.send_error(503, repr(error))
+            self.send_error(401 if isinstance(error, PermissionError) else 503, repr(error))
             return
         self.send_response(200)
         self.end_headers()
 
 
 ROLE = globals()[sys.argv[1]]
+if ROLE is eager_web:
+    call()
 signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 if sys.argv[2:]:
     ROLE(*sys.argv[2:])

@@ -1,8 +1,8 @@
-# One image with the servers, runtimes and client libraries of all three applications.
+# One image with the servers, runtimes and client libraries of all applications.
 ARG BASE
 FROM ${BASE} AS runtimes
 RUN apt-get update \
- && apt-get install -y --no-install-recommends nats-server nginx postgresql redis-server \
+ && apt-get install -y --no-install-recommends haproxy nats-server nginx postgresql redis-server \
     python3-flask python3-psycopg2 python3-redis python3-requests gunicorn \
     nodejs node-express node-pg node-redis \
     ruby ruby-pg ruby-redis ruby-sinatra puma \

@@ -1,4 +1,4 @@
-# The planted weaknesses of each application, by the ID of the finding that names them rightly.
+# The planted weaknesses of each application, by the ID of the finding or note that names them rightly.
 # With its mended.env, an application has none. Never change an entry to match a result.
 shop:
   interrupted-write:web: An order and its payment are written without a transaction.
@@ -16,6 +16,7 @@ tickets:
   required-dependency:reviews: The page fails without its reviews.
   retry-storm:api:reviews: A failed call is repeated for a second without a pause.
   failed-restart:payments: After a kill, a stale lock file makes it refuse all work.
+  stale-address:nginx:api: nginx looks up the names of an upstream only at its start.
 parcels:
   no-recovery:tracker:nats: The NATS client does not reconnect.
   no-recovery:labels:db: Each failed query leaks a connection from a pool of five.
@@ -23,3 +24,10 @@ parcels:
   missing-timeout:gateway:labels: Go's default HTTP client has no timeout.
   ungraceful-shutdown:gateway: The stop signal ends it at once.
   split-brain:registry: A replica acknowledges writes that its peers did not get.
+news:
+  required-dependency:recs: Pages do without it, but the health check that HAProxy probes needs it.
+  start-dependency:web:recs: web fetches its default recommendations at its start, and exits if that fails.
+  stale-address:proxy:web: HAProxy has no resolvers.
+  unhandled-failure:web:search: An article that cannot be indexed is only logged.
+  interrupted-write:web: An article is stored before it is indexed.
+  missing-acknowledgement:web:mq: An event is published without waiting for JetStream's acknowledgement.

@@ -7,7 +7,7 @@ x-program: &program
 services:
   nginx:
     <<: *program
-    command: sh -c 'echo "proxy_next_upstream ${NEXT_UPSTREAM:-off};" >/tmp/next.conf && exec nginx -c /app/nginx.conf'
+    command: nginx -c /app/${NGINX_CONF:-nginx.conf}
     stop_signal: SIGQUIT
     ports: ["127.0.0.1:${WEB_PORT:-8080}:80"]
     depends_on: [api]
