@@ -53,3 +53,18 @@ def test_peers_call_each_other_at_the_same_port() -> None:
         calls=[Call("a", "b", 1), Call("b", "a", 1), Call("a", "c", 2), Call("c", "a", 3), Call("d", "d", 4)]
     )
     assert [graph.peers_of(service) for service in "acd"] == [{"b"}, set(), {"d"}]
+
+
+def test_a_call_is_unanswered_if_checks_send_messages_and_get_only_greetings() -> None:
+    def is_unanswered(*, requests: int, responses: int) -> bool:
+        flows = [
+            (Flow("request", "10.0.0.2", 5672), requests),
+            (Flow("response", "10.0.0.2", 5672), responses),
+        ]
+        busy = Period(2.0, {"w": Sample(flows)}, checks=12)
+        return build_graph(["db", "web"], OWNERS, period(), [busy]).calls[0].is_unanswered
+
+    assert is_unanswered(requests=36, responses=4)
+    # An upload has many packets for one response, and a cached call has few of both.
+    assert not is_unanswered(requests=1200, responses=12)
+    assert not is_unanswered(requests=2, responses=2)

@@ -5,18 +5,21 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftmesh.compose.resilience import decisions
 from raftmesh.compose.resilience.calls import Call, Graph
 from raftmesh.compose.resilience.connections import Wait
 from raftmesh.compose.resilience.injector import Flow, Sample
 from raftmesh.compose.resilience.results import Effect, Result, Symptoms, Target
+from raftmesh.compose.resilience.settings import Limits
 
 API = Call("web", "api", 80)
 QUEUE = Call("web", "queue", 80)
 POLL = Call("worker", "queue", 80)
 JOB = Call("worker", "api", 80)
 GRAPH = Graph(calls=[API, QUEUE, POLL, JOB], entry_points=["web"])
+LIMITS = Limits(call_s=10, check_s=13, recovery_s=30)
 # Here, a replica's namespace and its address have the same name.
 OWNERS = {"web-1": "web", "api-1": "api", "api-2": "api", "queue-1": "queue", "worker-1": "worker"}
 
@@ -116,3 +119,101 @@ def test_a_failover_needs_a_survivor_and_a_caller_in_the_project() -> None:
     assert decisions.expects_failover("api", GRAPH, survivors=1)
     assert not decisions.expects_failover("api", GRAPH, survivors=0)
     assert not decisions.expects_failover("web", GRAPH, survivors=1)
+
+
+@pytest.mark.parametrize(
+    ("fault", "caller", "is_unanswered", "is_met"),
+    [
+        ("slow", "web", False, True),
+        ("hang", "web", True, True),
+        ("cut", "web", True, False),
+        ("slow", "worker", False, False),
+        ("slow", "worker", True, True),
+    ],
+)
+def test_a_request_without_a_response_meets_a_delay(
+    fault: str, caller: str, is_unanswered: bool, is_met: bool
+) -> None:
+    graph = Graph(
+        calls=[replace(call, is_unanswered=is_unanswered) for call in GRAPH.calls], entry_points=["web"]
+    )
+    target = Target(fault, "api", caller, 80)
+    assert decisions.is_call_met(target, graph, {f"{caller}-1": calling("api-1")}, OWNERS) == is_met
+    assert not decisions.is_call_met(target, graph, {f"{caller}-1": calling("queue-1")}, OWNERS)
+    assert decisions.is_call_met(target, graph, {f"{caller}-1": Sample(hits=1)}, OWNERS)
+
+
+def test_only_a_harmless_cut_of_a_server_waits_for_health_checks() -> None:
+    def waits(fault: str, caller: str, failed_checks: int) -> bool:
+        result = Result("", target=Target(fault, "api", caller), failed_checks=failed_checks)
+        return decisions.awaits_health_checks(result, GRAPH)
+
+    assert waits("cut", "web", 0)
+    assert not (waits("cut", "web", 1) or waits("cut", "worker", 0) or waits("slow", "web", 0))
+
+
+def test_a_failed_start_shortens_no_later_recovery() -> None:
+    start = Result(
+        "", target=Target("start-without", "api", starter="web"), symptoms=Symptoms(unrecovered=["web"])
+    )
+    assert decisions.known_unrecovered([start, row(unrecovered=["worker"])]) == {"worker"}
+
+
+def test_a_caller_must_start_without_an_optional_service_unless_it_always_needs_it() -> None:
+    kill = Result("", target=Target("kill", "api"), failed_checks=3)
+    assert decisions.must_start_alone("api", ["api"], [])
+    assert not decisions.must_start_alone("api", [], [])
+    assert not decisions.must_start_alone("api", ["api"], [kill])
+
+
+@pytest.mark.parametrize(
+    ("start", "required_s", "optional_s"),
+    [
+        (decisions.Start(started_s=3), 0, 13),
+        (decisions.Start(is_starting=True), 30, 30),
+        (decisions.Start(is_starting=True, has_tried=True), 0, 30),
+        (decisions.Start(is_starting=True, has_exited=True), 0, 10),
+        (decisions.Start(has_exited=True, is_down=True), 0, 0),
+    ],
+)
+def test_a_callee_stays_down_until_its_callers_start_has_a_verdict(
+    start: decisions.Start, required_s: float, optional_s: float
+) -> None:
+    assert start.limit_s(LIMITS, awaits_success=False) == required_s
+    assert start.limit_s(LIMITS, awaits_success=True) == optional_s
+
+
+def follow_move(
+    flows: dict[int, Flow], *, ready_s: int = 0, earlier: tuple[Result, ...] = (), is_rare: bool = False
+) -> tuple[int, set[str]]:
+    """Return how long api stays moved, and its stale callers, if web sends one packet at each of some times."""
+    move = decisions.Move("api", Graph(calls=[replace(API, is_rare=is_rare)]), LIMITS, earlier)
+    for now_s in range(1, 100):
+        sample = Sample(flows=[(flow, 1) for at_s, flow in flows.items() if at_s <= now_s])
+        move.observe(now_s, {"web-1": sample}, OWNERS, former={"former"}, is_starting=now_s <= ready_s)
+        if now_s >= move.limit_s(is_check_failing=False):
+            break
+    return now_s, set(move.stale)
+
+
+FORMER = Flow("connect", "former", 80)
+NEW = Flow("request", "api-1", 80)
+
+
+def test_a_caller_is_stale_if_it_connects_to_the_former_address_after_the_limit() -> None:
+    always = dict.fromkeys(range(100), FORMER)
+    assert follow_move(always) == (11, {"web"})
+    assert follow_move(always, ready_s=5) == (16, {"web"})
+    assert follow_move({1: FORMER, 20: FORMER}) == (20, {"web"})
+
+
+def test_a_short_cache_or_an_old_connection_is_no_stale_address() -> None:
+    assert follow_move({1: NEW}) == (1, set())
+    assert follow_move({1: FORMER, 8: FORMER, 9: NEW}) == (9, set())
+    assert follow_move({1: FORMER, 20: NEW}) == (20, set())
+    assert follow_move(dict.fromkeys(range(100), Flow("request", "former", 80))) == (10, set())
+
+
+def test_a_move_waits_for_a_cached_call_but_not_for_a_caller_that_never_reconnects() -> None:
+    assert follow_move({20: NEW}, is_rare=True) == (20, set())
+    assert follow_move({}, earlier=(row(unrecovered=["web"]),)) == (1, set())

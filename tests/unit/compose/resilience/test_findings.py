@@ -5,9 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftmesh.compose.resilience.calls import Call, Graph
-from raftmesh.compose.resilience.findings import describe, doubtful_scenarios, find_causes, signature
+from raftmesh.compose.resilience.findings import (
+    claims,
+    describe,
+    doubtful_scenarios,
+    find_causes,
+    find_notes,
+    signature,
+)
 from raftmesh.compose.resilience.results import Data, Effect, Result, Symptoms, Target
 
 LINKS = [("nginx", "web"), ("web", "db"), ("web", "pay"), ("web", "kv"), ("kv", "kv")]
@@ -18,9 +26,10 @@ DOUBLED = "exit status 1: 0 lost, 12 doubled"
 
 def row(name: str, effect: Effect = Effect.FAILS_FAST, **symptoms: Any) -> Result:
     fault, *caller, service = name.split(":")
+    role = "starter" if fault == "start-without" else "caller"
     return Result(
         name,
-        target=Target(fault, service, "".join(caller)),
+        target=replace(Target(fault, service), **{role: "".join(caller)}),
         effect=effect,
         failed_checks=int(effect.rank >= Effect.FAILS_FAST.rank),
         data=Data.FAILED if "damage" in symptoms else Data.PASSED,
@@ -162,3 +171,95 @@ def test_the_signature_of_a_verification_ignores_amounts_but_not_zero() -> None:
         "exit status 1: 31d is pending"
     )
     assert not signature("exit status 1")
+
+
+def test_an_ignored_error_and_an_interruption_are_two_causes_although_their_damage_is_alike() -> None:
+    ignored = [
+        row(name, Effect.UNAFFECTED, damage=LOST) for name in ("cut:web:pay", "hang:web:pay", "kill:pay")
+    ]
+    assert findings(*ignored, row("kill:web", damage=LOST), row("cut:web:db", damage=DOUBLED)) == {
+        "interrupted-write:web": ["kill:web"],
+        "unhandled-failure:web:db": ["cut:web:db"],
+        "unhandled-failure:web:pay": ["cut:web:pay", "hang:web:pay", "kill:pay"],
+    }
+
+
+@pytest.mark.parametrize(
+    "names", [["cut:web:mq", "kill:mq", "lose:mq", "kill:web"], ["kill:mq"], ["pause:mq"]]
+)
+def test_all_losses_of_unanswered_messages_are_one_missing_acknowledgement(names: list[str]) -> None:
+    graph = Graph(calls=[Call("web", "mq", 0, is_unanswered=True)], entry_points=["web"])
+    (finding,) = describe(find_causes([row(name, damage=LOST) for name in names], graph))
+    assert finding.ids == ["missing-acknowledgement:web:mq"] and "confirms" in finding.remedy
+
+
+@pytest.mark.parametrize("is_http", [False, True])
+def test_a_remedy_mentions_http_only_for_an_http_call(is_http: bool) -> None:
+    graph = Graph(calls=[Call("web", "db", 0, is_http=is_http)], entry_points=["web"])
+    found = describe(find_causes([row("cut:web:db", damage=LOST, unbounded_wait="it waited")], graph))
+    assert ["HTTP" in finding.remedy for finding in found] == [is_http, is_http]
+    assert all("Without changing the code" in finding.remedy for finding in found)
+
+
+def test_a_start_is_blamed_if_the_caller_stays_broken_or_the_callee_is_optional() -> None:
+    name = "start-without:web:pay"
+    blamed = {"start-dependency:web:pay": [name]}
+    assert findings(row(name, exit_at_start="it exited")) == {}
+    assert findings(row(name, Effect.UNAFFECTED), optional="pay") == {}
+    assert findings(row(name), optional="pay") == blamed
+    assert findings(row(name, unrecovered=["web"])) == blamed
+    assert doubtful_scenarios([row(name, unrecovered=["web"])], GRAPH) == {name}
+    assert not doubtful_scenarios([row(name, unrecovered=["web"], exit_at_start="it exited")], GRAPH)
+
+
+@pytest.mark.parametrize(
+    ("known", "symptoms"),
+    [
+        (row("cut:web:pay"), {}),
+        (row("cut:web:pay", Effect.UNAFFECTED, unrecovered=["web"]), {"unrecovered": ["web"]}),
+        (row("kill:web", unrecovered=["nginx"]), {"unrecovered": ["web"]}),
+    ],
+)
+def test_a_known_cause_explains_a_failed_start_unless_the_caller_has_exited(
+    known: Result, symptoms: dict[str, Any]
+) -> None:
+    assert len(findings(known, row("start-without:web:pay", **symptoms), optional="pay")) == 1
+    exited = row("start-without:web:pay", exit_at_start="it exited", **symptoms)
+    assert "start-dependency:web:pay" in findings(known, exited, optional="pay")
+
+
+def test_a_stale_address_is_no_required_dependency() -> None:
+    moved = row("move:pay", stale_addresses={"web": "it still connected"})
+    assert findings(moved, optional="pay") == {"stale-address:web:pay": ["move:pay"]}
+
+
+def notes(*results: Result) -> list[str]:
+    return [note.id for note in find_notes(results, GRAPH, find_causes(results, GRAPH))]
+
+
+def test_many_round_trips_are_a_finding_only_if_the_check_fails() -> None:
+    slower = row("slow:web:db", Effect.SLOWER, multiplied_latency="8 in a row")
+    assert not findings(slower) and notes(slower) == ["multiplied-latency:web:db"]
+    failed = row("slow:web:db", multiplied_latency="80 in a row")
+    assert list(findings(failed)) == ["multiplied-latency:web:db"] and not notes(failed)
+
+
+def test_a_hang_gets_a_note_unless_it_is_inevitable_or_has_a_finding() -> None:
+    frozen = row("pause:db", Effect.HANGS)
+    assert notes(frozen, row("pause:nginx", Effect.HANGS)) == ["hang:db"]
+    assert not notes(row("hang:web:db", Effect.HANGS, unbounded_wait="it waited"), frozen)
+
+
+def test_each_scenario_that_blames_the_control_plane_must_do_so_again() -> None:
+    results = [row("kill-leader:"), row("rolling-restart:")]
+    assert doubtful_scenarios(results, GRAPH) == {"kill-leader:", "rolling-restart:"}
+    assert claims(find_causes(results, GRAPH)) > claims(find_causes(results[:1], GRAPH))
+
+
+def test_a_finding_about_the_control_plane_shows_the_logs_of_application_and_sidecars() -> None:
+    result = row("rolling-restart:")
+    result.logs = {
+        f"{name}{role}": ["a", "b", "c"] for name in ("api", "db", "web") for role in ("", "-sidecar")
+    }
+    (finding,) = describe(find_causes([result], GRAPH))
+    assert {line.split()[0] for line in finding.logs} == set(result.logs)

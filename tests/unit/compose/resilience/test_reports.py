@@ -9,7 +9,15 @@ from xml.etree import ElementTree
 import pytest
 
 from raftmesh.compose.errors import ComposeError
-from raftmesh.compose.resilience.reports import WIDTH, finding_lines, read_accepted, write_reports
+from raftmesh.compose.resilience.calls import Graph
+from raftmesh.compose.resilience.reports import (
+    WIDTH,
+    finding_lines,
+    page,
+    read_accepted,
+    summary,
+    write_reports,
+)
 from raftmesh.compose.resilience.results import Effect, Report, Result, Symptoms, Target
 from raftmesh.compose.resilience.verdict import judge
 
@@ -36,3 +44,25 @@ def test_an_unknown_effect_in_the_accepted_results_file_is_rejected(tmp_path: Pa
     path.write_text('{"kill:db": {"effect": "hang", "recovered": true, "data": "passed"}}')
     with pytest.raises(ComposeError, match=r"'hang'.*effect"):
         read_accepted(path)
+
+
+def test_the_summary_names_a_service_that_must_respond_and_those_that_were_not_tested() -> None:
+    failures = {("kill", "db"): 9, ("kill", "cache"): 0, ("pause", "cache"): 9, ("kill", "ads"): 0}
+    results = [
+        Result(":".join(target), target=Target(*target), effect=Effect.FAILS_FAST, failed_checks=count)
+        for target, count in failures.items()
+    ]
+    assert summary(Report(graph=Graph(services=["ads", "cache", "db", "web"]), results=results))[:-1] == [
+        "The check fails if any of these is down: db.",
+        "The check fails if any of these stops responding: cache.",
+        "This run has not tested whether it needs web.",
+    ]
+
+
+def test_the_page_shows_notes_and_formats_the_code_in_a_remedy() -> None:
+    symptoms = Symptoms(no_restart_policy="db has none", client_error="web responded with 401")
+    report = Report(results=[Result("kill:db", target=Target("kill", "db"), symptoms=symptoms)])
+    judge(report, {})
+    text = page(report)
+    assert "<code>restart: unless-stopped</code>" in text and "`" not in text
+    assert "Note: Clients get a 4xx status while db fails" in text

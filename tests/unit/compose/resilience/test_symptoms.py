@@ -90,3 +90,8 @@ def test_only_a_request_that_the_server_has_read_counts_as_dropped() -> None:
         serving(0.3, "answered"),
     ]
     assert symptoms.dropped_requests(waits) == 1
+
+
+def test_a_4xx_status_is_misleading_if_it_is_new_and_does_not_invite_a_retry() -> None:
+    assert "status 401," in symptoms.client_error("web", [401, 404], usual=[404])
+    assert not symptoms.client_error("web", [404, 429], usual=[404])

@@ -91,3 +91,14 @@ def test_a_file_without_findings_still_accepts_its_damage_and_its_missing_recove
 def test_accepting_results_keeps_entries_of_untested_scenarios() -> None:
     earlier = dict.fromkeys(("kill:db", "kill:web"), Accepted(Effect.SLOWER, True, Data.PASSED))
     assert accept([Result("kill:db", error="the fault did not last")], earlier) == earlier
+
+
+@pytest.mark.parametrize(("failed_in_control", "status"), [(0, Status.FAILED), (2, Status.INCONCLUSIVE)])
+def test_the_control_plane_is_only_blamed_if_no_check_fails_without_a_fault(
+    failed_in_control: int, status: Status
+) -> None:
+    now = Result("kill-leader", target=Target("kill-leader"), effect=Effect.FAILS_FAST, failed_checks=15)
+    now.failed_control_checks = failed_in_control
+    report = judged(now)
+    assert now.status is status
+    assert bool(report.findings) == bool(accept([now], {})) == (status is Status.FAILED)
