@@ -6,6 +6,7 @@ testbed.py        measures the check and the calls without faults
 scenarios.py      the faults for each call and service, and those of the control plane
 runner.py         runs each scenario: fault, recovery, verification, repair
 experiment.py     injects one fault under load, until its symptoms are known
+restarts.py       the same for a start at another address, or without a callee
 load.py           runs staggered checks
 recovery.py       waits until the application works again
 verification.py   decides whether a scenario has damaged the data

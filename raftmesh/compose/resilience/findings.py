@@ -239,7 +239,7 @@ def _add_direct_symptoms(causes: _Causes, result: Result, optional: Collection[s
         "no-restart-policy": symptoms.no_restart_policy,
     }
     failures = f"{result.failed_checks} of {result.checks} checks failed"
-    if result.failed_checks and target.service in optional and target.action not in ("start", "move"):
+    if result.failed_checks and target.service in optional and not target.is_restart:
         of_service["required-dependency"] = symptoms.delayed_failure or failures
     if result.failed_checks and not target.service and not result.failed_control_checks:
         control = f"{failures}, but none of {result.control_checks} without a fault"

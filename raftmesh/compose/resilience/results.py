@@ -115,6 +115,11 @@ class Target(Struct, frozen=True):
         return self.fault.partition("-")[0]
 
     @property
+    def is_restart(self) -> bool:
+        """Whether the fault is in how a service starts again, and interrupts no request."""
+        return self.action in ("move", "start")
+
+    @property
     def ends_service(self) -> bool:
         """Whether the fault ends containers of the application."""
         return bool(self.service) and self.action in ("kill", "lose", "stop", "move", "start")

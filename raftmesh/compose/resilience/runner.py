@@ -18,6 +18,7 @@ from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
 from raftmesh.compose.resilience.findings import claims, find_causes, signature
 from raftmesh.compose.resilience.load import Unstable
 from raftmesh.compose.resilience.recovery import Watch, describe
+from raftmesh.compose.resilience.restarts import RestartExperiment
 from raftmesh.compose.resilience.results import UNVERIFIABLE, Data, Result, Run, Symptoms, Target
 from raftmesh.compose.resilience.scenarios import Scenario
 from raftmesh.compose.resilience.testbed import Testbed
@@ -229,7 +230,8 @@ class Runner:
                 self._before = self._deployment.containers
                 self._began_at_s = time.time()
                 self._affected = {*scenario.services, *scenario.clients}
-                experiment = Experiment(self._bed, scenario, result)
+                kind = RestartExperiment if scenario.target.is_restart else Experiment
+                experiment = kind(self._bed, scenario, result)
                 await experiment.run()
             except Unstable as error:
                 relapses += 1
