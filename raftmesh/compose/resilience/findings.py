@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 from raftmesh.compose.resilience.calls import Graph
-from raftmesh.compose.resilience.results import Data, Effect, Finding, Result
+from raftmesh.compose.resilience.results import Data, Effect, Finding, Result, Target
 from raftmesh.compose.resilience.weaknesses import DATA_KINDS, TIMING_KINDS, WEAKNESSES
 
 EVIDENCE_MAX = 2
@@ -91,6 +91,14 @@ def signature(failure: str) -> frozenset[str]:
     lines = _NONZERO.sub("#", _EXIT_STATUS.sub("", failure)).splitlines()
     # A list of IDs has the same shape at any length, whether it is one line or many.
     return frozenset(_LIST.sub("#", line).strip() for line in lines) - {""}
+
+
+def is_damage_known(failure: str, target: Target, results: Sequence[Result]) -> bool:
+    """Return whether a scenario that involved the same service has made the verification fail in the same way."""
+    related = [row for row in results if target.service in (row.target.service, row.target.caller)]
+    return any(
+        row.symptoms.damage and signature(row.symptoms.damage) == signature(failure) for row in related
+    )
 
 
 def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[str] = ()) -> list[Cause]:

@@ -13,7 +13,7 @@ from raftmesh.compose.resilience.injector import Sample
 from raftmesh.compose.resilience.load import Load
 from raftmesh.compose.resilience.results import Target
 from raftmesh.compose.resilience.testbed import Testbed
-from raftmesh.compose.resilience.verification import PATIENCE_FACTOR, SETTLE_S
+from raftmesh.compose.resilience.verification import KNOWN_SETTLE_S, PATIENCE_FACTOR, SETTLE_S
 
 POLL_S = 0.3
 PAUSE_S_MAX = 1.0
@@ -147,7 +147,9 @@ class Watch:
                 silent = silent & set(known) or silent
                 suspects = self._suspects(unready, starting, silent, is_check_failing=bool(probe.failure))
                 is_known = not starting and (suspects <= set(known) or self._started_service in known)
-                is_repeated = is_known and now_s > started_s + SETTLE_S + 3 * bed.load.crowded_s
+                # A suspect that is not known yet would be a new finding, so it gets more time.
+                settle_s = KNOWN_SETTLE_S if suspects <= set(known) else SETTLE_S
+                is_repeated = is_known and now_s > started_s + settle_s + 3 * bed.load.crowded_s
                 if is_repeated or _is_hopeless(unready, now_s - deadline_s):
                     obstacle = ", and ".join(filter(None, [*obstacles, probe.failure]))
                     return Recovery(None, obstacle, suspects, probe.succeeds_alone and not obstacles)

@@ -15,7 +15,7 @@ from raftmesh.compose.resilience.commands import Command
 from raftmesh.compose.resilience.decisions import known_unrecovered
 from raftmesh.compose.resilience.deployment import Container, Interrupted
 from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
-from raftmesh.compose.resilience.findings import claims, find_causes, signature
+from raftmesh.compose.resilience.findings import claims, find_causes, is_damage_known
 from raftmesh.compose.resilience.load import Unstable
 from raftmesh.compose.resilience.recovery import Watch, describe
 from raftmesh.compose.resilience.restarts import RestartExperiment
@@ -342,7 +342,10 @@ class Runner:
         assert self._verifier is not None
         timeout_s = self._bed.limits.recovery_s
         result.data = await self._verifier.verify(
-            timeout_s, is_final=partial(self._is_final, target=result.target), is_starting=watch.is_starting
+            timeout_s,
+            is_final=partial(self._is_final, target=result.target),
+            is_known=partial(self._is_known_at_once, target=result.target),
+            is_starting=watch.is_starting,
         )
         result.symptoms.damage = self._verifier.failure if result.data is Data.FAILED else ""
         self._expects_damage |= result.data is Data.FAILED
@@ -354,13 +357,17 @@ class Runner:
 
     def _is_final(self, failure: str, target: Target | None = None) -> bool:
         """Return whether a verification's failure would outlast the whole time limit."""
-        if not self._report.graph.has_background_work and self._settings.recovery_timeout_s is None:
-            return True
-        for row in self._report.results if target else ():
-            is_related = target is not None and target.service in (row.target.service, row.target.caller)
-            if is_related and row.symptoms.damage and signature(row.symptoms.damage) == signature(failure):
-                return True
-        return False
+        return self._is_synchronous or (
+            target is not None and is_damage_known(failure, target, self._report.results)
+        )
+
+    @property
+    def _is_synchronous(self) -> bool:
+        """Whether the data should be right as soon as the checks have ended."""
+        return not self._report.graph.has_background_work and self._settings.recovery_timeout_s is None
+
+    def _is_known_at_once(self, failure: str, target: Target) -> bool:
+        return self._is_synchronous and is_damage_known(failure, target, self._report.results)
 
     async def _judge_damage(self, scenario: Scenario, result: Result) -> bool:
         """Find out whether a stuck worker only delays the data. Returns whether the application works."""
@@ -404,7 +411,11 @@ class Runner:
         recovery = await watch.wait(self._bed.limits.recovery_s, known=result.symptoms.unrecovered)
         if recovery.obstacle and not await self._restart(scenario.clients):
             await self._repair_all(scenario)
-        data = await self._verifier.verify(self._bed.limits.recovery_s, is_final=lambda _: not workers)
+        data = await self._verifier.verify(
+            self._bed.limits.recovery_s,
+            is_final=lambda _: not workers,
+            is_known=partial(self._is_known_at_once, target=scenario.target),
+        )
         if data is Data.FAILED:
             result.symptoms.is_lost_at_rest = True
             result.symptoms.damage = self._verifier.failure

@@ -9,6 +9,8 @@ from raftmesh.compose.resilience.results import Data, Run
 
 PAUSE_S = 1.0
 SETTLE_S = 4.0
+# The same for a failure that another scenario has already shown, so that it adds no finding.
+KNOWN_SETTLE_S = 1.0
 # While the application makes progress, a time limit is extended up to this many times its length.
 PATIENCE_FACTOR = 4
 
@@ -36,6 +38,7 @@ class Verifier:
         within_s: float,
         *,
         is_final: Callable[[str], bool] = lambda _: False,
+        is_known: Callable[[str], bool] = lambda _: False,
         is_starting: Callable[[], Awaitable[bool]] | None = None,
     ) -> Data:
         """Wait until the data shows no new damage, and return the last result.
@@ -43,6 +46,7 @@ class Verifier:
         Args:
             within_s: The time limit. It is extended while the failure keeps changing, because a queue is draining.
             is_final: Whether a failure that has stayed the same for a few seconds needs no further wait.
+            is_known: Whether a final failure only needs to stay the same for a moment.
             is_starting: Whether a service has yet to begin its work, which also extends the limit.
         """
         clock = asyncio.get_running_loop().time
@@ -62,12 +66,13 @@ class Verifier:
                 return Data.UNKNOWN
             if failure == self._known_failure:
                 return Data.UNCHANGED
-            is_settled = clock() >= changed_s + SETTLE_S
-            if is_settled and (self.waited_s >= within_s or is_final(failure)):
+            unsettled_s = changed_s + (KNOWN_SETTLE_S if is_known(failure) else SETTLE_S) - clock()
+            if unsettled_s <= 0 and (self.waited_s >= within_s or is_final(failure)):
                 return Data.FAILED
             if self.waited_s >= PATIENCE_FACTOR * within_s:
                 return Data.FAILED
-            await asyncio.sleep(min(PAUSE_S, 0.1 + self.waited_s / 2))
+            pause_s = min(PAUSE_S, 0.1 + self.waited_s / 2)
+            await asyncio.sleep(min(pause_s, unsettled_s) if unsettled_s > 0 else pause_s)
 
     async def tolerate_damage(self, run_checks: Callable[[], Awaitable[object]], within_s: float) -> None:
         """Accept the last verification failure as the baseline, and test whether it stays constant without faults."""
