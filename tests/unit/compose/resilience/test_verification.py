@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftmesh.compose.resilience.results import Data, Run
-from raftmesh.compose.resilience.verification import Verifier
+from raftmesh.compose.resilience.verification import KNOWN_SETTLE_S, SETTLE_S, Verifier
 from tests.support.virtualtime import run
 
 
@@ -73,3 +73,12 @@ def test_the_wait_lasts_while_a_queue_drains_and_ends_when_the_verdict_is_known(
     verifier = Verifier(poll.verify)
     assert run(verifier.verify(30, is_final=lambda _: is_final)) is data
     assert int(verifier.waited_s) in waited_s
+
+
+@pytest.mark.parametrize(("is_known", "expected_s"), [(False, SETTLE_S), (True, KNOWN_SETTLE_S)])
+def test_known_damage_is_reported_sooner(is_known: bool, expected_s: float) -> None:
+    poll = Poll("{missing} lost")
+    poll.lost = 3
+    verifier = Verifier(poll.verify)
+    assert run(verifier.verify(30, is_final=lambda _: True, is_known=lambda _: is_known)) is Data.FAILED
+    assert verifier.waited_s == pytest.approx(expected_s, abs=0.01)

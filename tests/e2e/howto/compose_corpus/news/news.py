@@ -54,12 +54,16 @@ def publish(key):
     if MENDED:
         request("events", key)
         return
-    # A connection only returns to the pool if it has worked.
     try:
         connection = publishers.pop()
     except IndexError:
         connection = connect()
-    connection.sendall(f"PUB events {len(key)}\r\n{key}\r\n".encode())
+    try:
+        connection.sendall(f"PUB events {len(key)}\r\n{key}\r\n".encode())
+    except OSError:
+        # The other connections are broken, too, and each would lose an event in a later scenario.
+        publishers.clear()
+        raise
     publishers.append(connection)
 
 
