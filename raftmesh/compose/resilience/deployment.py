@@ -186,6 +186,7 @@ class Deployment(Cluster):
         self._first_ports: dict[str, dict[str, Endpoint]] = {}
         self._unhealthy_before: set[str] = set()
         self._own_networks: set[str] = set()
+        self._gap_placeholders = contextlib.AsyncExitStack()
 
     @property
     def services(self) -> list[str]:
@@ -324,19 +325,16 @@ class Deployment(Cluster):
         """Return the other containers that use a container's network."""
         return [guest for guest in self.containers if guest.namespace == owner.id and guest.id != owner.id]
 
-    @asynccontextmanager
-    async def fixed_addresses(self) -> AsyncIterator[None]:
-        """Occupy the addresses that finished jobs have left free in the project's networks.
+    async def occupy_gaps(self) -> None:
+        """Occupy the addresses that finished jobs or earlier faults have left free, until the test ends.
 
-        Docker gives a restarted container the lowest free address, so only the first run would see one change.
+        Docker gives a restarted container the lowest free address, so a gap would move it by chance.
         """
-        async with contextlib.AsyncExitStack() as placeholders:
-            for name in sorted(self._own_networks):
-                gaps = _gaps(await self.engine.network(name))
-                # More gaps are those between static addresses, which do not change.
-                for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
-                    await placeholders.enter_async_context(self._placeholder(name))
-            yield
+        for name in sorted(self._own_networks):
+            gaps = _gaps(await self.engine.network(name))
+            # More gaps are those between static addresses, which do not change.
+            for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
+                await self._gap_placeholders.enter_async_context(self._placeholder(name))
 
     def movable_networks(self, container: Container) -> list[str]:
         """Return the project's own networks in which a container can get another address."""
@@ -433,7 +431,10 @@ class Deployment(Cluster):
         name = f"raftmesh-test-lock.{self.project}"
         running = ",".join(container.id for container in self.containers)
         labels = (f"--label={LABEL}={self.project}", f"--label={_RUNNING_LABEL}={running}")
-        async with idle_container(self._image, f"--name={name}", "--network=none", *labels):
+        async with (
+            idle_container(self._image, f"--name={name}", "--network=none", *labels),
+            self._gap_placeholders,
+        ):
             try:
                 yield
             finally:

@@ -227,6 +227,7 @@ class Runner:
                 self._expects_damage = False
                 await self._deployment.refresh()
                 await self._deployment.attach_injectors()
+                await self._deployment.occupy_gaps()
                 self._before = self._deployment.containers
                 self._began_at_s = time.time()
                 self._affected = {*scenario.services, *scenario.clients}

@@ -99,13 +99,12 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
         _announce_precautions(bed)
         if plan.is_dry_run:
             return
-        async with deployment.fixed_addresses():
-            try:
-                await _run_with_progress(runner, scenarios, bed)
-                await _confirm_findings(runner, scenarios, bed, is_selection=bool(plan.patterns))
-            finally:
-                for (_, former), (_, current) in deployment.forwarders.moves.items():
-                    report.warnings.append(f"the published port {former} has changed, and is now {current}")
+        try:
+            await _run_with_progress(runner, scenarios, bed)
+            await _confirm_findings(runner, scenarios, bed, is_selection=bool(plan.patterns))
+        finally:
+            for (_, former), (_, current) in deployment.forwarders.moves.items():
+                report.warnings.append(f"the published port {former} has changed, and is now {current}")
         report.warnings = list(dict.fromkeys(report.warnings))
 
 
