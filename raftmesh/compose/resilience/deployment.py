@@ -186,6 +186,7 @@ class Deployment(Cluster):
         self._first_ports: dict[str, dict[str, Endpoint]] = {}
         self._unhealthy_before: set[str] = set()
         self._own_networks: set[str] = set()
+        self._sparse_networks: set[str] = set()
         self._gap_placeholders = contextlib.AsyncExitStack()
 
     @property
@@ -330,11 +331,14 @@ class Deployment(Cluster):
 
         Docker gives a restarted container the lowest free address, so a gap would move it by chance.
         """
-        for name in sorted(self._own_networks):
+        for name in sorted(self._own_networks - self._sparse_networks):
             gaps = _gaps(await self.engine.network(name))
             # More gaps are those between static addresses, which do not change.
             for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
                 await self._gap_placeholders.enter_async_context(self._placeholder(name))
+            # No placeholder gets an address outside the network's `ip_range`, so further ones would only use it up.
+            if gaps and _gaps(await self.engine.network(name)):
+                self._sparse_networks.add(name)
 
     def movable_networks(self, container: Container) -> list[str]:
         """Return the project's own networks in which a container can get another address."""
