@@ -11,7 +11,7 @@ LINES_MAX = 3
 LINE_LENGTH_MAX = 180
 _SECRET_LENGTH_MIN = 4
 _ERROR = re.compile(
-    r"error|exception|fatal|panic|fail|refused|reset|time.?out|timed out|unhandled|broken", re.I
+    r"error|exception|fatal|panic|fail|refused|reset|time.?out|timed out|unhandled|broken|unavailable", re.I
 )
 # The frames of stack traces in Python, JavaScript, Java, Ruby and Go, and the source lines between them.
 _STACK_FRAME = re.compile(r"\s|Traceback |During handling |The above exception |goroutine ")

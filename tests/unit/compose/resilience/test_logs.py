@@ -38,3 +38,8 @@ def test_secrets_are_masked() -> None:
 )
 def test_escaped_secrets_are_masked(value: str, logged: str, masked: str) -> None:
     assert excerpt([f"error: {logged}"], secrets_in([f"API_KEY={value}"])) == [f"error: {masked}"]
+
+
+def test_a_sidecars_lost_control_plane_is_evidence() -> None:
+    lines = ["WARNING control plane: UNAVAILABLE: the control plane is stopping", "INFO envoy is live"]
+    assert excerpt(lines, []) == lines[:1]
