@@ -213,7 +213,7 @@ def ignores_stop_signal(service: str, results: Sequence[Result]) -> bool:
 def must_start_alone(service: str, optional: Collection[str], earlier: Sequence[Result]) -> bool:
     """Return whether a caller must work if it starts without a service: it is optional, and not known to be needed."""
     return service in optional and not any(
-        row.failed_checks and row.target.fault == "kill" for row in earlier
+        row.failed_checks and row.target.fault in ("cut", "kill") for row in earlier
     )
 
 
@@ -242,8 +242,8 @@ class Start(NamedTuple):
             return limits.call_s if awaits_success and not self.is_down else 0.0
         if self.is_starting and (awaits_success or not self.has_tried):
             return limits.recovery_s
-        # A load balancer needs some time to notice that the caller is back.
-        return self.started_s + limits.call_s if awaits_success else 0.0
+        # A server may listen long before it is ready, and a load balancer needs time to notice that.
+        return self.started_s + limits.recovery_s if awaits_success else 0.0
 
 
 class Move:

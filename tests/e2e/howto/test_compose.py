@@ -132,12 +132,14 @@ def test_each_kind_of_fault_takes_effect_through_the_mesh() -> None:
     # Without the page's timeout, the loss of the database makes the check hang.
     shell(MEND.script)
     scenarios = "--scenario cut:api --scenario slow:web --scenario kill-one --scenario lose:db"
+    scenarios += " --scenario start-without:api"
     results = json.loads(shell(f"raftmesh compose test {scenarios} -o json -- {CHECK}"))["results"]
     assert {result["scenario"]: result["effect"] for result in results} == {
         "cut:api:db:5432": "fails fast",
         "slow:web:api:8000": "slower",
         "kill-one:api": "unaffected",
         "lose:db": "fails fast",
+        "start-without:api:db": "fails fast",
     }
 
 

@@ -153,7 +153,14 @@ def test_a_bad_check_or_verification_stops_the_test_before_any_fault() -> None:
 
 @pytest.mark.parametrize(
     ("scenario", "ending"),
-    [("lose:db", "SIGINT"), ("hang:vote:ads", "SIGKILL"), ("pause:ads", "SIGKILL"), ("kill:ads", "SIGKILL")],
+    [
+        ("lose:db", "SIGINT"),
+        ("move:vote", "SIGINT"),
+        ("start-without:vote:db", "SIGINT"),
+        ("hang:vote:ads", "SIGKILL"),
+        ("pause:ads", "SIGKILL"),
+        ("kill:ads", "SIGKILL"),
+    ],
 )
 def test_no_fault_outlasts_an_interruption(scenario: str, ending: str) -> None:
     # The failed checks hold the fault.

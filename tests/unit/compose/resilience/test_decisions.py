@@ -169,7 +169,7 @@ def test_a_caller_must_start_without_an_optional_service_unless_it_always_needs_
 @pytest.mark.parametrize(
     ("start", "required_s", "optional_s"),
     [
-        (decisions.Start(started_s=3), 0, 13),
+        (decisions.Start(started_s=3), 0, 33),
         (decisions.Start(is_starting=True), 30, 30),
         (decisions.Start(is_starting=True, has_tried=True), 0, 30),
         (decisions.Start(is_starting=True, has_exited=True), 0, 10),
