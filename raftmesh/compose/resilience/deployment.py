@@ -187,7 +187,7 @@ class Deployment(Cluster):
         self._unhealthy_before: set[str] = set()
         self._own_networks: set[str] = set()
         self._sparse_networks: set[str] = set()
-        self._gap_placeholders = contextlib.AsyncExitStack()
+        self._placeholders = contextlib.AsyncExitStack()
 
     @property
     def services(self) -> list[str]:
@@ -335,7 +335,7 @@ class Deployment(Cluster):
             gaps = _gaps(await self.engine.network(name))
             # More gaps are those between static addresses, which do not change.
             for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
-                await self._gap_placeholders.enter_async_context(self._placeholder(name))
+                await self._placeholders.enter_async_context(self._placeholder(name))
             # No placeholder gets an address outside the network's `ip_range`, so further ones would only use it up.
             if gaps and _gaps(await self.engine.network(name)):
                 self._sparse_networks.add(name)
@@ -344,9 +344,12 @@ class Deployment(Cluster):
         """Return the project's own networks in which a container can get another address."""
         return [name for name in container.dynamic_networks if name in self._own_networks]
 
-    async def occupy(self, stopped: Collection[Container], stack: contextlib.AsyncExitStack) -> None:
-        """Occupy the addresses that stopped containers have left free, until a stack is closed."""
-        networks = [name for container in stopped for name in self.movable_networks(container)]
+    async def occupy(
+        self, containers: Collection[Container], stack: contextlib.AsyncExitStack | None = None
+    ) -> None:
+        """Occupy the addresses that containers have left free, until a stack is closed or else the test ends."""
+        stack = stack or self._placeholders
+        networks = [name for container in containers for name in self.movable_networks(container)]
         await all_of([stack.enter_async_context(self._placeholder(name)) for name in networks])
 
     def _placeholder(self, network: str) -> AbstractAsyncContextManager[None]:
@@ -437,7 +440,7 @@ class Deployment(Cluster):
         labels = (f"--label={LABEL}={self.project}", f"--label={_RUNNING_LABEL}={running}")
         async with (
             idle_container(self._image, f"--name={name}", "--network=none", *labels),
-            self._gap_placeholders,
+            self._placeholders,
         ):
             try:
                 yield

@@ -133,6 +133,16 @@ def find_causes(results: Sequence[Result], graph: Graph, optional: Collection[st
     return causes.all
 
 
+def is_ignored_error(result: Result, causes: Sequence[Cause]) -> bool:
+    """Return whether a caller that ignores the errors of a scenario's service is known to do the same damage."""
+    ignored = [
+        cause
+        for cause in causes
+        if (cause.kind, cause.callee) == ("unhandled-failure", result.target.service)
+    ]
+    return any(signature(result.symptoms.damage) in cause.damage for cause in ignored)
+
+
 def find_notes(results: Sequence[Result], graph: Graph, causes: Sequence[Cause]) -> list[Cause]:
     """Return the observations that deserve attention, but fail no scenario, given the causes of the findings."""
     notes = _Causes(graph)

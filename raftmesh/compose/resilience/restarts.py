@@ -60,6 +60,8 @@ class RestartExperiment(Experiment):
         deployment = self._deployment
         instances = self.victims = self._instances(self._target.service)
         async with contextlib.AsyncExitStack() as undo:
+            # Connections to the temporary address must be reset, or they would disturb later scenarios.
+            undo.push_async_callback(deployment.occupy, instances)
             undo.push_async_callback(deployment.start, instances)
             await self._take_down(instances)
             await deployment.occupy(instances, undo)

@@ -15,7 +15,7 @@ from raftmesh.compose.resilience.commands import Command
 from raftmesh.compose.resilience.decisions import known_unrecovered
 from raftmesh.compose.resilience.deployment import Container, Interrupted
 from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
-from raftmesh.compose.resilience.findings import claims, find_causes, is_damage_known
+from raftmesh.compose.resilience.findings import claims, find_causes, is_damage_known, is_ignored_error
 from raftmesh.compose.resilience.load import Unstable
 from raftmesh.compose.resilience.recovery import Watch, describe
 from raftmesh.compose.resilience.restarts import RestartExperiment
@@ -402,6 +402,9 @@ class Runner:
             return
         # Without acknowledgements, even a service at rest may not have stored its last messages.
         if graph.unanswered_callers_of(service):
+            return
+        # The checks that wait for its start would lose data in the same way.
+        if is_ignored_error(result, find_causes(self._report.results[:-1], graph)):
             return
         if service in graph.workers or (graph.is_store(service) and not is_ambiguous):
             return

@@ -14,6 +14,7 @@ from raftmesh.compose.resilience.findings import (
     doubtful_scenarios,
     find_causes,
     find_notes,
+    is_ignored_error,
     signature,
 )
 from raftmesh.compose.resilience.results import Data, Effect, Result, Symptoms, Target
@@ -263,3 +264,10 @@ def test_a_finding_about_the_control_plane_shows_the_logs_of_application_and_sid
     }
     (finding,) = describe(find_causes([result], GRAPH))
     assert {line.split()[0] for line in finding.logs} == set(result.logs)
+
+
+def test_a_kill_needs_no_repetition_at_rest_if_an_ignored_error_does_the_same_damage() -> None:
+    causes = find_causes([row("cut:web:pay", Effect.UNAFFECTED, damage=LOST)], GRAPH)
+    assert is_ignored_error(row("kill:pay", damage=LOST), causes)
+    assert not is_ignored_error(row("kill:pay", damage=DOUBLED), causes)
+    assert not is_ignored_error(row("kill:db", damage=LOST), causes)

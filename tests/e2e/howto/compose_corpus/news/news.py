@@ -15,7 +15,7 @@ TIMEOUT_S = 2
 STREAM = json.dumps({"name": "events", "subjects": ["events"]})
 
 app = flask.Flask(__name__)
-publishers = []
+connections = {}
 has_stream = threading.Event()
 
 
@@ -54,17 +54,14 @@ def publish(key):
     if MENDED:
         request("events", key)
         return
-    try:
-        connection = publishers.pop()
-    except IndexError:
-        connection = connect()
+    # All threads share one connection, which is only kept if it has worked.
+    connection = connections.get("mq") or connect()
     try:
         connection.sendall(f"PUB events {len(key)}\r\n{key}\r\n".encode())
     except OSError:
-        # The other connections are broken, too, and each would lose an event in a later scenario.
-        publishers.clear()
+        connections.clear()
         raise
-    publishers.append(connection)
+    connections["mq"] = connection
 
 
 @app.get("/")
