@@ -131,7 +131,7 @@ WEAKNESSES = {
     "required-dependency": Weakness(
         "The check fails without {service}, which is declared as optional",
         "The outage of a minor feature is an outage of the application.",
-        "Catch the errors and timeouts of its calls, and continue with a default. Leave it out of the health checks "
+        "Catch the errors and timeouts of its calls, and continue with a default. Omit it from the health checks "
         "of its callers.",
         "turn the feature off during an outage. If a health check needs {service}, probe another path.",
     ),
@@ -175,7 +175,7 @@ WEAKNESSES = {
     "delayed-failure": Weakness(
         "The check only fails some seconds after {service} has lost {callee}",
         "Requests do without {callee} at first. Then a health check may take {service} out, or a cache may expire.",
-        "If {callee} is a minor feature, leave it out of the health check of {service}, and name it with --optional.",
+        "If {callee} is a minor feature, omit it from the health check of {service}, and name it with --optional.",
     ),
     "misleading-status": Weakness(
         "Clients get a 4xx status while {service} fails",
