@@ -156,7 +156,7 @@ def test_a_bad_check_or_verification_stops_the_test_before_any_fault() -> None:
     [
         ("lose:db", "SIGINT"),
         ("move:vote", "SIGINT"),
-        ("start-without:vote:db", "SIGINT"),
+        ("start-without:vote:db --optional db", "SIGINT"),
         ("hang:vote:ads", "SIGKILL"),
         ("pause:ads", "SIGKILL"),
         ("kill:ads", "SIGKILL"),
