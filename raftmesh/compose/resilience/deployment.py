@@ -32,6 +32,7 @@ _HEALTH_INTERVAL_NS = 30 * 10**9  # Docker's default
 _STOP_TIMEOUT_S = 10  # Docker's default
 _STOP_TIMEOUT_S_MAX = 50  # Below the time limit of a call to the engine.
 _LOG_LINES_MAX = 2000
+_RESERVED_ADDRESSES = 3  # The network's own, its gateway's, and that for broadcasts.
 
 
 class Interrupted(Exception):
@@ -50,6 +51,7 @@ class Container(NamedTuple):
         namespace: The ID of the container whose network it uses; "" unless that network is the project's own.
         addresses: Those of its own namespace; none if it shares another.
         dynamic_networks: The networks in which Docker chooses its address at each start.
+        static_addresses: Its `ipv4_address` in each of the other networks.
         names: The host names under which the project's other containers find it.
         chosen_ports: The host's endpoint for each published port that Docker chooses again at each start.
         started_at: The time of its last start, as in RFC 3339. `finished_at` is that of its last exit.
@@ -70,6 +72,7 @@ class Container(NamedTuple):
     namespace: str
     addresses: list[str]
     dynamic_networks: list[str]
+    static_addresses: dict[str, str]
     names: set[str]
     chosen_ports: dict[str, Endpoint]
     started_at: str
@@ -96,6 +99,7 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
         shared = details["HostConfig"]["NetworkMode"].partition("container:")[2]
         networks = details["NetworkSettings"]["Networks"].values()
         addresses = [network[key] for key in ("IPAddress", "GlobalIPv6Address") for network in networks]
+        static_addresses = _static_addresses(details)
         container = Container(
             id=details["Id"],
             name=details["Name"].lstrip("/"),
@@ -109,7 +113,10 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
             health_delay_s=delay_ns / 1e9,
             namespace=namespaces.get(shared or details["Id"], ""),
             addresses=list(filter(None, addresses)),
-            dynamic_networks=_dynamic_networks(details),
+            dynamic_networks=[
+                name for name in details["NetworkSettings"]["Networks"] if name not in static_addresses
+            ],
+            static_addresses=static_addresses,
             names=_host_names(details),
             chosen_ports=_chosen_ports(details),
             started_at=details["State"]["StartedAt"],
@@ -122,11 +129,12 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
     return sorted(containers, key=lambda container: container.name)
 
 
-def _dynamic_networks(details: Mapping[str, Any]) -> list[str]:
-    networks = details["NetworkSettings"]["Networks"]
-    return [
-        name for name, network in networks.items() if not (network.get("IPAMConfig") or {}).get("IPv4Address")
-    ]
+def _static_addresses(details: Mapping[str, Any]) -> dict[str, str]:
+    addresses = {}
+    for name, network in details["NetworkSettings"]["Networks"].items():
+        if address := (network.get("IPAMConfig") or {}).get("IPv4Address"):
+            addresses[name] = address
+    return addresses
 
 
 def _host_names(details: Mapping[str, Any]) -> set[str]:
@@ -147,16 +155,32 @@ def _chosen_ports(details: Mapping[str, Any]) -> dict[str, Endpoint]:
     return ports
 
 
-def _gaps(network: Mapping[str, Any]) -> int:
-    """Return the number of free IPv4 addresses between a network's gateway and its highest container."""
-    used = [
-        ipaddress.IPv4Interface(member["IPv4Address"])
-        for member in network["Containers"].values()
-        if member["IPv4Address"]
-    ]
-    if not used:
+def _used_addresses(network: Mapping[str, Any]) -> list[ipaddress.IPv4Interface]:
+    members = network["Containers"].values()
+    return [ipaddress.IPv4Interface(member["IPv4Address"]) for member in members if member["IPv4Address"]]
+
+
+def count_gaps(network: Mapping[str, Any], static: Collection[str]) -> int:
+    """Return the number of free IPv4 addresses into which a container would move at its next start.
+
+    Args:
+        network: The result of `docker network inspect`.
+        static: The addresses of the containers that never move.
+    """
+    used = _used_addresses(network)
+    dynamic = [address for address in used if str(address.ip) not in static]
+    if not dynamic:
         return 0
-    return int(max(used).ip) - int(used[0].network.network_address) - 1 - len(used)
+    highest = max(dynamic)
+    # The gateway has one of the addresses.
+    available = int(highest.ip) - int(highest.network.network_address) - 1
+    return available - sum(address <= highest for address in used)
+
+
+def has_room(network: Mapping[str, Any], containers: int) -> bool:
+    """Return whether a network's IPv4 subnet can take further containers, given `docker network inspect`."""
+    used = _used_addresses(network)
+    return not used or len(used) + containers <= used[0].network.num_addresses - _RESERVED_ADDRESSES
 
 
 async def all_of(work: Sequence[Awaitable[object]]) -> None:
@@ -331,13 +355,14 @@ class Deployment(Cluster):
 
         Docker gives a restarted container the lowest free address, so a gap would move it by chance.
         """
+        static = {address for container in self.containers for address in container.static_addresses.values()}
         for name in sorted(self._own_networks - self._sparse_networks):
-            gaps = _gaps(await self.engine.network(name))
-            # More gaps are those between static addresses, which do not change.
+            gaps = count_gaps(await self.engine.network(name), static)
+            # More gaps are those below the network's `ip_range`, which no container gets.
             for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
                 await self._placeholders.enter_async_context(self._placeholder(name))
             # No placeholder gets an address outside the network's `ip_range`, so further ones would only use it up.
-            if gaps and _gaps(await self.engine.network(name)):
+            if gaps and count_gaps(await self.engine.network(name), static):
                 self._sparse_networks.add(name)
 
     def movable_networks(self, container: Container) -> list[str]:
@@ -352,8 +377,30 @@ class Deployment(Cluster):
         networks = [name for container in containers for name in self.movable_networks(container)]
         await all_of([stack.enter_async_context(self._placeholder(name)) for name in networks])
 
-    def _placeholder(self, network: str) -> AbstractAsyncContextManager[None]:
-        return idle_container(self._image, "--rm", f"--label={LABEL}={self.project}", f"--network={network}")
+    async def reserve(self, containers: Collection[Container], stack: contextlib.AsyncExitStack) -> None:
+        """Keep all addresses of stopped containers for them, until a stack is closed.
+
+        Docker gives even a static address to another container while its owner is down, which then cannot start.
+        """
+        for container in containers:
+            for name, address in container.static_addresses.items():
+                if name in self._own_networks:
+                    await stack.enter_async_context(self._placeholder(name, f"--ip={address}"))
+        await self.occupy(containers, stack)
+
+    async def require_room(self, containers: Sequence[Container]) -> None:
+        """Raise ComposeError unless each replica of a service can get another address."""
+        for name in self.movable_networks(containers[0]):
+            if not has_room(await self.engine.network(name), len(containers)):
+                raise ComposeError(
+                    f"the network {name} has too few free addresses to move {containers[0].service}; "
+                    "give it a larger subnet"
+                )
+
+    def _placeholder(self, network: str, *options: str) -> AbstractAsyncContextManager[None]:
+        return idle_container(
+            self._image, "--rm", f"--label={LABEL}={self.project}", f"--network={network}", *options
+        )
 
     async def start(self, containers: Collection[Container]) -> None:
         """Start containers in the order of their former addresses, which Docker then usually gives them again."""

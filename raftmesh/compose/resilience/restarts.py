@@ -58,7 +58,9 @@ class RestartExperiment(Experiment):
     async def _move(self) -> None:
         """Start a service at another address, and then at its former one, because a gap would move others later."""
         deployment = self._deployment
-        instances = self.victims = self._instances(self._target.service)
+        instances = self._instances(self._target.service)
+        await deployment.require_room(instances)
+        self.victims = instances
         async with contextlib.AsyncExitStack() as undo:
             # Connections to the temporary address must be reset, or they would disturb later scenarios.
             undo.push_async_callback(deployment.occupy, instances)
@@ -112,9 +114,9 @@ class RestartExperiment(Experiment):
                 restart.push_async_callback(deployment.start, callers)
                 await self._shut_down(callers)
                 # Docker gives out the lowest free address, so each service's addresses are held while it is down.
-                await deployment.occupy(callers, restart)
+                await deployment.reserve(callers, restart)
                 await self._take_down(callees)
-                await deployment.occupy(callees, placeholders)
+                await deployment.reserve(callees, placeholders)
                 since_s = time.time()
             await self._judge_start(self._without_names(callees), owners, since_s)
             await self._require_state(callees)
@@ -181,6 +183,6 @@ class RestartExperiment(Experiment):
             looping = [caller for caller in exited if current[caller.id].state != "exited"]
             undo.push_async_callback(deployment.start, looping)
             await all_of([deployment.stop(caller, _SHORT_GRACE_S) for caller in looping])
-            await deployment.occupy(exited, undo)
+            await deployment.reserve(exited, undo)
             await placeholders.aclose()
             await deployment.start(callees)

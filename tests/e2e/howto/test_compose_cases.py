@@ -218,6 +218,14 @@ def test_a_service_with_a_static_address_is_not_moved() -> None:
     assert "--scenario move: matches nothing" in run("--scenario move", status=2)
 
 
+def test_a_caller_does_not_take_the_static_address_of_its_stopped_callee() -> None:
+    networks = {"default": {"ipam": {"config": [{"subnet": "10.251.94.0/24"}]}}}
+    Path("compose.override.yaml").write_text(yaml.safe_dump({"networks": networks}))
+    start(web={"depends_on": ["api"]}, api={"networks": {"default": {"ipv4_address": "10.251.94.2"}}})
+    run("--scenario start-without", status=0)
+    assert column("effect") == {"start-without:web:api": "fails fast"}
+
+
 def test_the_recovery_is_that_of_the_check_and_not_of_dockers_health_check() -> None:
     start(api={"healthcheck": {"test": "true", "interval": "15s"}})
     output = run("--scenario kill:api", status=0)

@@ -1,0 +1,36 @@
+"""The addresses that placeholders occupy in a project's networks."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftmesh.compose.resilience.deployment import count_gaps, has_room
+
+
+def network(*hosts: int, prefix: int = 24) -> dict[str, Any]:
+    return {"Containers": {str(host): {"IPv4Address": f"10.0.0.{host}/{prefix}"} for host in hosts}}
+
+
+@pytest.mark.parametrize(
+    ("dynamic", "static", "gaps"),
+    [
+        ([], [], 0),
+        ([2, 3], [], 0),
+        ([3, 5], [], 2),
+        ([], [100], 0),
+        ([2], [6], 0),
+        ([3], [100], 1),
+        ([4], [2], 1),
+    ],
+)
+def test_only_free_addresses_below_a_dynamic_one_are_gaps(
+    dynamic: list[int], static: list[int], gaps: int
+) -> None:
+    assert count_gaps(network(*dynamic, *static), {f"10.0.0.{host}" for host in static}) == gaps
+
+
+def test_a_subnet_of_eight_addresses_has_room_for_five_containers() -> None:
+    assert has_room(network(2, 3, 4, prefix=29), 2)
+    assert not has_room(network(2, 3, 4, prefix=29), 3)
