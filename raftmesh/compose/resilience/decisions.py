@@ -274,6 +274,11 @@ class Move:
         """Whether the service has a caller that needs the new address."""
         return bool(self._regular or self._followers or self._former_connects)
 
+    @property
+    def ready_s(self) -> float:
+        """How long the service had been ready at the last observation; 0 while it starts."""
+        return self._observed_s - self._started_s
+
     def observe(
         self, now_s: float, samples: Samples, owners: Owners, *, former: Collection[str], is_starting: bool
     ) -> None:
@@ -291,7 +296,7 @@ class Move:
                 elif flow.kind == "request" and owners.get(flow.peer) == self._service:
                     self._followers.add(caller)
         if self._observed_s >= self._started_s + self._limits.call_s:
-            self.stale |= dict.fromkeys(connects - self._former_connects, self._observed_s - self._started_s)
+            self.stale |= dict.fromkeys(connects - self._former_connects, self.ready_s)
         for caller in self._followers:
             self.stale.pop(caller, None)
         self._former_connects = connects

@@ -77,6 +77,7 @@ class RestartExperiment(Experiment):
         service = self._target.service
         move = decisions.Move(service, self._graph, self._bed.limits, self._earlier)
         watch = Watch(self._bed, self._target, started=[service])
+        failing_s = 0.0
         self._began_s = time.monotonic()
         while True:
             runs, samples = await self._brief_wave()
@@ -89,11 +90,19 @@ class RestartExperiment(Experiment):
             move.observe(
                 self._elapsed_s(), samples, self._deployment.owners(), former=former, is_starting=is_starting
             )
-            if self._elapsed_s() >= move.limit_s(is_check_failing=any(run.failure for run in runs)):
+            is_check_failing = any(run.failure for run in runs)
+            if is_check_failing:
+                failing_s = move.ready_s
+            if self._elapsed_s() >= move.limit_s(is_check_failing=is_check_failing):
                 break
         if not move.is_met:
             raise self._no_traffic()
         self._record(runs, samples)
+        # The effect is only that of the last wave, which hides how long a cache has kept the former address.
+        if failing_s and not is_check_failing:
+            self._result.details.append(
+                f"checks failed for {failing_s:.1f} s after {service} had started at another address"
+            )
         self._result.symptoms.stale_addresses = {
             caller: f"{seconds:.0f} s after {service} had started at another address, {caller} still connected to "
             "the former one"

@@ -207,6 +207,14 @@ def test_a_caller_is_stale_if_it_connects_to_the_former_address_after_the_limit(
     assert follow_move({1: FORMER, 20: FORMER}) == (20, {"web"})
 
 
+def test_the_time_of_a_move_counts_from_when_the_service_is_ready() -> None:
+    move = decisions.Move("api", Graph(calls=[API]), LIMITS, ())
+    move.observe(3, {}, OWNERS, former={"former"}, is_starting=True)
+    assert move.ready_s == 0
+    move.observe(8, {}, OWNERS, former={"former"}, is_starting=False)
+    assert move.ready_s == 5
+
+
 def test_a_short_cache_or_an_old_connection_is_no_stale_address() -> None:
     assert follow_move({1: NEW}) == (1, set())
     assert follow_move({1: FORMER, 8: FORMER, 9: NEW}) == (9, set())
