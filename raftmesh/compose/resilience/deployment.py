@@ -172,9 +172,14 @@ def count_gaps(network: Mapping[str, Any], static: Collection[str]) -> int:
     if not dynamic:
         return 0
     highest = max(dynamic)
-    # The gateway has one of the addresses.
-    available = int(highest.ip) - int(highest.network.network_address) - 1
-    return available - sum(address <= highest for address in used)
+    pools = {pool["Subnet"]: pool for pool in network["IPAM"]["Config"] or ()}
+    pool = pools.get(str(highest.network), {})
+    ip_range = ipaddress.IPv4Network(pool.get("IPRange") or highest.network, strict=False)
+    lowest = max(ip_range.network_address, highest.network.network_address + 1)
+    # Unless it is configured, the gateway has the first address of the range.
+    gateway = ipaddress.IPv4Address(pool.get("Gateway") or lowest)
+    taken = {gateway, *(address.ip for address in used)}
+    return int(highest.ip) - int(lowest) - sum(lowest <= address < highest.ip for address in taken)
 
 
 def has_room(network: Mapping[str, Any], containers: int) -> bool:
@@ -358,10 +363,10 @@ class Deployment(Cluster):
         static = {address for container in self.containers for address in container.static_addresses.values()}
         for name in sorted(self._own_networks - self._sparse_networks):
             gaps = count_gaps(await self.engine.network(name), static)
-            # More gaps are those below the network's `ip_range`, which no container gets.
+            # Each placeholder is a container, so their number is limited.
             for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
                 await self._placeholders.enter_async_context(self._placeholder(name))
-            # No placeholder gets an address outside the network's `ip_range`, so further ones would only use it up.
+            # No placeholder gets one of the network's `aux_addresses`, so further ones would only use it up.
             if gaps and count_gaps(await self.engine.network(name), static):
                 self._sparse_networks.add(name)
 
