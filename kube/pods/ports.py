@@ -76,8 +76,8 @@ def inbound_ports(context: Context, pod: Pod, services: Sequence[Service]) -> li
     positions = {port.key: position for position, port in enumerate(stored)}
     ports = [port for port in (*current, *retained) if not is_ignored(port.service)]
     mesh = context.mesh(pod)
-    # With Mesh.mtls, pods keep the names that Kuma gives them.
-    if mesh is not None and mesh.enabled_ca is None:
+    # In a mesh from Kuma or from an earlier release, and with Mesh.mtls, pods keep the names that Kuma gives them.
+    if mesh is not None and mesh.uses_port_names and mesh.enabled_ca is None:
         ports.sort(key=lambda port: _naming_rank(pod, port.service))
     return sorted(ports, key=lambda port: positions.get(port.key, len(stored)))
 

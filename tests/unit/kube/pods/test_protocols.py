@@ -130,3 +130,9 @@ def test_a_service_for_all_pods_does_not_name_their_calls(owner: str, of_all_sin
     services = [service_with({}, "all", second=of_all_since), service_with({}, "web", second=2)]
     (dataplane,) = zone_of([namespace(), node(), owned, *services], [BY_NAME]).view.list("Dataplane")
     assert caller_name(dataplane) == "web_shop_svc_8080"
+
+
+def test_a_mesh_that_ignores_port_names_orders_inbounds_as_kuma_does() -> None:
+    services = [service_with({}, "all", second=3), service_with({}, "web", second=2)]
+    (dataplane,) = zone_of([namespace(), node(), pod(), *services], [mesh()]).view.list("Dataplane")
+    assert caller_name(dataplane) == "all_shop_svc_8080"
