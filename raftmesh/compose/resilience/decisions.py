@@ -205,6 +205,12 @@ def known_unrecovered(earlier: Sequence[Result]) -> set[str]:
     return {service for row in earlier if not row.target.starter for service in row.symptoms.unrecovered}
 
 
+def may_relapse(previous: Result) -> bool:
+    """Return whether a scenario may have left broken connections, which fail a check after it seemed to be over."""
+    # A caller that waits for no response notices the end of its callee only when a retransmission is answered.
+    return bool(previous.failed_checks or previous.failed_interrupted_checks) or previous.target.ends_service
+
+
 def ignores_stop_signal(service: str, results: Sequence[Result]) -> bool:
     """Return whether a service is known to be killed after its grace period, so that waiting for it is useless."""
     return any(row.target.service == service and row.symptoms.has_missed_grace_period for row in results)

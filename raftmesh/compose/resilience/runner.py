@@ -12,7 +12,7 @@ from raftmesh.compose.docker_api import EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.faults import paused
 from raftmesh.compose.resilience.commands import Command
-from raftmesh.compose.resilience.decisions import known_unrecovered
+from raftmesh.compose.resilience.decisions import known_unrecovered, may_relapse
 from raftmesh.compose.resilience.deployment import Container, Interrupted
 from raftmesh.compose.resilience.experiment import Experiment, NoTraffic
 from raftmesh.compose.resilience.findings import claims, find_causes, is_damage_known, is_ignored_error
@@ -259,7 +259,7 @@ class Runner:
         """Deal with a check that has failed before a fault, or raise the error if nothing explains that."""
         bed = self._bed
         previous = self._report.results[-1] if self._report.results else None
-        if count == 1 and previous and (previous.failed_checks or previous.failed_interrupted_checks):
+        if count == 1 and previous and may_relapse(previous):
             # A pool may still have had broken connections.
             recovery = await Watch(bed, previous.target).wait(bed.limits.recovery_s, bursts=RELAPSE_BURSTS)
             previous.details.append("the check seemed to have recovered, but then failed again")

@@ -225,3 +225,17 @@ def test_a_short_cache_or_an_old_connection_is_no_stale_address() -> None:
 def test_a_move_waits_for_a_cached_call_but_not_for_a_caller_that_never_reconnects() -> None:
     assert follow_move({20: NEW}, is_rare=True) == (20, set())
     assert follow_move({}, earlier=(row(unrecovered=["web"]),)) == (1, set())
+
+
+@pytest.mark.parametrize(
+    ("target", "failed_checks", "expected"),
+    [
+        (Target("lose", "queue"), 0, True),
+        (Target("pause", "queue"), 1, True),
+        (Target("pause", "queue"), 0, False),
+    ],
+)
+def test_a_check_may_fail_late_after_a_failure_or_the_end_of_a_service(
+    target: Target, failed_checks: int, expected: bool
+) -> None:
+    assert decisions.may_relapse(Result("earlier", target=target, failed_checks=failed_checks)) is expected
