@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from dp.linux import netlink
 from dp.linux.packet_queue import netlink_attributes
 
 ESTABLISHED: Final = 1
@@ -20,13 +21,10 @@ LISTEN: Final = 10
 _NETLINK_SOCK_DIAG: Final = 4
 _SOCK_DIAG_BY_FAMILY: Final = 20
 _SOCK_DESTROY: Final = 21
-_ACKNOWLEDGED_REQUEST: Final = 0x5
-_DUMP_REQUEST: Final = 0x301
 _TCP_DESTROY_GROUPS: Final = 0b101
 _INET_DIAG_INFO: Final = 2
 _INET_DIAG_SKV6ONLY: Final = 11
 _ALL_STATES: Final = 0xFFF
-_HEADER: Final = struct.Struct("IHH8x")
 _REQUEST: Final = struct.Struct("BBBxI48s")
 _MESSAGE: Final = struct.Struct("BB2x48s4xIIII")
 _ID: Final = struct.Struct("!HH16s16sI8s")
@@ -36,7 +34,6 @@ _ACTIVITY: Final = struct.Struct("=44xI4xII68xQ64xQQ")
 _PEER_COLUMN, _STATE_COLUMN, _INODE_COLUMN, _ACK_MODE_COLUMN = 2, 3, 9, 14
 # A client delays its acknowledgement of the last segment by 40 ms or more.
 _SEGMENT_BYTES: Final = 1460
-_RECEIVE_BYTES: Final = 32768
 
 
 class Endpoint(NamedTuple):
@@ -76,9 +73,9 @@ class Socket(NamedTuple):
 
 def list_sockets() -> list[Socket]:
     """Return all sockets, including those that listen and those in TIME-WAIT."""
-    sockets = _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (socket.AF_INET, b""))
+    sockets = _request(_SOCK_DIAG_BY_FAMILY, netlink.DUMP_REQUEST, (socket.AF_INET, b""))
     with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
-        sockets += _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (socket.AF_INET6, b""))
+        sockets += _request(_SOCK_DIAG_BY_FAMILY, netlink.DUMP_REQUEST, (socket.AF_INET6, b""))
     return sockets
 
 
@@ -94,7 +91,7 @@ def sockets_of(pid: int) -> list[Socket]:
 def list_listeners(family: socket.AddressFamily, port: int) -> list[Socket]:
     """Return the sockets that listen on a port. Unlike a read of /proc/net/tcp, this skips the table of connections."""
     socket_id = _ID.pack(port, 0, b"", b"", 0, b"")
-    return _request(_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, (family, socket_id), states=1 << LISTEN)
+    return _request(_SOCK_DIAG_BY_FAMILY, netlink.DUMP_REQUEST, (family, socket_id), states=1 << LISTEN)
 
 
 def refresh(connection: Socket) -> Socket | None:
@@ -119,7 +116,7 @@ def watch_closing(duration_s: float) -> Iterator[Socket]:
             kernel.settimeout(left_s)
             # On a busy host the buffer overflows, and the remaining events are still a good sample.
             with contextlib.suppress(OSError):
-                yield _parse(kernel.recv(_RECEIVE_BYTES)[_HEADER.size :])
+                yield _parse(kernel.recv(netlink.RECEIVE_BYTES)[netlink.HEADER.size :])
 
 
 def responsive_inodes() -> set[int]:
@@ -163,7 +160,7 @@ def _endpoint_in(family: int, row: list[str]) -> Endpoint:
 
 def _request_one(kind: int, connection: Socket) -> list[Socket]:
     try:
-        return _request(kind, _ACKNOWLEDGED_REQUEST, connection.handle)
+        return _request(kind, netlink.ACKNOWLEDGED_REQUEST, connection.handle)
     except OSError as error:
         if error.errno in (errno.ENOENT, errno.ESTALE):
             return []
@@ -173,21 +170,8 @@ def _request_one(kind: int, connection: Socket) -> list[Socket]:
 def _request(kind: int, flags: int, handle: tuple[int, bytes], *, states: int = _ALL_STATES) -> list[Socket]:
     family, socket_id = handle
     body = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), states, socket_id)
-    sockets = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
-        kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags) + body)
-        messages = b""
-        while True:
-            messages = messages or kernel.recv(_RECEIVE_BYTES)
-            length, received_kind, _ = _HEADER.unpack_from(messages)
-            if received_kind != _SOCK_DIAG_BY_FAMILY:
-                break
-            sockets.append(_parse(messages[_HEADER.size : length]))
-            messages = messages[length:]
-    # The end of a dump, an acknowledgement and an error all carry a status.
-    if status := struct.unpack_from("i", messages, _HEADER.size)[0]:
-        raise OSError(-status, "sock_diag failed")
-    return sockets
+        return [_parse(message) for message in netlink.request(kernel, kind, flags, body)]
 
 
 def _parse(message: bytes) -> Socket:

@@ -10,29 +10,22 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import struct
-from collections.abc import Iterator
-from os import strerror
 from typing import Final
 
+from dp.linux import netlink
 from dp.linux.packet_queue import NETLINK_NETFILTER, netlink_attributes
 from dp.transparent_proxy.rules import DNS_PORT
 
-_MSG_ENTRY: Final = 0x100
 _MSG_GET: Final = 0x101
 _MSG_DELETE: Final = 0x102
-_ACKNOWLEDGED_REQUEST: Final = 0x5
-_DUMP_REQUEST: Final = 0x301
 _NESTED: Final = 0x8000
 _TUPLE_ORIGINAL, _TUPLE_REPLY, _TUPLE_PROTOCOL = _NESTED | 1, _NESTED | 2, _NESTED | 2
 _STATUS: Final = 3
 _SEEN_REPLY: Final = 0x2
 _TRANSLATED: Final = 0x30
 _PROTOCOL_NUMBER, _SOURCE_PORT, _DESTINATION_PORT = 1, 2, 3
-_HEADER: Final = struct.Struct("IHH8x")
 # struct nfgenmsg, which precedes the attributes. Zeros select all address families.
 _ANY_FAMILY: Final = bytes(4)
-_RECEIVE_BYTES: Final = 32768
 
 
 def delete_dns_entries(port: int | None) -> None:
@@ -42,10 +35,10 @@ def delete_dns_entries(port: int | None) -> None:
         port: The port to which the old rules redirected them; None selects the queries that were not redirected.
     """
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as kernel:
-        entries = _request(kernel, _MSG_GET, _DUMP_REQUEST, _ANY_FAMILY)
+        entries = netlink.request(kernel, _MSG_GET, netlink.DUMP_REQUEST, _ANY_FAMILY)
         for entry in [entry for entry in entries if _is_outdated(entry, port)]:
             with contextlib.suppress(FileNotFoundError):  # it has expired meanwhile
-                list(_request(kernel, _MSG_DELETE, _ACKNOWLEDGED_REQUEST, entry))
+                list(netlink.request(kernel, _MSG_DELETE, netlink.ACKNOWLEDGED_REQUEST, entry))
 
 
 def _is_outdated(entry: bytes, port: int | None) -> bool:
@@ -63,19 +56,3 @@ def _is_outdated(entry: bytes, port: int | None) -> bool:
 def _protocol_fields(flow_tuple: bytes) -> dict[int, int]:
     packed = dict(netlink_attributes(flow_tuple))[_TUPLE_PROTOCOL]
     return {field: int.from_bytes(value) for field, value in netlink_attributes(packed)}
-
-
-def _request(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Iterator[bytes]:
-    """Send a request, and yield the entries of its response."""
-    kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags) + body)
-    messages = b""
-    while True:
-        messages = messages or kernel.recv(_RECEIVE_BYTES)
-        length, received_kind, _ = _HEADER.unpack_from(messages)
-        if received_kind != _MSG_ENTRY:
-            break
-        yield messages[_HEADER.size : length]
-        messages = messages[length:]
-    # The end of a dump, an acknowledgement and an error all carry a status.
-    if status := struct.unpack_from("i", messages, _HEADER.size)[0]:
-        raise OSError(-status, strerror(-status))

@@ -16,7 +16,6 @@ from mesh.kinds.observability.insights import (
     MtlsInsight,
     RejectedResource,
     Version,
-    host_conditions,
 )
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
@@ -76,7 +75,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
         certificate_issued=certificate.last_certificate_regeneration or "",
         certificate_expires=certificate.certificate_expiration_time or "",
         rejections=rejections,
-        conditions=host_conditions(stream) if is_connected else (),
+        conditions=stream.conditions if is_connected else (),
         omitted_sni=stream.omitted_sni if is_connected else None,
         duplicate=stream.duplicate,
         **of_kind,

@@ -37,9 +37,7 @@ def ips_of(reader: HasRecords, address: str) -> list[str]:
         return []
     if primary == address:
         return [address]
-    recorded = ALL_HOST_ADDRESSES.get(reader, address.lower()) or []
-    # A leader of release 0.4.0 updates only the primary address, so a list without that one is outdated.
-    return recorded if primary in recorded else [primary]
+    return ALL_HOST_ADDRESSES.get(reader, address.lower()) or [primary]
 
 
 def at_ips(reader: HasRecords, networking: Networking | None) -> Networking | None:

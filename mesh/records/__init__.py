@@ -103,7 +103,7 @@ REFUSAL = Record("refusal.", Refusal, unreadable=None, cached=1024)
 READMITTED_TOKENS = Record("readmitted.", dict[str, int], unreadable=None, cached=32)
 # By host name in lower case: its IP address (mesh/proxies/host_addresses.py).
 HOST_ADDRESS = Record("address-of.", str)
-# By host name in lower case, if it has several IP addresses: all of them, sorted. Release 0.4.0 only reads the above.
+# By host name in lower case, if it has several IP addresses: all of them, sorted.
 ALL_HOST_ADDRESSES = Record("addresses-of.", list[str], unreadable=None, cached=64)
 # By mesh: the step at which its proxies are while mTLS is switched on or off (mesh/proxies/mtls_rollout.py).
 MTLS_STEP = Record("mtls-rollout.", int, unreadable=0)

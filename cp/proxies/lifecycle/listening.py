@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cp.proxies.lifecycle.node_identity import key_of, run_id_in
 from mesh import naming
-from mesh.kinds.observability.insights import DiscoverySubscription, host_conditions
+from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.installed_hosts import is_old_envoy
 from mesh.proxies.listener_parts import prefix_of
@@ -127,7 +127,7 @@ def continue_subscription(
             stream,
             state=last.state,
             refused_ports=last.refused_ports,
-            conditions=host_conditions(last),
+            conditions=last.conditions,
             instance=last.instance,
             omitted_sni=last.omitted_sni,
             duplicate=last.duplicate,

@@ -35,12 +35,7 @@ from cp.runtime.queries import ask_all
 from cp.runtime.view.live import LiveView
 from dp.envoy.run_id import run_id_of
 from dp.reports import MESSAGE_CHARS_MAX, NAME_IN_USE, OMITTED_SNI_MAX, PATH
-from mesh.kinds.observability.insights import (
-    DUPLICATE_VALID_S,
-    FORMER_CONDITION_FIELDS,
-    DiscoverySubscription,
-    HostCondition,
-)
+from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DiscoverySubscription, HostCondition
 from mesh.proxies.insights import insight_key
 from mesh.proxies.installed_hosts import peer_addresses, strict_direct_services
 from mesh.resource import ResourceKey
@@ -240,7 +235,6 @@ class RunnerReports:
                 conditions=report.host_conditions(),
                 instance=newer_status(last.instance, report.instance),
                 omitted_sni=report.omitted_sni or None,
-                **dict.fromkeys(FORMER_CONDITION_FIELDS, ""),
             )
             if wanted == last:
                 return last

@@ -8,7 +8,6 @@ from typing import Any, Literal
 
 from msgspec import field
 
-from mesh.conditions import Condition
 from mesh.instance_status import InstanceStatus
 from mesh.kinds.base import Kds, Kind, Model, StringInt, UInt32
 
@@ -196,22 +195,6 @@ class Drain(Model):
     actor: str = ""
 
 
-# Release 0.3.0 stored each condition in a field of its own, and no upgrade rewrites those insights.
-FORMER_CONDITION_FIELDS = {
-    "cache_error": Condition.STORAGE,
-    "redirection_error": Condition.REDIRECTION,
-    "unknown_name": Condition.UNKNOWN_NAME,
-    "opa_error": Condition.OPA,
-}
-
-
-def host_conditions(subscription: DiscoverySubscription) -> tuple[HostCondition, ...]:
-    """Return the conditions in a subscription, including those in the former fields."""
-    messages = {type_.value: getattr(subscription, field) for field, type_ in FORMER_CONDITION_FIELDS.items()}
-    messages.update((condition.type, condition.message) for condition in subscription.conditions)
-    return tuple(HostCondition(type_, message) for type_, message in messages.items() if message)
-
-
 class DiscoverySubscription(Model):
     """An xDS connection between a proxy and a control plane replica.
 
@@ -228,10 +211,10 @@ class DiscoverySubscription(Model):
         refused_ports: The ports on which Envoy does not listen, because it rejected their configuration.
         run_id: The ID of the Envoy process, if `raftmesh dp run` started it.
         conditions: The faults that the runner has found on the proxy's host.
-        cache_error: The condition `StorageFailing`, as release 0.3.0 recorded it.
-        redirection_error: The condition `RedirectionBroken`, as release 0.3.0 recorded it.
-        unknown_name: The condition `UnknownName`, as release 0.3.0 recorded it.
-        opa_error: The condition `OpaBroken`, as release 0.3.0 recorded it.
+        cache_error: Unused. Release 0.3.0 set it instead of a condition.
+        redirection_error: Unused, as `cacheError`.
+        unknown_name: Unused, as `cacheError`.
+        opa_error: Unused, as `cacheError`.
         omitted_sni: For each affected zone, a server name (SNI) that a proxyless gRPC client fails to send to the
             endpoints there.
         source_address: The IP address from which the proxy connected.

@@ -50,6 +50,10 @@ ERROR = Failure(Reason.APPLICATION_ERROR, 500, seen_by=DESTINATION)
 REFUSED = Failure(Reason.APPLICATION_REFUSED, 503, instance="c-1", address="10.0.0.1:80", seen_by=DESTINATION)
 
 
+def unknown_name(host: str) -> Json:
+    return {"type": "UnknownName", "message": host}
+
+
 def call(
     names: str, failure: Failure = ERROR, failed: float = 10, retried: float = 0, **more: Any
 ) -> dict[Edge, Values]:
@@ -259,7 +263,9 @@ def test_an_expired_certificate_explains_the_failed_handshakes() -> None:
 def test_a_service_that_has_left_is_an_error_only_if_it_is_still_looked_up_or_dialed() -> None:
     edges = call("ax", failed=0)
     assert problems(edges) == []
-    assert brief(problems(edges, insight("a-1", unknownName="x.mesh"))) == ["error no-instances x"]
+    assert brief(problems(edges, insight("a-1", conditions=[unknown_name("x.mesh")]))) == [
+        "error no-instances x"
+    ]
     (((source, _), values),) = call("ax", Failure(Reason.CONNECTION_FAILED, address="241.0.0.7:80")).items()
     edges[source, Target("Passthrough", "default", "passthrough", protocol="tcp")] = values
     assert brief(problems(edges)) == ["error no-instances x"]
@@ -658,7 +664,7 @@ def test_missing_responses_are_a_problem_if_they_replace_complete_ones(
 
 
 def test_a_mistyped_mesh_hostname_is_one_problem_for_the_caller_with_a_spelling_suggestion() -> None:
-    misled = [insight(each, unknownName="bakend.mesh") for each in ("a-1", "a-2")]
+    misled = [insight(each, conditions=[unknown_name("bakend.mesh")]) for each in ("a-1", "a-2")]
     others = proxy("a-2", a="Ready"), proxy("backend-1", backend="Ready"), insight("backend-1")
     (problem,) = problems(call("ba"), *misled, *others)
     assert (problem.code, problem.name, problem.instances) == ("name-not-resolved", "a", ("a-1", "a-2"))
@@ -1039,8 +1045,9 @@ def test_a_crash_looping_proxy_stays_reported_as_offline_between_envoy_restarts(
     assert problems({}, killed) == []
 
 
-def test_unknown_host_conditions_are_ignored_and_the_legacy_redirection_error_is_reported() -> None:
-    found = problems({}, ailing("a-1", "NotKnownYet", redirectionError="details"))
+def test_unknown_host_conditions_are_ignored_beside_known_ones() -> None:
+    conditions = [{"type": type_, "message": "details"} for type_ in ("NotKnownYet", "RedirectionBroken")]
+    found = problems({}, insight("a-1", conditions=conditions))
     assert brief(found) == ["error redirection-broken a-1"]
 
 
@@ -1059,7 +1066,8 @@ def test_a_service_is_reported_as_having_no_healthy_endpoint_even_if_another_zon
 
 
 def test_a_mistyped_mesh_hostname_is_still_reported_while_the_dns_resolver_is_failing() -> None:
-    both = ailing("a-1", "ResolverFailing", unknownName="typo.mesh")
+    failing = {"type": "ResolverFailing", "message": "details"}
+    both = insight("a-1", conditions=[unknown_name("typo.mesh"), failing])
     assert any("typo.mesh" in problem.detail for problem in problems({}, both))
 
 
