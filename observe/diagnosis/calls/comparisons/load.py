@@ -9,6 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from mesh.admission.defaults import is_default_policy
+from mesh.kinds.proxies.pods import readable_name
 from observe.diagnosis.calls.chains import PASSED_ON
 from observe.diagnosis.calls.comparisons.siblings import with_detail
 from observe.diagnosis.calls.effects import are_apart
@@ -109,7 +110,7 @@ def _at_service(evidence: Evidence, cause: ProbableCause, service: _Service) -> 
             yield _Surge(
                 f"{source.name} makes {_format(values.rate)} calls a second to {service[1]}, "
                 f"usually {_format(load.rate.usual)}",
-                f"slow {source.name} down, or add instances of {service[1]}",
+                f"slow {readable_name(source.name)} down, or add instances of {service[1]}",
             )
         holds_more = target.protocol == "tcp" and load.active.is_exceeded_by(values.active, ADDED_OPEN)
         if holds_more and _is_timely(evidence, cause, load.active):
@@ -118,7 +119,7 @@ def _at_service(evidence: Evidence, cause: ProbableCause, service: _Service) -> 
             yield _Surge(
                 f"{source.name} holds {values.active:.0f} connections to {service[1]}, "
                 f"usually {_format(round(load.active.usual))}",
-                f"check whether {source.name} leaks connections" if stands_out else "",
+                f"check whether {readable_name(source.name)} leaks connections" if stands_out else "",
             )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.builders import policy
+from chaos.builders import TRANSPARENT, dataplane, policy
 from chaos.traffic_reports import attempted, received, report_of, sent, still_open
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.topology import topology_of
@@ -54,6 +54,16 @@ def test_diagnosis_names_the_caller_whose_traffic_surged_even_if_its_own_request
     run(zone, minutes, sent(API, 150), status=500)
     assert problem(zone).detail.endswith(f"job makes 15 calls a second to api, usually {words}")
     assert problem(zone).remedy.startswith("slow job down")
+
+
+def test_the_remedy_for_a_surge_names_a_pod_by_its_service_and_namespace() -> None:
+    pod = dataplane(
+        "job", address="10.0.0.2", networking=TRANSPARENT, tags={"kuma.io/service": "job_shop_svc_80"}
+    )
+    zone = Zone(pod, *map(insight, ("web", "job", "api", "db")))
+    run(zone, 3, sent(API, 10))
+    run(zone, 1, sent(API, 150), status=500)
+    assert problem(zone).remedy.startswith("slow job.shop down")
 
 
 @pytest.mark.parametrize("is_earlier", [True, False])
