@@ -91,8 +91,9 @@ class _Grant(NamedTuple):
     def drained(self, access: Access) -> _Grant:
         return self._replace(generation=version_of((self.generation + access.token).encode()), denial="")
 
-    def denying(self, access: Access) -> _Grant:
-        return self._replace(denial=version_of((self.denial + self.access.token + access.token).encode()))
+    def denying(self, access: Access, salt: str) -> _Grant:
+        change = salt + self.denial + self.access.token + access.token
+        return self._replace(denial=version_of(change.encode()))
 
 
 class _Denial(NamedTuple):
@@ -131,11 +132,14 @@ def _denial_in(version: str) -> str:
 class FilterDiscovery:
     """Translates a proxy's snapshot into the resources that its stream sends.
 
+    Args:
+        opened_at: When the stream began, in seconds on any clock.
+
     Attributes:
         snapshot: The result.
     """
 
-    def __init__(self, features: Collection[str]) -> None:
+    def __init__(self, features: Collection[str], opened_at: float) -> None:
         self.snapshot: Snapshot = {}
         self._features = features
         self._whole: Snapshot | None = None
@@ -158,6 +162,8 @@ class FilterDiscovery:
         self._sent_denials: dict[str, _Denial] = {}
         self._denials: dict[str, _Denial] = {}
         self._request_id = ""
+        # A denial that is lifted and repeated needs a new ID, or the former result would count for newer connections.
+        self._denial_salt = str(opened_at)
         # For the requests that the proxy has from an earlier stream: the seconds that their result was awaited.
         self._waited_s: dict[str, int] = {}
         # None: the wait for the current request begins with the next event.
@@ -238,6 +244,7 @@ class FilterDiscovery:
         """
         if request_id != self._request_id:
             return
+        self._denial_salt = version_of((self._denial_salt + request_id).encode())
         denials, self._denials = self._denials, {}
         for name, denial in denials.items():
             grant = self._sent[name]
@@ -349,7 +356,7 @@ class FilterDiscovery:
         admitted = access if resource.trust is None else resource.trust.admitted
         if name in self._sent and is_revoked(grant.access, admitted):
             is_selective = self._can_reauthorize(resource, grant, access)
-            grant = grant.denying(admitted) if is_selective else grant.drained(admitted)
+            grant = grant.denying(admitted, self._denial_salt) if is_selective else grant.drained(admitted)
         state = (grant.generation, grant.denial) if grant.denial else (grant.generation,)
         return with_version(type_url, resource, _MARK.join((resource.version, *state, access.token)))
 
@@ -423,7 +430,6 @@ class FilterDiscovery:
 
     def _update_request(self) -> None:
         if not self._denials:
-            # The same denial may occur again later, and then has its full time.
             self._waited_s.pop(self._request_id, None)
             self._request_id, self._result_due_at = "", math.inf
             self._serve(LISTENER, reauthorization.LISTENER, None)

@@ -31,11 +31,11 @@ class DeltaSession(Session):
         except ValueError as error:
             raise ProtocolError("INVALID_ARGUMENT", str(error)) from None
 
-    def _open(self, request: Any) -> list[Effect]:
-        effects = super()._open(request)
+    def _open(self, request: Any, now: float) -> list[Effect]:
+        effects = super()._open(request, now)
         node = self.status.node
         if effects and node is not None and (features := discovery_features(node.metadata)):
-            self._discovery = FilterDiscovery(features)
+            self._discovery = FilterDiscovery(features, now)
             self._waits.parts_of = self._discovery.parts_of
         if effects and node is not None:
             self._lingering = LingeringClusters.of(self._subscriptions, node.metadata)

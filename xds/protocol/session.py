@@ -129,7 +129,7 @@ class Session(ABC):
                     f"request: {len(data)} bytes exceed the limit of {REQUEST_BYTES_MAX} bytes",
                 )
             request = self._parse(data)
-            effects = self._open(request)
+            effects = self._open(request, now)
             effects += self._answer(request, now)
             subscription = self._subscription(request.type_url)
             first = not subscription.started
@@ -325,7 +325,7 @@ class Session(ABC):
         """Called before a response is recorded as accepted or rejected."""
         return
 
-    def _open(self, request: Any) -> list[Effect]:
+    def _open(self, request: Any, now: float) -> list[Effect]:
         if self.status.node is not None:
             return []
         if not request.HasField("node") or not request.node.id:

@@ -141,6 +141,20 @@ def test_a_denial_is_left_to_the_runner(form: Any, how: Any, fewer: str, more: s
     assert proxy.envoy.received == []
 
 
+@pytest.mark.parametrize("how", [Proxy.change, Proxy.reconnect])
+def test_the_result_of_a_denial_does_not_cover_its_repetition(how: Any) -> None:
+    """The caller may have connected in between, and a runner repeats its result for as long as it sees the same ID."""
+    proxy = Proxy(by_tags("a", "b"))
+    how(proxy, by_tags("a"))
+    first = proxy.request
+    proxy.report(first)
+    proxy.wait(0.1)
+    how(proxy, by_tags("a", "b"))
+    how(proxy, by_tags("a"))
+    proxy.report(first)
+    assert proxy.has_request
+
+
 def test_the_runner_is_asked_only_after_envoy_has_accepted_the_denial() -> None:
     responses = Proxy(by_tags("a", "b")).responses_to(by_tags("a"))
     assert [response.type_url for response in responses if isinstance(response, Send)] == [FILTER, ROUTE]

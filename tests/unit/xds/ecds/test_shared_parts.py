@@ -55,7 +55,7 @@ def test_a_new_tag_does_not_change_the_served_listener(features: tuple[str, ...]
 @pytest.mark.parametrize("order", [1, -1])
 def test_ecds_filters_and_routes_are_unchanged_when_the_inbound_address_changes(order: int) -> None:
     old, new = inbound(), inbound("10.0.0.2")
-    discovery = FilterDiscovery([TCP_FEATURE, HTTP_FEATURE])
+    discovery = FilterDiscovery([TCP_FEATURE, HTTP_FEATURE], 0.0)
     discovery.follow({LISTENER: {old.name: old}}, ())
     parts = {**discovery.snapshot[FILTER], **discovery.snapshot[ROUTE]}
     deltas = [Delta(LISTENER, (new,), ()), Delta(LISTENER, (), (old.name,))]

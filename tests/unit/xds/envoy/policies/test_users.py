@@ -152,7 +152,7 @@ def test_resource_versions_distinguish_a_new_rate_limit_share_from_a_new_limit(i
     def versions(*documents: Json) -> list[str]:
         snapshot = Sidecar(*documents, *patches).snapshot
         assert snapshot is not None
-        discovery = FilterDiscovery(frozenset({HTTP_FEATURE, TCP_FEATURE}))
+        discovery = FilterDiscovery(frozenset({HTTP_FEATURE, TCP_FEATURE}), 0.0)
         discovery.follow(snapshot, ())
         parts = [discovery.snapshot[url][name] for url, name in discovery.parts_of(HTTP_IN) if url == ROUTE]
         return [resource.version for resource in (snapshot[LISTENER][HTTP_IN], *parts)]
