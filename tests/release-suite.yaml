@@ -32,6 +32,7 @@ Open connections:
 - applications/test_applications.py::test_scenario[outbounds-changes.denial]
 - applications/test_applications.py::test_scenario[outbounds-changes.next-request]
 - applications/test_applications.py::test_scenario[outbounds-changes.control-plane-changes]
+- faults/test_open_connections.py::test_a_denial_closes_only_the_denied_connections
 Destinations on demand:
 - e2e/policies/test_on_demand.py
 EventsOnce, EventsInOrder, EventsComplete, ZonesConvergent:
@@ -136,5 +137,6 @@ The complete check of a write:
 - integration/observe/zones/test_checks.py
 Unchanged Kubernetes manifests:
 - kubernetes/test_guides.py::test_the_guides_work_as_they_are_written
+- kubernetes/test_existing_meshes.py::test_declaring_protocols_and_migrating_identities_fails_no_request
 Calls that leave the mesh:
 - applications/test_outside_calls.py::test_the_guide_fails_no_request_when_the_server_and_then_the_name_server_stop
