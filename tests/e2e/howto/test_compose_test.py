@@ -96,8 +96,8 @@ async def test_all_weaknesses_are_found() -> None:
 
 def test_the_block_of_the_readme_ends_in_a_report() -> None:
     as_it_is, *add_mesh, with_mesh = readme_block("Find the weaknesses")
-    # The example has weaknesses, which the exit status reports.
-    assert " passed, " in shell(as_it_is, status=1)
+    # All scenarios without a mesh run in test_all_weaknesses_are_found. The exit status reports this one's finding.
+    assert " passed, " in shell(as_it_is.replace(" -- ", " --scenario kill:vote -- "), status=1)
     shell("\n".join(add_mesh))
     output = shell(with_mesh, status=1)
     assert "\n1 finding. " in output and "beside itself" not in output, output
