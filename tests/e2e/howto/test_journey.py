@@ -445,6 +445,8 @@ async def wheel(tmp_path: Path) -> Path:
 
 
 async def take_all_steps(directory: Path, first_tree: Path, first_wheel: Path, next_wheel: Path) -> None:
+    """Take the journey. If both wheels are the same, it has no upgrade."""
+    left_out = (upgraded_replicas, upgraded_proxies) if first_wheel == next_wheel else ()
     versions = version_of(first_wheel), version_of(next_wheel)
     print(f"\nFrom {' to '.join(versions)}. The hosts' logs are in {directory}.")
     print(ROW.format("step", "seconds", "requests", "failures"))
@@ -452,16 +454,16 @@ async def take_all_steps(directory: Path, first_tree: Path, first_wheel: Path, n
         journey = Journey(directory, network, first_tree, *versions)
         try:
             for step in STEPS:
-                await journey.take(step)
+                if step not in left_out:
+                    await journey.take(step)
         finally:
             await journey.close()
     journey.check_requests()
 
 
 async def test_from_one_replica_to_two_zones(tmp_path: Path, wheel: Path) -> None:
-    next_wheel = next_release(wheel, tmp_path)
-    await asyncio.gather(install_tarball(wheel, tmp_path), install_wheel(next_wheel, tmp_path))
-    await take_all_steps(tmp_path, ROOT, wheel, next_wheel)
+    await install_tarball(wheel, tmp_path)
+    await take_all_steps(tmp_path, ROOT, wheel, wheel)
 
 
 async def test_with_an_upgrade_from_the_newest_release(tmp_path: Path, wheel: Path) -> None:
