@@ -129,12 +129,12 @@ async def test_traffic_avoids_failing_local_and_remote_instances_and_dead_zone_i
         assert remote_percent <= 2 * harmed_percent(sum(local_loss.values(), Counter())) + 2
 
 
-@pytest.mark.parametrize("route", ["direct", "egress"])
 async def test_traffic_shifts_away_from_a_failing_zone_and_returns_when_it_recovers(
-    harness: MeshHarness, route: str
+    harness: MeshHarness,
 ) -> None:
+    # The test above sends each kind of fault, and a whole zone that fails, through an egress.
     async with TwoZones(harness, [case for case in CASES if case.is_whole_zone]) as zones:
-        await zones.start(has_egress=route == "egress")
+        await zones.start(has_egress=False)
         at_home = [cell for cell in zones.cells if cell[1] is Placement.FAILOVER]
         stream = await open_stream(zones, (Case("http", "hangs", is_whole_zone=True), Placement.FAILOVER))
 
