@@ -51,7 +51,7 @@ def scenario(
     needs_root: bool = False,
     styles: Sequence[Style] = (Style.README,),
 ) -> Callable[[Play], Play]:
-    """Declare a function as a scenario; `load_balancer_away` is called load-balancer-away."""
+    """Declare a function as a scenario; `rack_dies` is called rack-dies."""
 
     def declare(play: Play) -> Play:
         name = play.__name__.replace("_", "-")

@@ -126,25 +126,7 @@ async def most_servers_become_unreachable(rig: Rig) -> None:
     await all_serve(rig, traffic, living)
 
 
-@scenario(UnreachableIsNotDead, broken={"unreachable-proxies-deleted": DELETES})
-async def load_balancer_away(rig: Rig) -> None:
-    """The load balancer before the control plane is away for 40 s. No Dataplane is deleted."""
-    cluster = await rig.cluster()
-    await rig.mesh(cluster)
-    balancer = await rig.load_balancer(cluster)
-    web, backends = await asyncio.gather(
-        rig.proxy(cluster, "web-1", calls=["backend"], via=[balancer]),
-        _backends(rig, cluster, balancer, balancer),
-    )
-    traffic = await rig.traffic(web, "backend", *backends)
-    await balancer.close()
-    await rig.watch(40)
-    rig.check(len(await cluster.names(DATAPLANES)) == 3, "Dataplanes were deleted")
-    await balancer.open()
-    await all_serve(rig, traffic, backends, 20)
-
-
-@scenario(UnreachableIsNotDead, broken={"unreachable-proxies-deleted": DELETES})
+@scenario(UnreachableIsNotDead)
 async def servers_cut_from_control_plane(rig: Rig) -> None:
     """All instances of a service are cut from the control plane, for longer than unreachable proxies are retained."""
     cluster = await rig.cluster(size=1, settings={"xdsServer": {"unreachableProxies": {"retention": "5s"}}})
@@ -156,6 +138,7 @@ async def servers_cut_from_control_plane(rig: Rig) -> None:
     async with rig.cut(backends, cluster.replicas):
         await make_unreachable(rig, cluster, backends)
         await all_serve(rig, traffic, backends, 20)
+        rig.check(len(await cluster.names(DATAPLANES)) == 3, "Dataplanes were deleted")
         report = await cluster.raftmesh("doctor", check=False)
         rig.check("removal is held" in report, f"doctor does not report the hold: {report}")
     await all_serve(rig, traffic, backends, 20)

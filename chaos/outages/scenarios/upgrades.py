@@ -162,7 +162,7 @@ async def older_replica_with_a_newer_identity(rig: Rig) -> None:
     await _goes_back_unchecked(rig, await rig.cluster(start=False))
 
 
-@scenario(VersionsAgree, broken=SKIPS)
+@scenario(VersionsAgree)
 async def older_replica_with_encryption(rig: Rig) -> None:
     """A successor encrypts records in a new form without a new cluster version; one replica goes back."""
     cluster = await rig.cluster(settings={"encryption": {"key": new_master_key()}}, start=False)

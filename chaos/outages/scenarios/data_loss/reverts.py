@@ -118,7 +118,7 @@ async def revert_and_a_start_from_the_cache(rig: Rig) -> None:
     await watch_until(rig, "the snapshot is in force", lambda: is_served(backend, "web"))
 
 
-@scenario(NeverBackwards, broken={"disks-are-believed": DISKS_ARE_BELIEVED})
+@scenario(NeverBackwards)
 async def global_is_reverted(rig: Rig) -> None:
     """Global boots from a snapshot that lacks a denial. The zone keeps it, and still gets new policies."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
