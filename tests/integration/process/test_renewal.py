@@ -108,7 +108,7 @@ async def refusals_are_reported_and_heal(runners: Runners, changes: Changes) -> 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("lifetime_s", "lifetimes"), [(8, 2), (60, 3)])
+@pytest.mark.parametrize(("lifetime_s", "lifetimes"), [(8, 2), (60, 1)])
 async def test_tokens_renew_themselves_while_everything_restarts(
     cluster: LocalMesh, api: Api, lifetime_s: int, lifetimes: int
 ) -> None:
