@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import socket
+
 import pytest
 
 from chaos.commands import missing
@@ -19,6 +23,7 @@ pytestmark = [
     needs_redirection,
     pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
 ]
+SIGNAL_BY_SERVICE = {"hanging": "STOP", "dead": "KILL"}
 
 
 async def start_host(harness: MeshHarness, name: str) -> SystemdMachine:
@@ -31,30 +36,34 @@ async def start_host(harness: MeshHarness, name: str) -> SystemdMachine:
     return machine
 
 
-@pytest.mark.parametrize("signal", ["STOP", "KILL"])
-async def test_a_denial_takes_effect_while_the_runner_hangs_or_is_dead(
-    harness: MeshHarness, signal: str
-) -> None:
+async def test_a_denial_takes_effect_while_the_runner_hangs_or_is_dead(harness: MeshHarness) -> None:
     cluster = await harness.cluster(size=1)
     await cluster.raftmesh("mesh", "init", "--allow-all")
     outsider = await add_outsider(harness)
-    site = Site(cluster, await start_host(harness, "db"), await start_host(harness, "web"), outsider)
-    await site.install(site.web)
-    await site.install(site.database)
-    address = await site.served_in_mesh()
+    servers = [await start_host(harness, service) for service in SIGNAL_BY_SERVICE]
+    site = Site(cluster, servers[0], await start_host(harness, "web"), outsider)
+    for host in (site.web, *servers):
+        await site.install(host)
+    addresses = [await site.served_in_mesh(service=server.name) for server in servers]
 
-    with await site.web.connect(address, PORT) as connection:
-        assert await is_answered(connection)
-        await site.database.shell(f"systemctl kill --kill-whom=main --signal={signal} raftmesh-dp")
-        await cluster.raftmesh("delete", "meshtrafficpermission", "allow-all", "--yes")
-
+    async def until_denied(server: SystemdMachine, address: str, connection: socket.socket) -> None:
         async def is_rejected() -> bool:
             return not await serves(site.web, address)
 
         async def is_closed() -> bool:
             return not await is_answered(connection, 20)
 
-        await eventually(is_rejected, "new connections are rejected", 40, poll_s=0.5)
-        await eventually(is_closed, "the open connection is closed", 3 * RESULT_TIMEOUT_S, poll_s=1)
+        await eventually(is_rejected, f"{server.name}: new connections are rejected", 40, poll_s=0.5)
+        await eventually(is_closed, f"{server.name}: the open one is closed", 3 * RESULT_TIMEOUT_S, poll_s=1)
         # Otherwise, the connection might have ended with its Envoy.
-        assert await site.database.shell("pgrep -x envoy")
+        assert await server.shell("pgrep -x envoy")
+
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(await site.web.connect(address, PORT)) for address in addresses]
+        for connection in connections:
+            assert await is_answered(connection)
+        for server in servers:
+            signal = SIGNAL_BY_SERVICE[server.name]
+            await server.shell(f"systemctl kill --kill-whom=main --signal={signal} raftmesh-dp")
+        await cluster.raftmesh("delete", "meshtrafficpermission", "allow-all", "--yes")
+        await asyncio.gather(*map(until_denied, servers, addresses, connections))

@@ -69,11 +69,11 @@ class Site:
             "--token-file /root/token --ca-cert-file /root/ca.pem"
         )
 
-    async def served_in_mesh(self, within_s: float = START_S) -> str:
-        """Wait until `web` reaches the database by its name, and return the virtual IP."""
+    async def served_in_mesh(self, within_s: float = START_S, *, service: str = "db") -> str:
+        """Wait until `web` reaches a database by its name, and return the virtual IP."""
 
         async def virtual_ip() -> str:
-            entry = await self.web.shell("timeout 1 getent hosts db.svc.mesh.local", check=False)
+            entry = await self.web.shell(f"timeout 1 getent hosts {service}.svc.mesh.local", check=False)
             address = entry.partition(" ")[0]
             return address if address and await serves(self.web, address) else ""
 
