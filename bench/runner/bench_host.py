@@ -18,7 +18,7 @@ from pathlib import Path
 
 from bench.harness import Figure, Report
 from chaos.harness import kit
-from chaos.harness.idle_hosts import Usage, install_idle_host, measure_usage
+from chaos.harness.idle_hosts import Usage, install_idle_hosts, measure_usage
 from chaos.harness.isolation import isolated
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.namespaces import Network
@@ -89,7 +89,7 @@ async def _run_isolated(directory: str, length: str, former: str) -> None:
             home.mkdir()
             harness = MeshHarness(home, network, build=kit.build_in(tree))
             stack.push_async_callback(harness.close)
-            hosts.append(await install_idle_host(harness, tree))
+            hosts += await install_idle_hosts(harness, tree)
         await _compare(report, *hosts)
     report.save()
 

@@ -8,10 +8,12 @@ import re
 import sys
 import time
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from chaos.commands import run
+from chaos.harness.clusters import Cluster
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.systemd import CHECKOUT, SystemdMachine
 from dp.host import units
@@ -41,14 +43,14 @@ class Usage(NamedTuple):
     starts_per_s: float
 
 
-async def install_idle_host(
-    harness: MeshHarness, tree: Path = CHECKOUT, *, setup: str = ""
-) -> SystemdMachine:
-    """Return a host with an HTTP server in the README's mesh. Raises CommandFailed.
+async def install_idle_hosts(
+    harness: MeshHarness, tree: Path = CHECKOUT, *, setups: Sequence[str] = ("",)
+) -> list[SystemdMachine]:
+    """Return hosts with an HTTP server in the README's mesh. Raises CommandFailed.
 
     Args:
-        tree: The checkout from which its proxy is installed.
-        setup: A shell script that runs before the installation.
+        tree: The checkout from which their proxies are installed.
+        setups: For each host, a shell script that runs before the installation.
     """
     # A package has compiled modules. The host cannot write any, and compiling them at each start takes memory.
     packages = [str(tree / name) for name in ("dp", "mesh", "raftmesh", "raftmesh_api", "raftstore")]
@@ -58,7 +60,14 @@ async def install_idle_host(
     await harness.mesh(cluster, skipCreatingInitialPolicies=[])
     # A join token names the CA that lies beside the certificate.
     cluster.ca_path.with_name("ca.crt").write_text(cluster.ca_path.read_text())
-    host = await harness.machine(SystemdMachine, "web")
+    hosts = []
+    for number, setup in enumerate(setups, 1):
+        hosts.append(await harness.machine(SystemdMachine, f"web-{number}"))
+        await _install(hosts[-1], cluster, tree, setup)
+    return hosts
+
+
+async def _install(host: SystemdMachine, cluster: Cluster, tree: Path, setup: str) -> None:
     host.shared_paths = (*host.shared_paths, str(tree))
     host.create_disk()
     host.write(_PROGRAM, _SCRIPT.format(python=sys.executable, tree=str(tree)))
@@ -70,7 +79,6 @@ async def install_idle_host(
         f"systemd-run {sys.executable} -m http.server --directory /var/tmp 8080; "
         f"{_PROGRAM} dp install web --port 8080 --join-token-file /root/token"
     )
-    return host
 
 
 async def measure_usage(host: SystemdMachine, duration_s: float) -> Usage:

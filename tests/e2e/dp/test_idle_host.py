@@ -7,8 +7,9 @@ import asyncio
 import pytest
 
 from chaos.commands import missing
-from chaos.harness.idle_hosts import install_idle_host
+from chaos.harness.idle_hosts import install_idle_hosts
 from chaos.harness.mesh import MeshHarness
+from chaos.harness.systemd import SystemdMachine
 from chaos.waiting import eventually
 from dp.host import units
 from dp.host.reconciler import FULL_PASS_S
@@ -21,16 +22,10 @@ pytestmark = [
 ]
 SETTLE_S = 5
 PROGRAM_PERIOD_MIN_S = 4
+IPTABLES = ("iptables-nft", "iptables-legacy")
 
 
-@pytest.mark.parametrize("mode", ["nft", "legacy"])
-async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(
-    harness: MeshHarness, mode: str
-) -> None:
-    iptables = f"iptables-{mode}"
-    # The rules go to the iptables that the host already uses.
-    host = await install_idle_host(harness, setup=f"{iptables} -A INPUT -j ACCEPT")
-    await asyncio.sleep(SETTLE_S)
+async def assert_seldom_starts_a_program(host: SystemdMachine, iptables: str) -> None:
     main_pids = f"$(systemctl show --value --property MainPID {units.PROXY} {units.RULES} | xargs)"
     trace = await host.shell(
         f'timeout {FULL_PASS_S + SETTLE_S} strace -f -qq -z -e trace=execve -e signal=none -p "{main_pids}" 2>&1',
@@ -38,8 +33,10 @@ async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(
     )
     print(trace)
     # The trace is long enough for one of the passes that need no change.
-    assert 0 < trace.count("execve(") < FULL_PASS_S / PROGRAM_PERIOD_MIN_S
+    assert 0 < trace.count("execve(") < FULL_PASS_S / PROGRAM_PERIOD_MIN_S, iptables
 
+
+async def assert_restores_lost_rules(host: SystemdMachine, iptables: str) -> None:
     async def list_rules() -> list[str]:
         listed = await host.shell(f"{iptables} -t nat -S; ip -4 route show table default", check=False)
         return listed.splitlines()
@@ -58,3 +55,12 @@ async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(
     for loss in losses:
         await host.shell(loss)
         await eventually(are_back, f"the rules are back after `{loss}`", REPAIR_S, poll_s=0.1)
+
+
+async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(harness: MeshHarness) -> None:
+    # The rules go to the iptables that the host already uses.
+    hosts = await install_idle_hosts(harness, setups=[f"{each} -A INPUT -j ACCEPT" for each in IPTABLES])
+    await asyncio.sleep(SETTLE_S)
+    await asyncio.gather(*map(assert_seldom_starts_a_program, hosts, IPTABLES))
+    for host, iptables in zip(hosts, IPTABLES, strict=True):
+        await assert_restores_lost_rules(host, iptables)
