@@ -14,7 +14,7 @@ from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMES
 from tests.support.kubernetes.cluster import SECOND_NODE, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
 from tests.support.kubernetes.load import until_reached, without_failures
-from tests.support.kubernetes.pods import Json, get
+from tests.support.kubernetes.pods import Json, Pod, get
 from tests.support.kubernetes.workloads import INJECTED, application, mesh_with_defaults, permissive
 
 pytestmark = pytest.mark.long
@@ -23,6 +23,8 @@ URL = f"http://backend:{APP_PORT}/"
 REQUESTS_PER_S = 5
 # The pings of a caller time out after at most 11 s. Kubernetes would need 40 s to remove the pod.
 LEFT_WITHIN_S, WATCHED_S = 14, 35
+# The protocol of each Service, and whether one of its pods has no sidecar.
+BACKENDS = {"sidecars": ("http", False), "mixed-http1": ("http", True), "mixed-http2": ("http2", True)}
 _HTTP2_SERVER = f"""
 import json, socketserver, sys
 import h2.config, h2.connection, h2.events
@@ -64,37 +66,44 @@ def _backend(namespace: str, protocol: str, *, is_mixed: bool) -> list[Json]:
     return [account, service, near, far]
 
 
-@pytest.mark.parametrize(
-    ("protocol", "is_mixed"),
-    [("http", False), ("http", True), ("http2", True)],
-    ids=["sidecars", "mixed-http1", "mixed-http2"],
-)
-async def test_callers_leave_a_lost_node_by_themselves(
-    zone: Kubernetes, protocol: str, is_mixed: bool
-) -> None:
-    """A Service that has a pod without a sidecar gets no pings, so its callers rely on TCP."""
-    namespace = await _namespace(zone)
-    if is_mixed:
-        await zone.apply(permissive(namespace, "strict"))
-    async with zone.second_node():
-        await zone.apply(*application("web", namespace), *_backend(namespace, protocol, is_mixed=is_mixed))
-        await zone.pods(namespace, "app=backend", 2)
-        web = await zone.pod(namespace, "app=web")
-        async with without_failures(web, URL) as load:
-            await load.until_served("near")
-            await load.until_served("far")
+async def _until_both_serve(web: Pod) -> None:
+    async with without_failures(web, URL) as load:
+        await load.until_served("near")
+        await load.until_served("far")
 
-        async with web.session() as session, zone.second_node_cut_off():
-            requests = []
-            for _ in range(WATCHED_S * REQUESTS_PER_S):
-                requests.append(asyncio.create_task(get(session, URL)))
-                await asyncio.sleep(1 / REQUESTS_PER_S)
-            statuses = [status for status, _ in await asyncio.gather(*requests)]
-    failed = [number for number, status in enumerate(statuses) if status != 200]
-    print(
-        f"{len(failed)} of {len(statuses)} failed; these began after {[n / REQUESTS_PER_S for n in failed]} s"
-    )
-    assert all(number < LEFT_WITHIN_S * REQUESTS_PER_S for number in failed)
+
+async def _failure_times_s(web: Pod) -> list[float]:
+    """Send requests for WATCHED_S, and return after how many seconds the failed ones began."""
+    async with web.session() as session:
+        requests = []
+        for _ in range(WATCHED_S * REQUESTS_PER_S):
+            requests.append(asyncio.create_task(get(session, URL)))
+            await asyncio.sleep(1 / REQUESTS_PER_S)
+        statuses = [status for status, _ in await asyncio.gather(*requests)]
+    return [number / REQUESTS_PER_S for number, status in enumerate(statuses) if status != 200]
+
+
+async def test_callers_leave_a_lost_node_by_themselves(zone: Kubernetes) -> None:
+    """A Service that has a pod without a sidecar gets no pings, so its callers rely on TCP."""
+    callers = {}
+    async with zone.second_node():
+        for name, (protocol, is_mixed) in BACKENDS.items():
+            namespace = await _namespace(zone)
+            if is_mixed:
+                await zone.apply(permissive(namespace, "strict"))
+            await zone.apply(
+                *application("web", namespace), *_backend(namespace, protocol, is_mixed=is_mixed)
+            )
+            await zone.pods(namespace, "app=backend", 2)
+            callers[name] = await zone.pod(namespace, "app=web")
+
+        # The callers share this step, so that all have connections in use when the node is lost.
+        await asyncio.gather(*map(_until_both_serve, callers.values()))
+        async with zone.second_node_cut_off():
+            times_s = await asyncio.gather(*map(_failure_times_s, callers.values()))
+    failures = dict(zip(callers, times_s, strict=True))
+    print(f"the failed requests began after these seconds: {failures}")
+    assert not [name for name, failed_s in failures.items() if max(failed_s, default=0) >= LEFT_WITHIN_S]
 
 
 @pytest.mark.last
