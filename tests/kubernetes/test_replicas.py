@@ -231,10 +231,9 @@ async def place_majority_on_second_node(release: Release) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("returning", ["with-their-data", "empty"])
-async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(
-    cluster: Kubernetes, returning: str
-) -> None:
+async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(cluster: Kubernetes) -> None:
+    """The node is lost twice. First its replicas return with their data, and then empty ones replace them."""
+
     async def is_warned(place: str) -> bool:
         return f"majority of its replicas in the {place}" in str(await chart.doctor(cluster))
 
@@ -253,23 +252,24 @@ async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(
             shop_pod("lost", server(), app="lost", nodeName=SECOND_NODE),
         )
         await shop.ready("lost")
-        await eventually(lambda: is_warned(f"node {SECOND_NODE}"), "doctor warns", WITHIN_S, poll_s=3)
-        with pytest.raises(CommandFailed, match="nothing to recover"):
-            await chart.raftmesh(cluster, *RECOVER)
 
-        async with shop.traffic() as load:
+        async def lose_and_recover(new: str, *, is_destroyed: bool) -> None:
+            """Recover, and wait for three replicas. `new` names a pod that starts meanwhile, and a write."""
+            await eventually(lambda: is_warned(f"node {SECOND_NODE}"), "doctor warns", WITHIN_S, poll_s=3)
+            with pytest.raises(CommandFailed, match="nothing to recover"):
+                await chart.raftmesh(cluster, *RECOVER)
             async with cluster.second_node_cut_off():
                 await eventually(is_recoverable, "the survivor has no quorum", WITHIN_S, poll_s=3)
-                waiting = shop_pod("new", server("new"))
+                waiting = shop_pod(new, server(new))
                 waiting["metadata"]["namespace"] = shop.namespace
                 await cluster.apply_when_ready(waiting)
                 await load.until_served("old", 100)
-                assert (await shop.status("new"))["phase"] == "Pending"
+                assert (await shop.status(new))["phase"] == "Pending"
 
                 await chart.raftmesh(cluster, *RECOVER)
-                await load.until_served("new")
-                assert (await release.write("after-the-recovery"))[0] == 201
-                if returning == "empty":
+                await load.until_served(new)
+                assert (await release.write(f"beside-{new}"))[0] == 201
+                if is_destroyed:
                     lost = [
                         f"{kind}{CONTROL_PLANE}-{each}" for kind in ("pvc/data-", "pod/") for each in (1, 2)
                     ]
@@ -278,16 +278,17 @@ async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(
                     await cluster.destroy_second_node()
             # With their data, the two have had a quorum of their own all the time.
             for ordinal in (1, 2):
-                await release.until_logged(
-                    ordinal, "admitted to cluster" if returning == "empty" else "is outdated"
-                )
+                await release.until_logged(ordinal, "admitted to cluster" if is_destroyed else "is outdated")
             await release.settled(3)
             for ordinal in range(3):
-                assert "after-the-recovery" in await chart.raftmesh(
-                    cluster, "get", "global-secrets", replica=ordinal
-                )
+                secrets = await chart.raftmesh(cluster, "get", "global-secrets", replica=ordinal)
+                assert f"beside-{new}" in secrets
+
+        async with shop.traffic() as load:
+            await lose_and_recover("first", is_destroyed=False)
+            await lose_and_recover("second", is_destroyed=True)
             await shop.kubectl("delete", "pod", "old")
-            await load.until_served("new", 100)
+            await load.until_served("second", 100)
 
 
 @pytest.mark.long
