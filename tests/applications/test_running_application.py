@@ -7,7 +7,6 @@ import ipaddress
 import json
 import re
 import socket
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -140,14 +139,10 @@ async def leave_and_return(site: Site) -> None:
         jobs.cancel()
 
 
-@pytest.mark.parametrize(
-    "order",
-    [("db", "api", "jobs", "web"), ("web", "jobs", "api", "db")],
-    ids=["database-first", "nginx-first"],
-)
 async def test_an_application_joins_and_leaves_without_a_failed_request(
-    harness: MeshHarness, tmp_path: Path, order: Sequence[str]
+    harness: MeshHarness, tmp_path: Path
 ) -> None:
+    order = ("db", "api", "jobs", "web")
     site = await start_site(harness, tmp_path)
     fingerprints = await site.fingerprints()
     async with site.browsing():
@@ -173,6 +168,28 @@ async def test_an_application_joins_and_leaves_without_a_failed_request(
         assert await site.readable_hosts() == set()
         await restart_control_plane(site)
         await leave_and_return(site)
+        await site.follow("The way back", order)
+        assert await site.readable_hosts() == {"api", "db", "jobs"}
+    assert await site.fingerprints() == fingerprints
+
+
+async def test_an_application_joins_and_leaves_without_a_failed_request_if_nginx_is_first(
+    harness: MeshHarness, tmp_path: Path
+) -> None:
+    """Only the page's steps. The mistakes and detours of the test above do not depend on the order."""
+    order = ("web", "jobs", "api", "db")
+    site = await start_site(harness, tmp_path)
+    fingerprints = await site.fingerprints()
+    async with site.browsing():
+        await site.follow("1.")
+        await site.follow("2.", order)
+        await site.follow("3.")
+        assert await site.reconnections() == 0
+        await site.follow("4.")
+        await site.follow("5.")
+        assert await site.readable_hosts() == set()
+        await check_least_privilege(site)
+        assert await site.reconnections() == 1
         await site.follow("The way back", order)
         assert await site.readable_hosts() == {"api", "db", "jobs"}
     assert await site.fingerprints() == fingerprints
