@@ -72,11 +72,15 @@ async def real_kuma(directory: Path, api: Api) -> AsyncIterator[str]:
 async def differences(traffic: Traffic, expected: dict[str, Any]) -> dict[str, Any]:
     """The behaviours that have not been as expected by the deadline, with their last observations.
 
-    A proxy also responds with 503 while it starts, so those that expect it come after all others.
+    A proxy also responds with 503 while it starts, so those that expect it come after all others. So does the
+    circuit breaker, because such a response would eject the good instance for ten minutes.
     """
+    last = {name for name in BEHAVIOURS if expected[name] == "503"} | {
+        "CircuitBreaker: an instance is ejected"
+    }
     deadline, found = time.monotonic() + STEP_S, {}
     for is_last in (False, True):
-        waiting = [name for name in BEHAVIOURS if (expected[name] == "503") == is_last]
+        waiting = [name for name in BEHAVIOURS if (name in last) == is_last]
         while True:
             seen = await observe(traffic, waiting)
             waiting = [name for name in waiting if seen[name] != expected[name]]

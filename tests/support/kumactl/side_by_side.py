@@ -16,6 +16,7 @@ import tempfile
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
+from mesh.kinds.services.slots import SLOTS_LABEL
 from tests.support.kumactl.program import Ran, Real
 
 # In this order: a token contains what looks like a number with a unit.
@@ -26,6 +27,8 @@ _OWN = (
     (re.compile(r"http://(127\.0\.0\.1|localhost):\d+"), "ADDRESS"),
     (re.compile(r"\b(\d+[dhms])+\b *$", re.MULTILINE), "AGE"),
     (re.compile(r"\b24[123]\.\d+\.\d+\.\d+\b"), "VIRTUAL-ADDRESS"),
+    # Only raftmesh numbers the instances of a service for other zones (ADR 271).
+    (re.compile(rf"\n +{SLOTS_LABEL}: \S+"), ""),
     (re.compile(r" +(?=\n|$)"), ""),
 )
 _COMMAND = re.compile(r"^  (\S+) +\S", re.MULTILINE)
