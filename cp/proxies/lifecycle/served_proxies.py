@@ -491,11 +491,12 @@ class ServedProxies:
         for stream in streams.open.values():
             if not stream.is_eligible(now):
                 continue
-            is_other_run = last is not None and last.run_id != stream.proxy.run_id
-            is_predecessor = stream.proxy.run_id in replaced or stream.proxy.is_predecessor_of(
-                recorded_metadata
-            )
-            if is_other_run and is_predecessor:
+            proxy = stream.proxy
+            is_other_run = last is not None and last.run_id != proxy.run_id
+            is_predecessor = proxy.run_id in replaced or proxy.is_predecessor_of(recorded_metadata)
+            # Its successor may have connected a moment earlier, and not be recorded yet.
+            follows_successor = chosen is not None and proxy.is_predecessor_of(chosen.proxy.metadata)
+            if follows_successor or (is_other_run and is_predecessor):
                 # It reconnects while it drains, and must not bring back its former Dataplane and version.
                 stream.current = True
             else:

@@ -49,6 +49,24 @@ def test_reconnect_and_exit_of_a_replaced_envoy_do_not_rewrite_the_dataplane(at:
 
 
 @pytest.mark.parametrize("at", [0, 1])
+@pytest.mark.parametrize("order", [(NEW, OLD), (OLD, NEW)], ids=["new-first", "old-first"])
+def test_the_new_envoy_is_recorded_if_the_old_one_reconnects_at_the_same_time(
+    order: tuple[NodeInfo, NodeInfo], at: int
+) -> None:
+    async def story() -> None:
+        async with World(2) as world:
+            (await connect(world, OLD)).cut()
+            await asyncio.sleep(1)
+            first, second = world.connect_as(order[0]), world.connect_as(order[1], at)
+            await asyncio.sleep(1)
+            assert first.is_open and second.is_open
+            assert service(world) == "new"
+            world.check()
+
+    run(story())
+
+
+@pytest.mark.parametrize("at", [0, 1])
 def test_dataplane_reverts_to_the_old_envoy_if_its_replacement_disconnects(at: int) -> None:
     async def story() -> None:
         async with World(2) as world:
