@@ -24,6 +24,7 @@ from chaos.waiting import eventually
 from dp.envoy.admin import admin_address
 from dp.http import client
 from dp.workdir import BOOTSTRAP
+from mesh.proxies import reauthorization
 from xds.proto import msg_of_url
 from xds.types import SECRET
 
@@ -80,7 +81,10 @@ class Observer:
             for call, status in seen.statuses.items():
                 if status != call.status or seen.servers_of(call) != {call.server} - {""}:
                     unexpected[str(call)] = status
-            return None if unexpected else seen
+            # A proxy has this listener until it has closed the connections that the former attempt denied.
+            names = (name for envoy in seen.envoys.values() for name in envoy.resources)
+            is_reauthorizing = any(name.endswith(reauthorization.LISTENER) for name in names)
+            return None if unexpected or is_reauthorizing else seen
 
         try:
             return await eventually(undisturbed, "the zone is undisturbed", poll_s=_POLL_S)

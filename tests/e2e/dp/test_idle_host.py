@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 import pytest
 
@@ -28,12 +29,16 @@ IPTABLES = ("iptables-nft", "iptables-legacy")
 async def assert_seldom_starts_a_program(host: SystemdMachine, iptables: str) -> None:
     main_pids = f"$(systemctl show --value --property MainPID {units.PROXY} {units.RULES} | xargs)"
     trace = await host.shell(
-        f'timeout {FULL_PASS_S + SETTLE_S} strace -f -qq -z -e trace=execve -e signal=none -p "{main_pids}" 2>&1',
+        f'timeout {FULL_PASS_S + SETTLE_S} strace -f -qq -z -ttt -e trace=execve -e signal=none -p "{main_pids}" 2>&1',
         check=False,
     )
     print(trace)
     # The trace is long enough for one of the passes that need no change.
-    assert 0 < trace.count("execve(") < FULL_PASS_S / PROGRAM_PERIOD_MIN_S, iptables
+    times_s = [float(time_s) for time_s in re.findall(r"([\d.]+) execve\(", trace)]
+    assert times_s, iptables
+    # If it begins just before such a pass, it also has the next one.
+    in_one_period = [time_s for time_s in times_s if time_s < times_s[0] + FULL_PASS_S - 1]
+    assert len(in_one_period) < FULL_PASS_S / PROGRAM_PERIOD_MIN_S, iptables
 
 
 async def assert_restores_lost_rules(host: SystemdMachine, iptables: str) -> None:

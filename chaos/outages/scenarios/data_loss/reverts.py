@@ -20,6 +20,7 @@ from dp.cache import encrypted_file, store
 from kds.watermarks import LOSS
 
 DISKS_ARE_BELIEVED = {"kds.watermarks:is_lost": returns(False)}
+_FILTERS = "/config_dump?resource=ecds_filters"
 
 
 async def _snapshot(cluster: Cluster) -> Path:
@@ -77,7 +78,14 @@ async def all_disks_are_reverted(rig: Rig) -> None:
     web, backend = await _two_proxies(rig, cluster)
     await rig.traffic(web, "backend", backend)
     snapshots = await _snapshot(cluster)
+    former_filters = await backend.admin(_FILTERS)
+
+    async def has_new_filters() -> bool:
+        return await backend.admin(_FILTERS) != former_filters
+
     await _deny(rig, cluster, backend)
+    # A proxy that has missed the denial would differ from the log in the end, and so wait for a confirmation.
+    await watch_until(rig, "both proxies have the denial", has_new_filters)
     rig.check(not _has_noticed(cluster), "a restart of all replicas was taken for a revert")
     for _ in range(2):
         await cluster.revert_disks(snapshots)
