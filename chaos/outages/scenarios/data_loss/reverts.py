@@ -34,7 +34,9 @@ async def _two_proxies(rig: Rig, cluster: Cluster) -> tuple[Proxy, Proxy]:
     """Start web, whose runner has a cache, and backend. Each may call the other."""
     web = await rig.proxy(cluster, "web-1", calls=["backend"], start=False)
     web.options.append(f"--cache-dir={web.directory / 'cache'}")
-    _, backend = await asyncio.gather(web.start(), rig.proxy(cluster, "backend-1", calls=["web"]))
+    backend = await rig.proxy(cluster, "backend-1", calls=["web"], start=False)
+    backend.options.append(f"--work-dir={backend.work_dir}")
+    await asyncio.gather(web.start(), backend.start())
     await eventually(lambda: is_served(backend, "web"), "backend is served")
     return web, backend
 
