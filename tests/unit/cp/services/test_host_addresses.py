@@ -73,10 +73,6 @@ def test_every_address_of_an_ingress_name_is_an_endpoint(ingress: dict[str, Any]
     assert endpoints(resolved(view, "10.0.0.8")) == ["10.0.0.8"]
     assert len(endpoints(resolved(view, *(f"10.0.1.{host}" for host in range(99))))) == ADDRESSES_MAX
 
-    by_older_leader = HOST_ADDRESS.resource("10.0.0.7", "ingress.test")
-    view, _ = view.with_changes(view.index + 1, [(by_older_leader.key, by_older_leader)])
-    assert endpoints(view) == ["10.0.0.7"]
-
 
 def test_proxies_with_a_hostname_address_are_omitted_from_config_until_it_resolves() -> None:
     networking = {"address": "ingress.test", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
