@@ -164,7 +164,7 @@ class WireDelta(DeltaSession):
         self.wire = wire
 
     def receive(self, data: bytes, now: float) -> list[Effect]:
-        self._open(self._parse(data)) if self.status.node is None else []
+        self._open(self._parse(data), now) if self.status.node is None else []
         return self.wire.exchange(data)
 
     def update(
@@ -185,7 +185,7 @@ class WireSotw(SotwSession):
         self.wire = wire
 
     def receive(self, data: bytes, now: float) -> list[Effect]:
-        self._open(self._parse(data)) if self.status.node is None else []
+        self._open(self._parse(data), now) if self.status.node is None else []
         return self.wire.exchange(data)
 
     def update(
