@@ -71,7 +71,8 @@ _CALLS = re.compile(
     type=FILE,
     default="",
     envvar=["RAFTMESH_DATAPLANE_RUNTIME_WORK_DIR", "KUMA_DATAPLANE_RUNTIME_WORK_DIR"],
-    help="for stop hooks: only deregister the proxy with this work directory until it restarts, as in a pod",
+    help="the work directory of a proxy on this host; without --old-envoys, only deregister it until it restarts, "
+    "as the stop hook of a pod does",
 )
 @mesh_option()
 @output_option()
@@ -98,7 +99,10 @@ def drain(
         {"--old-envoys": old_envoys, "NAME, --end, --reason or --force": name or end or reason or force}
     )
     if old_envoys:
-        count = _stop_old_envoys(Path(work_dir) if work_dir else _own_work_dir(), yes=yes)
+        directory = (
+            Path(work_dir) if work_dir else _own_work_dir("--work-dir", "give that of `raftmesh dp run`")
+        )
+        count = _stop_old_envoys(directory, yes=yes)
         show(output, {"stopped": count}, f"stopped {count} old Envoy{'' if count == 1 else 's'}")
         return
     if yes:
@@ -120,7 +124,7 @@ def drain(
         read_stats = partial(_remote_stats, client, mesh, name)
         ending = f"raftmesh dp drain {name} --end" + (f" --mesh {mesh}" if mesh != "default" else "")
     else:
-        directory = _own_work_dir()
+        directory = _own_work_dir("NAME", "see `raftmesh get dataplanes`")
         name = request_drain(directory, msgspec.to_builtins(wanted))
         read_stats = partial(_local_stats, directory)
         ending = "raftmesh dp drain --end"
@@ -168,8 +172,11 @@ def _has_runner(directory: Path) -> bool:
     return False
 
 
-def _own_work_dir() -> Path:
-    """Return the work directory of the installed proxy, or of this user's only `dp run`. Raises BadInput."""
+def _own_work_dir(argument: str, remedy: str) -> Path:
+    """Return the work directory of the installed proxy, or of this user's only `dp run`.
+
+    Otherwise raise BadInput, which asks for the argument that selects a proxy.
+    """
     if _has_runner(INSTALLED_WORK_DIR):
         return INSTALLED_WORK_DIR
     if INSTALLED_WORK_DIR.exists() and not os.access(INSTALLED_WORK_DIR, os.X_OK):
@@ -180,8 +187,7 @@ def _own_work_dir() -> Path:
     if len(running) != 1:
         found = "several proxies" if running else "no proxy with a default work directory"
         raise BadInput(
-            f"NAME: is required, because no installed proxy is running, and this user runs {found}; "
-            "see `raftmesh get dataplanes`"
+            f"{argument}: is required, because no installed proxy is running, and this user runs {found}; {remedy}"
         )
     return running[0]
 

@@ -79,3 +79,17 @@ def test_the_log_directory_option_rejects_a_file_or_a_directory_with_other_conte
         directory("--cache-dir", str(tmp_path / "cache"))
     with pytest.raises(BadInput, match="is not a directory"):
         directory("--access-log-dir", str(tmp_path / "absent"))
+
+
+@pytest.mark.parametrize(("flags", "argument"), [([], "NAME"), (["--old-envoys"], "--work-dir")])
+def test_a_drain_without_a_proxy_asks_for_an_argument_that_it_accepts(
+    flags: list[str],
+    argument: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    monkeypatch.setattr("raftmesh.cli.processes.dp_drain.INSTALLED_WORK_DIR", tmp_path / "installed")
+    assert main(["dp", "drain", *flags]) == BadInput.exit_code
+    assert f"{argument}: is required" in capsys.readouterr().err
