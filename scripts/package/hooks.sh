@@ -8,6 +8,7 @@ umask 022
 ROOT=/usr/lib/raftmesh
 PROGRAM=/usr/bin/raftmesh
 PROGRAMS="((/usr)?/s?bin/raftmesh |$ROOT/)" # all paths that lead to it
+UPGRADE_PROXY='systemctl restart raftmesh-dp && raftmesh dp wait --upgraded && systemctl restart raftmesh-dp-rules'
 
 is_booted() { [ -d /run/systemd/system ]; }
 
@@ -54,6 +55,12 @@ restart_services() {
     done
     if may_restart raftmesh-cp.service; then
         systemctl restart raftmesh-cp
+        # Other replicas may still be older. A new proxy gets other listeners from them, so each move would drain its ports.
+        if is_running raftmesh-dp.service; then
+            echo "raftmesh: the proxy of this host still runs the former version, because replicas are upgraded first;" \
+                "when all of them are, run \`$UPGRADE_PROXY\`"
+            return
+        fi
     fi
     if may_restart raftmesh-dp.service; then
         systemctl restart raftmesh-dp

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import platform
+import re
 import shutil
 import sys
 from collections.abc import AsyncIterator
@@ -92,8 +93,8 @@ class Debian(SystemdMachine):
         await run("cp", str(file), str(self.root))
         return f"/{file.name}"
 
-    async def install(self, directory: Path, extension: str) -> None:
-        await self.shell(f"{INSTALL[extension]} {await self.copy_in(directory, f'*.{extension}')}")
+    async def install(self, directory: Path, extension: str) -> str:
+        return await self.shell(f"{INSTALL[extension]} {await self.copy_in(directory, f'*.{extension}')}")
 
 
 @contextlib.asynccontextmanager
@@ -182,6 +183,27 @@ async def test_install_upgrade_and_remove(built: Path, tmp_path: Path, extension
         await cp.shell("systemctl enable --now raftmesh-cp; raftmesh doctor replicas --wait 1m")
         assert await cp.shell("raftmesh get meshtrafficpermissions -o json") == permissions
         assert await cp.shell("ls /var/lib/raftmesh-backups")
+
+
+async def test_a_proxy_beside_a_replica_is_not_upgraded_before_the_other_replicas(
+    built: Path, tmp_path: Path
+) -> None:
+    async with machines(built, tmp_path, "both") as (host,):
+        await host.install(built / "first", "deb")
+        await host.shell("systemctl enable --now raftmesh-cp; raftmesh mesh init --allow-all --wait 1m")
+        token = await host.shell("raftmesh generate join-token --service web")
+        await host.shell(f"raftmesh dp install web --join-token {token}")
+        show_runner = "systemctl show --property MainPID raftmesh-dp"
+        runner = await host.shell(show_runner)
+
+        output = await host.install(built / "next", "deb")
+        await host.shell("raftmesh doctor replicas --wait 1m")
+        assert version_of(next(built.glob("next/*.whl"))) in await host.shell("raftmesh cluster status")
+        assert await host.shell(show_runner) == runner
+
+        (advice,) = re.findall(r"when all of them are, run `(.*)`", output)
+        await host.shell(advice)
+        await until_only_current_runs(host)
 
 
 async def test_a_version_is_kept_while_a_process_runs_from_it(built: Path, tmp_path: Path) -> None:
