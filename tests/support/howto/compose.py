@@ -24,6 +24,11 @@ def shell(script: str, stdin: str = "", status: int | None = 0) -> str:
     return done.stdout.strip()
 
 
+def pinned(script: str) -> str:
+    """Return a script that runs in the current project, also from a thread and after the next one is copied."""
+    return f"cd {Path.cwd()}; export WEB_PORT={os.environ['WEB_PORT']}\n{script}"
+
+
 @contextmanager
 def copied_project(source: Path, directory: Path) -> Iterator[pytest.MonkeyPatch]:
     """Work in a copy of a project, and remove its containers afterwards. Skips the test without Docker.
