@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 
 import pytest
 
@@ -16,6 +17,7 @@ from tests.support.kubernetes.workloads import (
     INJECTED,
     application,
     event_reasons,
+    in_each_mesh,
     mesh_with_defaults,
     permissive,
     roll_out,
@@ -50,8 +52,11 @@ async def _until_review_passes(zone: Kubernetes, namespace: str) -> None:
     await eventually(passes, "doctor has no objection", 60)
 
 
-@pytest.mark.parametrize("name", MESHES)
-async def test_no_request_fails_while_a_namespace_joins_and_leaves(zone: Kubernetes, name: str) -> None:
+async def test_no_request_fails_while_a_namespace_joins_and_leaves(zone: Kubernetes) -> None:
+    await in_each_mesh(partial(_join_and_leave, zone), MESHES)
+
+
+async def _join_and_leave(zone: Kubernetes, name: str) -> None:
     """Callers of all three kinds are there all the time, so every order of restarts is covered."""
     await zone.apply_when_ready(*mesh_with_defaults(name, **MESHES[name]))
     of_mesh = {"kuma.io/mesh": name}

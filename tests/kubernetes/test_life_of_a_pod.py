@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
 import pytest
@@ -29,11 +29,14 @@ from tests.support.kubernetes.shop import (
     server,
     service,
 )
+from tests.support.kubernetes.workloads import in_each_mesh
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("second_node")]
 
-with_and_without = pytest.mark.parametrize("mesh", [NO_MESH, README_MESH])
 WITHIN_S = 120
+
+Scenario = Callable[[Shop], Awaitable[None]]
+Test = Callable[[Kubernetes], Awaitable[None]]
 
 
 @pytest.fixture(scope="module")
@@ -45,12 +48,22 @@ def second_node(_cluster: Kubernetes) -> Iterator[None]:
         runner.run(stack.aclose())
 
 
-@pytest.fixture
-async def shop(zone: Kubernetes, mesh: str) -> Shop:
-    return await Shop.create(zone, mesh)
+def in_meshes(*meshes: str) -> Callable[[Scenario], Test]:
+    """Turn a scenario into a test that plays it without a mesh and in these meshes, all at once."""
+
+    def decorate(scenario: Scenario) -> Test:
+        async def test(zone: Kubernetes) -> None:
+            async def play(mesh: str) -> None:
+                await scenario(await Shop.create(zone, mesh))
+
+            await in_each_mesh(play, [NO_MESH, *meshes])
+
+        return test
+
+    return decorate
 
 
-@pytest.mark.parametrize("mesh", [NO_MESH, README_MESH, *OTHER_MESHES])
+@in_meshes(README_MESH, *OTHER_MESHES)
 async def test_a_selector_switches_between_blue_and_green(shop: Shop) -> None:
     objects = [service(name="blue")]
     for name, node in (("blue", "node"), ("green", SECOND_NODE)):
@@ -76,7 +89,7 @@ async def test_a_selector_switches_between_blue_and_green(shop: Shop) -> None:
         await load.until_served("blue")
 
 
-@with_and_without
+@in_meshes(README_MESH)
 async def test_a_pod_and_its_service_move_to_another_label(shop: Shop) -> None:
     labelled = pod("v1", server())
     labelled["metadata"]["labels"]["old"] = "yes"
@@ -91,7 +104,7 @@ async def test_a_pod_and_its_service_move_to_another_label(shop: Shop) -> None:
         await load.until_served("v1", 300)
 
 
-@pytest.mark.parametrize("mesh", [NO_MESH, README_MESH, "strict-by-tags"])
+@in_meshes(README_MESH, "strict-by-tags")
 async def test_the_last_pod_serves_after_its_eviction_until_another_is_ready(shop: Shop) -> None:
     lingering = server("old", lifecycle=LINGERING)
     old = pod("old", lingering, nodeName=SECOND_NODE, terminationGracePeriodSeconds=330)
@@ -115,8 +128,10 @@ async def test_the_last_pod_serves_after_its_eviction_until_another_is_ready(sho
     await shop.end_lingering("old")
 
 
-@with_and_without
-async def test_a_rolling_update_and_a_drain(shop: Shop) -> None:
+@pytest.mark.parametrize("mesh", [NO_MESH, README_MESH])
+async def test_a_rolling_update_and_a_drain(zone: Kubernetes, mesh: str) -> None:
+    """A drain concerns the whole node, so the meshes take turns."""
+    shop = await Shop.create(zone, mesh)
     selector = {"matchLabels": {"app": "backend"}}
     spread = {"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"}
     constraints = [
@@ -143,7 +158,7 @@ async def test_a_rolling_update_and_a_drain(shop: Shop) -> None:
         await load.until_served("v2")
 
 
-@with_and_without
+@in_meshes(README_MESH)
 async def test_scaling_to_and_from_zero(shop: Shop) -> None:
     await shop.start(service(), deployment("v1", 1))
     client = await shop.ready("client")
@@ -163,7 +178,7 @@ async def test_scaling_to_and_from_zero(shop: Shop) -> None:
     assert all([await responds() for _ in range(50)])
 
 
-@with_and_without
+@in_meshes(README_MESH)
 async def test_a_pod_with_a_crashing_container_gets_no_requests_and_a_restarted_one_does(shop: Shop) -> None:
     crashing = idle("helper", command=["false"], readinessProbe={"exec": {"command": ["false"]}})
     await shop.start(
@@ -185,7 +200,7 @@ async def test_a_pod_with_a_crashing_container_gets_no_requests_and_a_restarted_
         await load.until_served("good")
 
 
-@with_and_without
+@in_meshes(README_MESH)
 async def test_jobs_end_with_their_own_result_and_a_healthy_start_has_no_warning(shop: Shop) -> None:
     await shop.start(service(), pod("v1", server(readinessProbe=None), nodeName=SECOND_NODE))
     async with shop.traffic():
@@ -226,7 +241,7 @@ PROBES = {
 }
 
 
-@with_and_without
+@in_meshes(README_MESH)
 async def test_the_kubelet_reaches_the_same_verdicts(shop: Shop) -> None:
     timing = {"periodSeconds": 2, "timeoutSeconds": 5}
     # As an init container, the server listens before the others are probed.
@@ -256,7 +271,7 @@ async def test_the_kubelet_reaches_the_same_verdicts(shop: Shop) -> None:
     assert seen == expected
 
 
-@with_and_without
+@in_meshes(README_MESH)
 async def test_hooks_run_and_a_long_shutdown_has_its_whole_grace_period(shop: Shop) -> None:
     def by_command(text: str) -> Json:
         return {"exec": {"command": ["wget", "-qO-", f"http://127.0.0.1:{APP_PORT}/hook/{text}"]}}
@@ -302,7 +317,7 @@ async def test_hooks_run_and_a_long_shutdown_has_its_whole_grace_period(shop: Sh
     assert [each for each in await shop.warnings() if "Hook" in each] == []
 
 
-@pytest.mark.parametrize("mesh", [NO_MESH, README_MESH, "strict-by-tags"])
+@in_meshes(README_MESH, "strict-by-tags")
 async def test_a_headless_service_without_ports(shop: Shop) -> None:
     headless = manifest("Service", "peers", spec={"clusterIP": "None", "selector": {"app": "backend"}})
     await shop.apply(headless, pod("one", server(), hostname="one", subdomain="peers", nodeName=SECOND_NODE))

@@ -19,7 +19,6 @@ from tests.support.kubernetes.images import APP, APP_PORT
 from tests.support.kubernetes.pods import NO_RESPONSE, Json, Pod
 
 EXCLUDED_PORT, UNLISTED_PORT, UDP_PORT, METRICS_PORT = 9090, 9091, 9092, 9093
-EXTERNAL_IP, BALANCER_IP = "203.0.113.7", "203.0.113.8"
 _CALLS = 24
 _OTHER_SERVERS = f"""
 echo '{{"version": "other"}}' > /tmp/index.html
@@ -62,7 +61,7 @@ def _service(name: str, selector: dict[str, str] | None, **spec: Any) -> Json:
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
 
 
-def manifests(namespace: str) -> Iterator[Json]:
+def manifests(namespace: str, external_ip: str = "203.0.113.7") -> Iterator[Json]:
     """Yield the pods `near` (the client, too), `far` and `unready`, and a Service for each field."""
     both, far = {"app": "server"}, {"name": "far"}
     others = {"name": "others", "image": APP, "command": ["sh", "-c", _OTHER_SERVERS]}
@@ -80,7 +79,7 @@ def manifests(namespace: str) -> Iterator[Json]:
     yield _service("close", both, trafficDistribution="PreferSameNode")
     yield _service("early", {"app": "unready"}, publishNotReadyAddresses=True)
     yield _service("node-port", far, type="NodePort")
-    yield _service("external-ip", far, externalIPs=[EXTERNAL_IP])
+    yield _service("external-ip", far, externalIPs=[external_ip])
     yield _service("balancer", far, type="LoadBalancer")
     yield _service("alias", None, type="ExternalName", externalName=f"far.{namespace}.svc.cluster.local")
     yield _service("by-hand", None)
@@ -134,6 +133,8 @@ class World:
             near=self.pods["near"].address,
             far=self.pods["far"].address,
             cluster_ip=self.services["far"]["spec"]["clusterIP"],
+            external_ip=self.services["external-ip"]["spec"]["externalIPs"][0],
+            balancer_ip=self.services["balancer"]["status"]["loadBalancer"]["ingress"][0]["ip"],
             node_port=f"{self.node_address}:{self.services['node-port']['spec']['ports'][0]['nodePort']}",
         )
 
@@ -299,9 +300,12 @@ CASES = (
         ),
     ),
     Case("A pod calls a node port", _who_responds("{node_port}"), "far", _exposed("node-port")),
-    Case("A pod calls one of `externalIPs`", _who_responds(EXTERNAL_IP), "far", _exposed("external-ip")),
+    Case("A pod calls one of `externalIPs`", _who_responds("{external_ip}"), "far", _exposed("external-ip")),
     Case(
-        "A pod calls the address of a load balancer", _who_responds(BALANCER_IP), "far", _exposed("balancer")
+        "A pod calls the address of a load balancer",
+        _who_responds("{balancer_ip}"),
+        "far",
+        _exposed("balancer"),
     ),
     Case(
         "`internalTrafficPolicy` is `Local`",

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+
 import yaml
 
 from chaos.waiting import eventually
@@ -92,6 +95,21 @@ def mesh_with_defaults(name: str, *, mtls: bool, mode: str = "Exclusive") -> lis
     if not mtls:
         del mesh["spec"]["mtls"]
     return [mesh, allow_all]
+
+
+async def in_each_mesh(scenario: Callable[[str], Awaitable[None]], meshes: Iterable[str]) -> None:
+    """Play a scenario in several meshes at once, so that they share its waits. Each failure names its mesh."""
+
+    async def play(mesh: str) -> None:
+        try:
+            await scenario(mesh)
+        except Exception as error:
+            error.add_note(f"in the mesh {mesh}")
+            raise
+
+    async with asyncio.TaskGroup() as group:
+        for mesh in meshes:
+            group.create_task(play(mesh))
 
 
 def permissive(namespace: str, mesh: str) -> Json:
