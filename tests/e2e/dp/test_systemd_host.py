@@ -105,19 +105,6 @@ async def test_a_reboot_opens_no_port_and_nginx_finds_mesh_names(site: Site) -> 
     await site.database.shell("systemctl is-active nginx")
 
 
-async def test_a_host_serves_at_its_new_address(site: Site) -> None:
-    await site.install(site.database)
-    await site.served_in_mesh()
-    await site.database.kill()
-    await site.database.renumber("renamed")
-    async with site.never_open():
-        await site.database.boot()
-        await finish_boot(site.database)
-        await site.served_in_mesh()
-        await site.database.renumber()
-        await site.served_in_mesh()
-
-
 async def test_a_host_without_control_plane_and_cache_boots_and_joins_later(site: Site) -> None:
     await site.install(site.database, "--no-cache")
     await site.cluster.kill()
@@ -244,43 +231,6 @@ async def test_connections_that_got_in_while_the_rules_were_lost_are_reset(site:
         assert await is_answered(local)
 
 
-async def test_the_rules_follow_the_host_and_its_files(site: Site) -> None:
-    database = site.database
-    await site.install(database)
-    async with site.never_open():
-        await database.shell("/usr/sbin/sshd -p 2223")
-        (await site.connect_by_ssh(2223)).close()
-        # iptables cannot list a table that has such a rule.
-        nat = "chain POSTROUTING { type nat hook postrouting priority 100; ct state new masquerade; }"
-        database.write("/etc/nftables.conf", f"flush ruleset\ntable ip nat {{\n{nat}\n}}\n")
-        for _ in range(2):
-            await database.shell("systemctl reload nftables")
-            await site.served_in_mesh(REPAIR_S)
-        await database.shell("systemctl restart raftmesh-dp")
-        assert "table ip kuma_mesh" in await database.shell("nft list tables")
-        for name in ("dataplane.yaml", "transparent-proxy.yaml"):
-            path = f"/etc/raftmesh/dp/{name}"
-            text = await database.shell(f"cat {path}")
-            await database.kill()
-            database.write(path, "[")
-            await database.boot()
-            await finish_boot(database)
-            assert name in await database.shell("systemctl show --property=StatusText raftmesh-dp-rules")
-            database.write(path, text)
-            await site.served_in_mesh()
-
-
-async def test_a_busy_connection_survives_a_reload_of_the_firewall(site: Site) -> None:
-    await site.install(site.database)
-    with await site.web.connect(await site.served_in_mesh(), PORT) as in_mesh:
-        assert await is_answered(in_mesh)
-        for machine in (site.database, site.web):
-            reload = asyncio.create_task(machine.shell("systemctl reload nftables; sleep 3"))
-            while not reload.done():
-                assert await is_answered(in_mesh, REPAIR_S)
-            await reload
-
-
 async def test_installing_again_protects_a_host_of_0_3_0(site: Site) -> None:
     database = site.database
     await site.install(database, "--no-preserve-client-address")
@@ -365,7 +315,54 @@ async def test_an_installation_that_failed_can_be_repeated_with_its_join_token(s
     assert "is ignored" not in await database.shell("journalctl --unit raftmesh-dp")
 
 
-async def test_doctor_names_the_faults_that_the_host_cannot_repair(site: Site) -> None:
+async def check_busy_connection_survives_a_reload(site: Site) -> None:
+    with await site.web.connect(await site.served_in_mesh(), PORT) as in_mesh:
+        assert await is_answered(in_mesh)
+        for machine in (site.database, site.web):
+            reload = asyncio.create_task(machine.shell("systemctl reload nftables; sleep 3"))
+            while not reload.done():
+                assert await is_answered(in_mesh, REPAIR_S)
+            await reload
+
+
+async def check_host_serves_at_its_new_address(site: Site) -> None:
+    await site.served_in_mesh()
+    await site.database.kill()
+    await site.database.renumber("renamed")
+    async with site.never_open():
+        await site.database.boot()
+        await finish_boot(site.database)
+        await site.served_in_mesh()
+        await site.database.renumber()
+        await site.served_in_mesh()
+
+
+async def check_rules_follow_the_host_and_its_files(site: Site) -> None:
+    database = site.database
+    async with site.never_open():
+        await database.shell("/usr/sbin/sshd -p 2223")
+        (await site.connect_by_ssh(2223)).close()
+        # iptables cannot list a table that has such a rule.
+        nat = "chain POSTROUTING { type nat hook postrouting priority 100; ct state new masquerade; }"
+        database.write("/etc/nftables.conf", f"flush ruleset\ntable ip nat {{\n{nat}\n}}\n")
+        for _ in range(2):
+            await database.shell("systemctl reload nftables")
+            await site.served_in_mesh(REPAIR_S)
+        await database.shell("systemctl restart raftmesh-dp")
+        assert "table ip kuma_mesh" in await database.shell("nft list tables")
+        for name in ("dataplane.yaml", "transparent-proxy.yaml"):
+            path = f"/etc/raftmesh/dp/{name}"
+            text = await database.shell(f"cat {path}")
+            await database.kill()
+            database.write(path, "[")
+            await database.boot()
+            await finish_boot(database)
+            assert name in await database.shell("systemctl show --property=StatusText raftmesh-dp-rules")
+            database.write(path, text)
+            await site.served_in_mesh()
+
+
+async def check_doctor_names_what_the_host_cannot_repair(site: Site) -> None:
     async def until_doctor(text: str, *, is_shown: bool = True) -> None:
         async def agrees() -> bool:
             return (text in await site.cluster.raftmesh("doctor", "--output=json", check=False)) == is_shown
@@ -378,3 +375,12 @@ async def test_doctor_names_the_faults_that_the_host_cannot_repair(site: Site) -
     await until_doctor("nsswitch.conf", is_shown=False)
     await site.web.shell("systemctl stop raftmesh-dp-rules")
     await until_doctor("systemctl restart raftmesh-dp-rules")
+
+
+async def test_a_host_follows_changes_of_its_firewall_address_and_files(site: Site) -> None:
+    """The checks share one installation. The last two leave their changes behind."""
+    await site.install(site.database)
+    await check_busy_connection_survives_a_reload(site)
+    await check_host_serves_at_its_new_address(site)
+    await check_rules_follow_the_host_and_its_files(site)
+    await check_doctor_names_what_the_host_cannot_repair(site)
