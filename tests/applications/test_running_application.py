@@ -176,7 +176,7 @@ async def test_an_application_joins_and_leaves_without_a_failed_request(
 async def test_an_application_joins_and_leaves_without_a_failed_request_if_nginx_is_first(
     harness: MeshHarness, tmp_path: Path
 ) -> None:
-    """Only the page's steps. The mistakes and detours of the test above do not depend on the order."""
+    """Only the steps at the hosts. The others, and the mistakes of the test above, do not depend on the order."""
     order = ("web", "jobs", "api", "db")
     site = await start_site(harness, tmp_path)
     fingerprints = await site.fingerprints()
@@ -185,11 +185,6 @@ async def test_an_application_joins_and_leaves_without_a_failed_request_if_nginx
         await site.follow("2.", order)
         await site.follow("3.")
         assert await site.reconnections() == 0
-        await site.follow("4.")
-        await site.follow("5.")
-        assert await site.readable_hosts() == set()
-        await check_least_privilege(site)
-        assert await site.reconnections() == 1
         await site.follow("The way back", order)
         assert await site.readable_hosts() == {"api", "db", "jobs"}
     assert await site.fingerprints() == fingerprints

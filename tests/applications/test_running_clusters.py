@@ -349,9 +349,11 @@ async def test_a_cluster_joins_and_leaves_without_a_split_or_a_lost_write(
             await operator.deny_job()
             await operator.job.stop()
             await operator.assert_hosts_keep_links("dp drain --old-envoys")
-            await asyncio.sleep(LATE_CUT_S)
-            # By now, the control plane could have forgotten the links of the old Envoys.
-            await operator.assert_cuts_are_refused()
+            # These timers do not depend on the program. The others' links meet them during the next steps.
+            if kind is RabbitMQ:
+                await asyncio.sleep(LATE_CUT_S)
+                # By now, the control plane could have forgotten the links of the old Envoys.
+                await operator.assert_cuts_are_refused()
 
         await operator.restart((await operator.program.by_role())[0], role=0)
         await operator.pull_cable()
