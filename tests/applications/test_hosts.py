@@ -210,8 +210,7 @@ async def hosts(
     site = Site(cluster, server, caller, outsider)
     for host in (server, caller):
         if is_meshed:
-            # Each of the many reboots would wait for the drain. test_systemd_host.py reboots with the default.
-            await site.install(host, "--port 80 --port 5432/tcp --drain-time 6s")
+            await site.install(host, "--port 80 --port 5432/tcp")
         await host.shell("systemctl enable --now nginx job")
     made = Hosts(site, is_meshed, server_name)
     await made.until_all_is_well("at first", START_S)
