@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftstore.errors import WrongDataDir
 
 # The same as `version` in pyproject.toml.
-RELEASE = "0.5.0"
+RELEASE = "0.6.0"
 # The newest and the oldest cluster version that this build supports (ADR 272).
 VERSION = 6
 OLDEST_VERSION = 5
