@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
@@ -70,26 +69,8 @@ def poll(tmp_path: Path) -> Iterator[None]:
         eventually_blocking(lambda: not shell(LEFTOVERS), "no container of the test is left", poll_s=0.5)
 
 
-async def test_all_weaknesses_are_found_and_none_in_the_mended_twin(tmp_path: Path) -> None:
-    # Both runs mostly wait, so they share one Docker at the same time.
-    of_example = compose.pinned(TEST.script)
-    with compose.copied_project(ROOT / "compose/votes", tmp_path / "mended"), ThreadPoolExecutor() as threads:
-        shell("docker compose -f compose.yaml -f compose.mended.yaml up --detach")
-        example_run = threads.submit(shell, of_example, status=1)
-        check_mended_twin(shell(TEST.script))
-    await check_example(example_run.result())
-
-
-def check_mended_twin(output: str) -> None:
-    assert output.endswith(
-        "The check fails if any of these is down: db, nginx, redis, vote.\nNo findings. Scenarios: 45 passed, 0 failed."
-    ), output
-    # Only the check itself could time out on a frozen entry point.
-    assert with_effect("hangs") == {"pause:nginx"}
-    eventually_blocking(lambda: not shell(LEFTOVERS), "no container of the test is left", poll_s=0.5)
-
-
-async def check_example(output: str) -> None:
+async def test_all_weaknesses_are_found() -> None:
+    output = shell(TEST.script, status=1)
     assert matches(TEST.shown or "", output), output
     assert with_effect("hangs") == HANGING and with_effect("slower") >= SLOWER
     assert ": 0 lost" not in results()["kill:redis"]["symptoms"]["damage"]
@@ -115,7 +96,7 @@ async def check_example(output: str) -> None:
 
 def test_the_block_of_the_readme_ends_in_a_report() -> None:
     as_it_is, *add_mesh, with_mesh = readme_block("Find the weaknesses")
-    # All scenarios without a mesh run in the test above. The exit status reports this one's finding.
+    # All scenarios without a mesh run in test_all_weaknesses_are_found. The exit status reports this one's finding.
     assert " passed, " in shell(as_it_is.replace(" -- ", " --scenario kill:vote -- "), status=1)
     shell("\n".join(add_mesh))
     output = shell(with_mesh, status=1)
@@ -123,6 +104,16 @@ def test_the_block_of_the_readme_ends_in_a_report() -> None:
     # The example never reconnects to its database, and the restart of either sidecar ends that connection.
     failed = {name for name, result in results().items() if result["status"] == "failed"}
     assert failed == {"restart-sidecar:db", "restart-sidecar:vote", "restart-sidecar:vote-2"}
+
+
+def test_none_is_reported_for_the_mended_twin() -> None:
+    shell("docker compose down; docker compose -f compose.yaml -f compose.mended.yaml up --detach")
+    output = shell(TEST.script)
+    assert output.endswith(
+        "The check fails if any of these is down: db, nginx, redis, vote.\nNo findings. Scenarios: 45 passed, 0 failed."
+    ), output
+    # Only the check itself could time out on a frozen entry point.
+    assert with_effect("hangs") == {"pause:nginx"}
 
 
 def test_a_row_is_repeated_by_its_command_and_fails_only_if_it_gets_worse() -> None:
