@@ -14,7 +14,7 @@ from kds.events.server import METHOD, SERVICE
 from kds.kuma import messages
 from kds.kuma.global_server import ZoneCall
 from kds.link import KumaLink, Link
-from mesh.kinds.zone import KdsSubscription
+from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records.links import Holder, LinkStatus
 
 # The fields of KdsStreams for each call.
@@ -75,10 +75,13 @@ class ZoneConnection:
             call.end(code, detail)
 
     def recorded(self, now: str) -> KdsSubscription:
-        """Update the connection's subscription with the current counters, and return it."""
+        """Update the connection's subscription with the current counters and the zone's version, and return it."""
         assert self.subscription is not None
         if (counters := self.link.counters) is not None:
             self.subscription = update_counters(self.subscription, counters, now)
+        if self.link is not self.kuma and (release := self.link.status().peer_version):
+            version = KdsVersion(kuma_cp=KumaCpVersion(version=release))
+            self.subscription = replace(self.subscription, version=version)
         return self.subscription
 
     def status(self, replica: str) -> LinkStatus:

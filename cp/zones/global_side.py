@@ -57,7 +57,7 @@ from kds.takeover import (
     why_refused,
 )
 from mesh.kinds.zone import ZONE as ZONE_KIND
-from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, KdsVersion, KumaCpVersion
+from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, KdsVersion
 from mesh.records import LINK_STATUS
 from mesh.records.links import Holder
 from mesh.view import View
@@ -146,9 +146,8 @@ class GlobalSide:
                 await self._takeovers.note_restore(call.zone, lost)
                 if self._takeovers.is_held(call.zone):
                     raise CallRefused("FAILED_PRECONDITION", why_refused(self._live.view, call.zone))
-            notice = await self._claim(
-                connection, call, Introduction(version=KumaCpVersion(version=version()))
-            )
+            # The zone only tells its version later, in its Hello frame.
+            notice = await self._claim(connection, call, Introduction())
             cluster = (await self._store.status()).cluster_id
             here = Cluster(
                 store=self._store, live=self._live, id=cluster, release=version(), replica=self._node_id
@@ -342,12 +341,8 @@ class GlobalSide:
         kuma.held = known.held if known else ()
         connection.claimed.set()
         self._report(connection.zone)
-        log.info(
-            "zone %s: connected, version %s, instance %s",
-            connection.zone,
-            introduced.version.version or "unknown",
-            introduced.instance,
-        )
+        of_version = f", version {introduced.version.version}" if introduced.version.version else ""
+        log.info("zone %s: connected%s, instance %s", connection.zone, of_version, kuma.peer)
         return ""
 
     # --- calls ----------------------------------------------------------------------------

@@ -215,8 +215,10 @@ async def test_global_delays_zone_sync_until_its_default_resources_exist(
 
 
 async def test_a_raftmesh_zone_syncs_with_the_event_protocol_on_the_kds_port(
-    api: Api, make_api: ApiFactory
+    api: Api, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # In an upgrade, Global is ahead of its zones.
+    monkeypatch.setattr(global_side, "version", lambda: "99.0.0")
     await allow(api, "east")
     port = api.worker.ports["multizone.global.kds.grpcPort"]
     zone = await make_api(
@@ -234,6 +236,9 @@ async def test_a_raftmesh_zone_syncs_with_the_event_protocol_on_the_kds_port(
     assert min(link["sentPosition"], link["acknowledgedPosition"], link["receivedPosition"]) > 0
     insight = lambda: api.worker.live.view.get("ZoneInsight", "", "east").spec  # noqa: E731
     await eventually(lambda: insight().kds_streams and insight().kds_streams.clusters, within_s=REACTION_S)
+    await eventually(
+        lambda: insight().subscriptions[-1].version.kuma_cp.version == version(), within_s=REACTION_S
+    )
     name = api.worker.live.view.list("Dataplane")[0].name
     answer = await api.get(f"/meshes/default/dataplanes/{name}/clusters")
     assert answer.status == 502
