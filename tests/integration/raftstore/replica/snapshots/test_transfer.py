@@ -7,6 +7,7 @@ import contextlib
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import google_crc32c
 import pytest
@@ -19,6 +20,8 @@ from raftstore.replica.snapshots.receiving import Offer
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.settings import StoreConfig
 from tests.support.raftstore.replicas import Replicas, put, read
+
+STALL_AT_BYTES = 4 * limits.MIB
 
 
 @pytest.fixture
@@ -46,6 +49,28 @@ async def behind(three: Replicas) -> tuple[Replica, str, int]:
     return leader, away.id, outcomes[-1].index
 
 
+@contextlib.asynccontextmanager
+async def stalled_transfer(three: Replicas, leader: Replica, away: str) -> AsyncIterator[Replica]:
+    """Start the follower, and yield it when it has a part of the snapshot. In the block, `leader` sends it no more.
+
+    Otherwise the remaining megabytes could arrive before a test interrupts the transfer.
+    """
+    sender = leader.core.transfers.sender
+    send = sender._send
+
+    def send_the_beginning(peer: str, message: Any) -> Any:
+        is_held_back = message[0] == "snapshot_data" and message[2] >= STALL_AT_BYTES
+        return None if is_held_back else send(peer, message)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sender, "_send", send_the_beginning)
+        await three.start(away)
+        replica = three.running[away]
+        receiver = replica.core.transfers.receiver
+        await eventually(lambda: receiver.written > 3 * limits.MIB, "some of it has arrived")
+        yield replica
+
+
 async def test_a_lagging_follower_installs_a_snapshot_and_resumes_replication(three: Replicas) -> None:
     leader, away, index = await behind(three)
     term = leader.core.node.term
@@ -66,13 +91,9 @@ async def test_an_interrupted_transfer_resumes_at_its_offset(
 ) -> None:
     caplog.set_level("INFO")
     leader, away, index = await behind(three)
-    await three.start(away)
-    replica = three.running[away]
-    await eventually(
-        lambda: replica.core.transfers.receiver.written > 2 * limits.MIB, "some of it has arrived"
-    )
-    assert leader.transport is not None
-    leader.transport._links[away].abort()
+    async with stalled_transfer(three, leader, away) as replica:
+        assert leader.transport is not None
+        leader.transport._links[away].abort()
     await eventually(lambda: "resuming the snapshot" in caplog.text, "it is resumed")
     assert resumed_at(caplog) > limits.MIB
     records, _ = await read(replica, index)
@@ -88,14 +109,10 @@ async def test_a_follower_catches_up_from_the_new_leaders_snapshot_after_an_inte
     last = await other.submit(put("last"))
     await other.admin.snapshot()
     assert other.core.wal.first_index > 5
-    await three.start(away)
-    replica = three.running[away]
-    await eventually(
-        lambda: replica.core.transfers.receiver.written > 2 * limits.MIB, "some of it has arrived"
-    )
-    while not other.core.node.is_leader:
-        with contextlib.suppress(StoreError):  # a busy machine may not hand over in time
-            await (await three.leader()).admin.transfer(other.id)
+    async with stalled_transfer(three, leader, away) as replica:
+        while not other.core.node.is_leader:
+            with contextlib.suppress(StoreError):  # a busy machine may not hand over in time
+                await (await three.leader()).admin.transfer(other.id)
     records, _ = await read(replica, last.index)
     assert len(records) == 82 and replica.core.compactor.index >= index
     equal = "it holds what the new leader holds"
@@ -108,10 +125,8 @@ async def test_a_restarted_receiver_resumes_the_transfer(
     """Also when the leader has made a newer snapshot meanwhile, and dropped log."""
     caplog.set_level("INFO")
     leader, away, index = await behind(three)
-    await three.start(away)
-    receiver = three.running[away].core.transfers.receiver
-    await eventually(lambda: receiver.written > 3 * limits.MIB, "some of it has arrived")
-    await three.stop(away)
+    async with stalled_transfer(three, leader, away):
+        await three.stop(away)
     for number in range(20):
         outcome = await leader.submit(put(f"later{number}"))
     assert await leader.admin.snapshot() > index
@@ -127,13 +142,6 @@ async def test_a_restarted_receiver_resumes_the_transfer(
     assert not list((three.root / away / "snapshots").glob("*.part"))
 
 
-def stall(leader: Replica, to: str) -> None:
-    """It sends no more, as if its disk did not answer: the rest is for the next leader to send."""
-    sending = leader.core.transfers.sender._sending[to].procedure
-    assert sending is not None
-    leader.core.procedures.stop(sending)
-
-
 async def test_a_new_leader_with_the_same_snapshot_resumes_the_transfer_at_its_offset(
     three: Replicas, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -146,15 +154,10 @@ async def test_a_new_leader_with_the_same_snapshot_resumes_the_transfer_at_its_o
     )
     assert await other.admin.snapshot() == leader.core.compactor.index
     assert other.core.wal.first_index > 5
-    await three.start(away)
-    replica = three.running[away]
-    await eventually(
-        lambda: replica.core.transfers.receiver.written > 2 * limits.MIB, "some of it has arrived"
-    )
-    stall(leader, away)
-    assert leader.core.node.transfer_leadership(other.id) == ""
-    leader.core.wake()
-    await eventually(lambda: other.core.node.is_leader, "the other leads")
+    async with stalled_transfer(three, leader, away) as replica:
+        assert leader.core.node.transfer_leadership(other.id) == ""
+        leader.core.wake()
+        await eventually(lambda: other.core.node.is_leader, "the other leads")
     outcome = await other.submit(put("meanwhile"))
     records, _ = await read(replica, outcome.index)
     assert len(records) == 82 and leader.core.links.connected(away)
@@ -172,13 +175,8 @@ async def test_a_new_leader_sends_its_own_snapshot_if_the_old_one_dies_in_mid_tr
     outcome = await other.submit(put("later"))
     await other.admin.snapshot()
     assert other.core.wal.first_index > 5
-    await three.start(away)
-    replica = three.running[away]
-    await eventually(
-        lambda: replica.core.transfers.receiver.written > 2 * limits.MIB, "some of it has arrived"
-    )
-    stall(leader, away)
-    await three.stop(leader.id)
+    async with stalled_transfer(three, leader, away) as replica:
+        await three.stop(leader.id)
     assert (await three.leader()) is other, "who lacks all of the log is not elected"
     last = await other.submit(put("meanwhile"), timeout_s=30.0)
     records, _ = await read(replica, last.index)
