@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import shutil
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 import yaml
 
-from tests.support.howto import compose
+from tests.support.howto.compose import Project
 from tests.support.plugins.isolation import selected
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]
@@ -28,11 +27,6 @@ BUILD = (
 )
 
 
-class Run(NamedTuple):
-    output: Future[str]
-    report_path: Path
-
-
 def ids(findings: list[dict[str, Any]]) -> set[str]:
     return {f"{finding['kind']}:{subject}" for finding in findings for subject in finding["subjects"]}
 
@@ -43,38 +37,39 @@ def twin(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture(scope="module")
-def runs(
+def reports(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, twin: str
-) -> Iterator[dict[str, Run]]:
-    """The run of each selected application. They mostly wait, so they share one Docker at the same time."""
+) -> Iterator[dict[str, Future[Any]]]:
+    """The report of each selected application. Their runs mostly wait, so they share one Docker at the same time."""
     directory = tmp_path_factory.mktemp(twin)
     shutil.copy(CORPUS / "services.yaml", directory)
     cases = selected(request, test_the_findings_are_the_planted_weaknesses)
     applications = [case["application"] for case in cases if case["twin"] == twin]
     with contextlib.ExitStack() as stack:
-        scripts, reports = {}, {}
+        projects = {}
         for application in applications:
-            stack.enter_context(compose.copied_project(CORPUS / application, directory / application))
+            project = stack.enter_context(Project(CORPUS / application, directory / application))
             if twin == "mended":
-                shutil.copy("mended.env", ".env")
-            compose.shell(f"{BUILD} && docker compose up --detach")
-            command = f"raftmesh compose test --verify ./verify {FLAGS.get(application, '')}"
-            scripts[application] = compose.pinned(f"{command} -- curl -fsS http://localhost:8080/ 2>&1")
-            reports[application] = Path("raftmesh-report/results.json").resolve()
+                project.shell("cp mended.env .env")
+            project.shell(f"{BUILD} && docker compose up --detach")
+            projects[application] = project
         # The projects are only removed when the last run has ended.
         threads = stack.enter_context(ThreadPoolExecutor(len(applications)))
-        status = int(twin == "weak")
-        yield {
-            application: Run(threads.submit(compose.shell, script, status=status), reports[application])
-            for application, script in scripts.items()
-        }
+
+        def run(application: str) -> Any:
+            command = f"raftmesh compose test --verify ./verify {FLAGS.get(application, '')}"
+            project = projects[application]
+            print(project.shell(f"{command} -- curl -fsS http://localhost:8080/", status=int(twin == "weak")))
+            return project.report()
+
+        yield {application: threads.submit(run, application) for application in applications}
 
 
 @pytest.mark.parametrize("application", TRUTH)
-def test_the_findings_are_the_planted_weaknesses(runs: dict[str, Run], twin: str, application: str) -> None:
-    run = runs[application]
-    print(run.output.result())
-    report = json.loads(run.report_path.read_text())
+def test_the_findings_are_the_planted_weaknesses(
+    reports: dict[str, Future[Any]], twin: str, application: str
+) -> None:
+    report = reports[application].result()
     planted = set(TRUTH[application]) if twin == "weak" else set()
     assert ids(report["findings"]) == planted - NOTES
     assert ids(report["notes"]) & NOTES == planted & NOTES
