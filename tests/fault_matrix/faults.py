@@ -1,6 +1,7 @@
 """The faults. Each begins with a site under traffic, and must work with any workloads, credentials and features.
 
-After each, the runner of the matrix checks that changes still reach all proxies.
+After each series, the runner of the matrix checks that changes still reach all proxies. So a fault only follows
+another one if it restarts nothing that could hide the other's damage, or if the other has shown a recovery.
 """
 
 from __future__ import annotations
@@ -22,32 +23,44 @@ from chaos.workloads.dimensions import Credential, Workload
 from tests.fault_matrix.scene import DAY_S, Scene, state_disk
 from tests.fault_matrix.site import Site
 
-Play = Callable[[Site], Awaitable[None]]
+Fault = Callable[[Site], Awaitable[None]]
 
 SHORT_TOKEN_S = 60
 
 
 @dataclass(frozen=True)
-class Fault:
-    """A fault, the promise that must hold under it, and what it needs of the site."""
+class Series:
+    """Faults that one site undergoes in turn, the promise that must hold under them, and what they need of the site."""
 
-    play: Play
+    faults: list[Fault]
     promise: type[Violation]
-    replicas: int
-    token_lifetime_s: int
+    replicas: int = 1
+    token_lifetime_s: int = 30 * DAY_S
+
+    def __str__(self) -> str:
+        return "+".join(each.__name__.replace("_", "-") for each in self.faults)
 
 
-FAULTS: dict[str, Fault] = {}
+SERIES: list[Series] = []
 
 
-def fault(
-    promise: type[Violation], *, replicas: int = 1, token_lifetime_s: int = 30 * DAY_S
-) -> Callable[[Play], Play]:
-    """Declare a function as a fault; `disk_is_full` is called disk-is-full."""
+def fault(promise: type[Violation], **needs: int) -> Callable[[Fault], Fault]:
+    """Declare a fault that begins with a new site. `needs` are attributes of `Series`."""
 
-    def declare(play: Play) -> Play:
-        FAULTS[play.__name__.replace("_", "-")] = Fault(play, promise, replicas, token_lifetime_s)
-        return play
+    def declare(first: Fault) -> Fault:
+        SERIES.append(Series([first], promise, **needs))
+        return first
+
+    return declare
+
+
+def after(former: Fault) -> Callable[[Fault], Fault]:
+    """Declare a fault that takes the site over from another one, which saves the minute that a site needs to start."""
+
+    def declare(following: Fault) -> Fault:
+        (series,) = (series for series in SERIES if series.faults[-1] is former)
+        series.faults.append(following)
+        return following
 
     return declare
 
@@ -75,6 +88,30 @@ async def replicas_die(site: Site) -> None:
 
 
 @fault(UnreachableIsNotDead)
+async def runner_is_killed(site: Site) -> None:
+    """The runner of the only server is killed twice, and returns. Its Envoy or gRPC server keeps running."""
+    # gRPC returns to its runner after a random back-off, so one absence may end just in time.
+    for away_s in (30, 50):
+        for scene in site.scenes:
+            os.kill(scene.server.process.pid, signal.SIGKILL)
+        await site.rig.watch(away_s)
+        await site.in_each(lambda scene: scene.server.start())
+        await site.rig.watch(20)
+
+
+@after(runner_is_killed)
+async def machine_is_duplicated(site: Site) -> None:
+    """A copy of the server's disk starts at another address, which the caller cannot reach, and is killed later."""
+    clones = {scene: await scene.add_proxy("backend-clone", copy_of=scene.server) for scene in site.scenes}
+    callers = [scene.caller for scene in site.scenes]
+    async with site.rig.cut(callers, clones.values()), _open_streams(site):
+        await site.in_each(lambda scene: scene.boot(clones[scene], wait=False))
+        await site.until_doctor_says(*(clone.address for clone in clones.values()))
+        await site.in_each(lambda scene: clones[scene].kill())
+        await site.rig.watch(10)
+
+
+@after(machine_is_duplicated)
 async def instance_is_cut_off(site: Site) -> None:
     """A second instance starts, and loses the control plane until it counts as unreachable."""
     seconds: dict[Scene, Proxy] = {}
@@ -89,53 +126,7 @@ async def instance_is_cut_off(site: Site) -> None:
         await site.in_each(lambda scene: scene.traffic.served_by(seconds[scene]))
 
 
-@fault(UnreachableIsNotDead)
-async def runner_is_killed(site: Site) -> None:
-    """The runner of the only server is killed twice, and returns. Its Envoy or gRPC server keeps running."""
-    # gRPC returns to its runner after a random back-off, so one absence may end just in time.
-    for away_s in (30, 50):
-        for scene in site.scenes:
-            os.kill(scene.server.process.pid, signal.SIGKILL)
-        await site.rig.watch(away_s)
-        await site.in_each(lambda scene: scene.server.start())
-        await site.rig.watch(20)
-
-
-@fault(UnreachableIsNotDead)
-async def machine_is_duplicated(site: Site) -> None:
-    """A copy of the server's disk starts at another address, which the caller cannot reach, and is killed later."""
-    clones = {scene: await scene.add_proxy("backend-clone", copy_of=scene.server) for scene in site.scenes}
-    callers = [scene.caller for scene in site.scenes]
-    async with site.rig.cut(callers, clones.values()), _open_streams(site):
-        await site.in_each(lambda scene: scene.boot(clones[scene], wait=False))
-        await site.until_doctor_says(*(clone.address for clone in clones.values()))
-        await site.in_each(lambda scene: clones[scene].kill())
-        await site.rig.watch(10)
-
-
 # --- restores ------------------------------------------------------------------------------------
-
-
-@fault(NeverBackwards)
-async def restore_before_a_denial(site: Site) -> None:
-    """A backup lacks a denial, which must stay in force until an operator confirms."""
-    cluster = site.cluster
-    backup = await cluster.backup()
-    await site.deny()
-    await cluster.restore(backup)
-    await cluster.start()
-
-    async def are_held() -> bool:
-        for scene in site.scenes:
-            site.rig.check(not await scene.is_served(), f"the restore has lifted the denial in {scene.mesh}")
-        reasons = await held(cluster)
-        return all(reasons.get(scene.server.name) == "differs" for scene in site.scenes)
-
-    await watch_until(site.rig, "the servers are held", are_held)
-    await site.rig.watch(3)
-    site.rig.check(await are_held(), "a server was released without an operator")
-    await cluster.raftmesh("confirm", "proxies", "--yes")
-    await site.in_each(Scene.start_traffic)
 
 
 @fault(NeverBackwards)
@@ -162,6 +153,28 @@ async def restore_without_a_change(site: Site) -> None:
     await watch_until(site.rig, "nothing is held", lambda: is_released(site.cluster))
 
 
+@after(restore_without_a_change)
+async def restore_before_a_denial(site: Site) -> None:
+    """A backup lacks a denial, which must stay in force until an operator confirms."""
+    cluster = site.cluster
+    backup = await cluster.backup()
+    await site.deny()
+    await cluster.restore(backup)
+    await cluster.start()
+
+    async def are_held() -> bool:
+        for scene in site.scenes:
+            site.rig.check(not await scene.is_served(), f"the restore has lifted the denial in {scene.mesh}")
+        reasons = await held(cluster)
+        return all(reasons.get(scene.server.name) == "differs" for scene in site.scenes)
+
+    await watch_until(site.rig, "the servers are held", are_held)
+    await site.rig.watch(3)
+    site.rig.check(await are_held(), "a server was released without an operator")
+    await cluster.raftmesh("confirm", "proxies", "--yes")
+    await site.in_each(Scene.start_traffic)
+
+
 # --- time ----------------------------------------------------------------------------------------
 
 
@@ -183,7 +196,7 @@ async def four_weeks_pass(site: Site) -> None:
     await site.boot_proxies()
 
 
-@fault(CredentialsAreKept)
+@after(four_weeks_pass)
 async def five_weeks_pass(site: Site) -> None:
     """Everything is off until the tokens have expired. `doctor` says so, and one command readmits a mesh."""
     await _switch_off_for(site, days=35)
@@ -208,20 +221,6 @@ async def _reconnect_with_renewed_tokens(site: Site) -> None:
 
 
 @fault(CredentialsAreKept, token_lifetime_s=SHORT_TOKEN_S)
-async def disk_is_full(site: Site) -> None:
-    """The runners' disks are full for the lifetime of a token, and the control plane restarts."""
-    for proxy in site.proxies:
-        for disk in (proxy.work_dir, state_disk(proxy)):
-            await run("dd", "if=/dev/zero", f"of={disk}/filler", "bs=4k", "count=4096", check=False)
-    await _reconnect_with_renewed_tokens(site)
-    for scene in site.scenes:
-        if scene.case.workload is Workload.PROXYLESS and "rotation" in scene.case.features:
-            # gRPC reads its certificate from a file, so the rotation rightly waits until there is space.
-            for proxy in scene.proxies:
-                (proxy.work_dir / "filler").unlink()
-
-
-@fault(CredentialsAreKept, token_lifetime_s=SHORT_TOKEN_S)
 async def disk_is_lost(site: Site) -> None:
     """The runners lose their state and cache while they run. A token's lifetime later, everything restarts."""
     for proxy in site.proxies:
@@ -235,7 +234,21 @@ async def disk_is_lost(site: Site) -> None:
     await site.in_each(Scene.start_traffic)
 
 
-@fault(CredentialsAreKept)
+@after(disk_is_lost)
+async def disk_is_full(site: Site) -> None:
+    """The runners' disks are full for the lifetime of a token, and the control plane restarts."""
+    for proxy in site.proxies:
+        for disk in (proxy.work_dir, state_disk(proxy)):
+            await run("dd", "if=/dev/zero", f"of={disk}/filler", "bs=4k", "count=4096", check=False)
+    await _reconnect_with_renewed_tokens(site)
+    for scene in site.scenes:
+        if scene.case.workload is Workload.PROXYLESS and "rotation" in scene.case.features:
+            # gRPC reads its certificate from a file, so the rotation rightly waits until there is space.
+            for proxy in scene.proxies:
+                (proxy.work_dir / "filler").unlink()
+
+
+@after(five_weeks_pass)
 async def disk_is_read_only(site: Site) -> None:
     """The machines restart with their state and cache mounted read-only, as after an error of the file system."""
     await site.rig.verdict()

@@ -162,7 +162,8 @@ class Scene:
         """Deny all callers, and wait until that takes effect."""
 
         async def is_denied() -> bool:
-            return not await self.is_served()
+            # A fault may have added a second server, and each must deny.
+            return not any([await self.is_served() for _ in range(4)])
 
         await self.cluster.put(self._permission("deny"))
         await watch_until(self.rig, f"the denial in {self.mesh} takes effect", is_denied)
