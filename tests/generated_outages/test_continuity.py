@@ -69,6 +69,16 @@ async def until_replicas_agree(shop: site.Site, expected: dict[str, Json]) -> No
     await eventually(agree, "all replicas list the same problems", 60, poll_s=5)
 
 
+async def assert_packet_loss_is_listed_without_a_pause(shop: site.Site, lossy: set[str]) -> None:
+    async def are_listed() -> bool:
+        return lossy <= set(await listed(shop))
+
+    await eventually(are_listed, "the packet loss is listed", 15, poll_s=5)
+    for _ in range(SAMPLES):
+        await asyncio.sleep(5)
+        assert await are_listed()
+
+
 async def run(shop: site.Site) -> None:
     rare, slow, login = (
         Deployment(shop, name, Protocol.HTTP, Workload.SIDECAR) for name in ("rare", "slow", "login")
@@ -77,7 +87,15 @@ async def run(shop: site.Site) -> None:
     issuer = Issuer()
     login.request.token = issuer.token()
     await login.put(login.inbound_policy("MeshJWT", {"providers": [issuer.provider()]}))
-    await asyncio.gather(rare.start(1, 1), slow.start(1, 2), login.start(1, 2), preview.start(1, 1))
+    lossy = {rate: Deployment(shop, f"lossy{rate}", Protocol.HTTP, Workload.SIDECAR) for rate in (2, 10)}
+    lossy_services = {deployment.service for deployment in lossy.values()}
+    await asyncio.gather(
+        rare.start(1, 1),
+        slow.start(1, 2),
+        login.start(1, 2),
+        preview.start(1, 1),
+        *(deployment.start(1, rate) for rate, deployment in lossy.items()),
+    )
     # Otherwise the start of an instance would be the last change before its calls fail.
     await asyncio.sleep(PAUSE_S / 2)
     await rare.client.stop()
@@ -90,8 +108,10 @@ async def run(shop: site.Site) -> None:
     once_a_minute = Client(rare.request, 1 / 60)
     slow.instances[0].application.behavior = Behavior(delay_s=3)
     login.request.token = issuer.token(exp=int(began) - 600)
+    for deployment in lossy.values():
+        await deployment.instances[0].proxy.run("nft", HALF_LOST)
     await asyncio.sleep(PAUSE_S + 5)
-    problems = await listed(shop)
+    problems = {name: problem for name, problem in (await listed(shop)).items() if name not in lossy_services}
     assert {name: problem["code"] for name, problem in problems.items()} == {
         "rare-api": "application-unreachable",
         "slow-api": "slow-application",
@@ -100,6 +120,9 @@ async def run(shop: site.Site) -> None:
     for problem in problems.values():
         assert abs(datetime.fromisoformat(problem["since"]).timestamp() - began) < PAUSE_S / 3, problem
         assert "change" not in problem, problem
+    await assert_packet_loss_is_listed_without_a_pause(shop, lossy_services)
+    for deployment in lossy.values():
+        await deployment.instances[0].proxy.run("nft", "delete table inet loss")
     await until_replicas_agree(shop, problems)
 
     for replica in shop.home.replicas:
@@ -117,7 +140,7 @@ async def run(shop: site.Site) -> None:
     login.request.token = issuer.token()
     late = Client(preview.request, 1)
     await until_listed(shop, "preview-api")
-    await asyncio.gather(late.stop(), slow.client.stop(), login.client.stop())
+    await asyncio.gather(late.stop(), *(each.client.stop() for each in (slow, login, *lossy.values())))
 
 
 @pytest.mark.long
@@ -125,24 +148,3 @@ async def run(shop: site.Site) -> None:
 async def test_problems_outlast_their_window_and_each_replica(machines_directory: Path) -> None:
     async with site.running(machines_directory, replicas=3) as shop:
         await run(shop)
-
-
-@pytest.mark.long
-@pytest.mark.isolated(root=True)
-async def test_packet_loss_is_listed_without_a_pause(machines_directory: Path) -> None:
-    async with site.running(machines_directory) as shop:
-        deployments = {
-            rate: Deployment(shop, f"lossy{rate}", Protocol.HTTP, Workload.SIDECAR) for rate in (2, 10)
-        }
-        await asyncio.gather(*(deployment.start(1, rate) for rate, deployment in deployments.items()))
-        await asyncio.sleep(PAUSE_S)
-        for deployment in deployments.values():
-            await deployment.instances[0].proxy.run("nft", HALF_LOST)
-        names = {deployment.service for deployment in deployments.values()}
-        await until_listed(shop, *names)
-        samples = []
-        for _ in range(SAMPLES):
-            await asyncio.sleep(5)
-            samples.append({name: problem["code"] for name, problem in (await listed(shop)).items()})
-        await asyncio.gather(*(deployment.client.stop() for deployment in deployments.values()))
-    assert all(sample.keys() == names for sample in samples), samples
