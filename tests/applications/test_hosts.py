@@ -118,8 +118,8 @@ systemctl start docker
 tar -C / -c lib lib64 | docker import - empty
 docker run -d --name cache --restart always -v /usr:/usr -p {PUBLISHED_PORT}:6379 empty redis-server --protected-mode no
 """
+# A reboot takes long, so it is no event of its own. That of "resolved" is the one without a firewall.
 EVENTS = {
-    "shutdown-and-boot": Event([reboot]),
     "power-loss": Event([lose_power]),
     "nftables": Event(
         ["systemctl enable --now nftables", "systemctl reload nftables", reboot],

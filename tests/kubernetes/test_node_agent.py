@@ -195,7 +195,30 @@ async def until_restarted(cluster: Kubernetes, namespace: str, count: int) -> No
     await eventually(are_ready, f"the pods of {namespace} have restarted", START_S, poll_s=2 * POLL_S)
 
 
-async def test_after_a_reboot_pods_are_redirected_again_or_are_not_ready(cluster: Kubernetes) -> None:
+async def assert_only_a_new_sandbox_needs_the_agent(cluster: Kubernetes, namespace: str) -> None:
+    """Kill the containers of web and backend, which have restarted once, and then backend's sandbox."""
+    pods = await web_and_backend(cluster, namespace)
+    for pod in pods.values():
+        pod.kill()
+    await until_restarted(cluster, namespace, 2)
+    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
+
+    # The first reboot may have left such an Event.
+    await cluster.kubectl("delete", "events", "--all", "-n", namespace)
+    of_backend = f'labels."io.kubernetes.pod.name"=={pods["backend"].name}'
+    sandboxes = f'labels."io.cri-containerd.kind"==sandbox,{of_backend}'
+    running = (await cluster.run("ctr", "-n", "k8s.io", "tasks", "list", "-q")).split()
+    # The sandbox from before the reboot may still be listed.
+    listed = (await cluster.run("ctr", "-n", "k8s.io", "containers", "list", "-q", sandboxes)).split()
+    (sandbox,) = set(listed) & set(running)
+    await cluster.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal=KILL", sandbox)
+    await until_event(cluster, namespace, "NodeAgentAbsent", "backend")
+    assert not is_ready(await cluster.get("pod", pods["backend"].name, namespace))
+
+
+async def test_after_a_reboot_or_a_new_sandbox_pods_are_redirected_again_or_are_not_ready(
+    cluster: Kubernetes,
+) -> None:
     await install(cluster)
     namespace, outside = await cluster.namespace("shop", IN_MESH), await cluster.namespace("out", RESTRICTED)
     await cluster.apply_when_ready(*restricted("web", namespace), *restricted("backend", namespace))
@@ -212,6 +235,7 @@ async def test_after_a_reboot_pods_are_redirected_again_or_are_not_ready(cluster
     assert not await is_redirected(cluster.network)
 
     await remove_agents(cluster)
+    await assert_only_a_new_sandbox_needs_the_agent(cluster, namespace)
     await reboot(cluster)
     for each in (SYSTEM_NAMESPACE, outside):
         await until_restarted(cluster, each, 2)
@@ -220,27 +244,6 @@ async def test_after_a_reboot_pods_are_redirected_again_or_are_not_ready(cluster
         await until_event(cluster, namespace, "NodeAgentAbsent", name)
     for waiting in (await cluster.get("pods", namespace=namespace))["items"]:
         assert not is_ready(waiting) and "running" not in waiting["status"]["containerStatuses"][0]["state"]
-    await install(cluster)
-    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
-
-
-async def test_a_new_sandbox_needs_the_agent_but_a_new_container_does_not(cluster: Kubernetes) -> None:
-    await install(cluster)
-    namespace = await cluster.namespace("shop", IN_MESH)
-    await cluster.apply_when_ready(*restricted("web", namespace), *restricted("backend", namespace))
-    pods = await web_and_backend(cluster, namespace)
-    await remove_agents(cluster)
-    for pod in pods.values():
-        pod.kill()
-    await until_restarted(cluster, namespace, 1)
-    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
-
-    of_backend = f'labels."io.kubernetes.pod.name"=={pods["backend"].name}'
-    sandboxes = f'labels."io.cri-containerd.kind"==sandbox,{of_backend}'
-    sandbox = await cluster.run("ctr", "-n", "k8s.io", "containers", "list", "-q", sandboxes)
-    await cluster.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal=KILL", sandbox.strip())
-    await until_event(cluster, namespace, "NodeAgentAbsent", "backend")
-    assert not is_ready(await cluster.get("pod", pods["backend"].name, namespace))
     await install(cluster)
     await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
 

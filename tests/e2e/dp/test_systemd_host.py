@@ -122,32 +122,7 @@ async def test_a_host_without_control_plane_and_cache_boots_and_joins_later(site
         await site.database.shell("until timeout 1 getent hosts web.svc.mesh.local; do sleep 0.2; done")
 
 
-async def test_only_uninstall_opens_the_ports(site: Site) -> None:
-    database = site.database
-    await site.install(database)
-    async with site.never_open():
-        await database.shell("systemctl kill --signal=KILL raftmesh-dp raftmesh-dp-rules")
-        await site.served_in_mesh()
-        await database.shell("systemctl disable --now raftmesh-dp")
-        # The host's own calls do not depend on the proxy.
-        await database.shell(f"curl --fail {site.cluster.replicas[0].url}/ready")
-        await database.shell("systemctl reload nftables")
-        await site.rules_return()
-        with pytest.raises(CommandFailed, match="dp uninstall"):
-            await database.shell("raftmesh uninstall transparent-proxy")
-        await database.shell("systemctl stop raftmesh-dp-rules")
-        assert not await site.open_addresses()
-        await database.shell("systemctl start raftmesh-dp-rules")
-        await database.shut_down()
-        await database.boot()
-        await finish_boot(database)
-    await database.shell("raftmesh dp uninstall")
-    assert await site.open_addresses() == list(site.addresses)
-    assert not await database.shell("find /etc /run -name '*raftmesh*' ! -path '/run/systemd/*'")
-    assert not re.search("(?i)kuma|raftmesh", await database.shell("nft list ruleset"))
-
-
-async def test_another_user_gets_no_connections_at_the_ports_of_envoy(site: Site) -> None:
+async def check_another_user_gets_no_connections_at_the_ports_of_envoy(site: Site) -> None:
     database = site.database
     await site.install(database)
     virtual_ip = await site.served_in_mesh()
@@ -177,6 +152,52 @@ async def test_another_user_gets_no_connections_at_the_ports_of_envoy(site: Site
     assert not await serves(site.web, virtual_ip)
 
 
+async def test_only_uninstall_opens_the_ports(site: Site) -> None:
+    database = site.database
+    await site.install(database)
+    async with site.never_open():
+        await database.shell("systemctl kill --signal=KILL raftmesh-dp raftmesh-dp-rules")
+        await site.served_in_mesh()
+        await database.shell("systemctl disable --now raftmesh-dp")
+        # The host's own calls do not depend on the proxy.
+        await database.shell(f"curl --fail {site.cluster.replicas[0].url}/ready")
+        await database.shell("systemctl reload nftables")
+        await site.rules_return()
+        with pytest.raises(CommandFailed, match="dp uninstall"):
+            await database.shell("raftmesh uninstall transparent-proxy")
+        await database.shell("systemctl stop raftmesh-dp-rules")
+        assert not await site.open_addresses()
+        await database.shell("systemctl start raftmesh-dp-rules")
+        await database.shut_down()
+        await database.boot()
+        await finish_boot(database)
+    await database.shell("raftmesh dp uninstall")
+    assert await site.open_addresses() == list(site.addresses)
+    assert not await database.shell("find /etc /run -name '*raftmesh*' ! -path '/run/systemd/*'")
+    assert not re.search("(?i)kuma|raftmesh", await database.shell("nft list ruleset"))
+    await check_another_user_gets_no_connections_at_the_ports_of_envoy(site)
+
+
+async def check_connections_that_got_in_while_the_rules_were_lost_are_reset(site: Site) -> None:
+    database = site.database
+    virtual_ip = await site.served_in_mesh()
+    with contextlib.ExitStack() as stack:
+        in_mesh = stack.enter_context(await site.web.connect(virtual_ip, PORT))
+        local = stack.enter_context(await database.connect(database.address, PORT))
+        assert await is_answered(in_mesh)
+        # The reconciler's own table would let nobody in.
+        await database.shell("systemctl stop raftmesh-dp-rules; systemctl reload nftables")
+        intruders = [stack.enter_context(await site.outsider.connect(each, PORT)) for each in site.addresses]
+        for connection in intruders:
+            assert await is_answered(connection)
+        await database.shell("systemctl start raftmesh-dp-rules")
+        for connection in intruders:
+            with pytest.raises(ConnectionResetError):
+                connection.recv(1)
+        assert await is_answered(in_mesh)
+        assert await is_answered(local)
+
+
 async def test_lost_rules_and_routes_return(site: Site) -> None:
     database = site.database
     with await site.outsider.connect(database.address, PORT) as earlier:
@@ -204,31 +225,11 @@ async def test_lost_rules_and_routes_return(site: Site) -> None:
             assert await is_answered(in_mesh), fault
         ssh.send(b"SSH-2.0-test\r\n")
         assert await asyncio.wait_for(asyncio.get_running_loop().sock_recv(ssh, 100), REPAIR_S)
+    await check_connections_that_got_in_while_the_rules_were_lost_are_reset(site)
     other_server = f"echo nameserver {site.outsider.address} > /etc/resolv.conf"
     for fault in ("systemctl restart nftables", "ip route flush table default", other_server):
         await site.web.shell(fault)
         await site.served_in_mesh(REPAIR_S)
-
-
-async def test_connections_that_got_in_while_the_rules_were_lost_are_reset(site: Site) -> None:
-    database = site.database
-    await site.install(database, "--preserve-client-address")
-    virtual_ip = await site.served_in_mesh()
-    with contextlib.ExitStack() as stack:
-        in_mesh = stack.enter_context(await site.web.connect(virtual_ip, PORT))
-        local = stack.enter_context(await database.connect(database.address, PORT))
-        assert await is_answered(in_mesh)
-        # The reconciler's own table would let nobody in.
-        await database.shell("systemctl stop raftmesh-dp-rules; systemctl reload nftables")
-        intruders = [stack.enter_context(await site.outsider.connect(each, PORT)) for each in site.addresses]
-        for connection in intruders:
-            assert await is_answered(connection)
-        await database.shell("systemctl start raftmesh-dp-rules")
-        for connection in intruders:
-            with pytest.raises(ConnectionResetError):
-                connection.recv(1)
-        assert await is_answered(in_mesh)
-        assert await is_answered(local)
 
 
 async def test_installing_again_protects_a_host_of_0_3_0(site: Site) -> None:

@@ -423,6 +423,9 @@ STEPS = (
     calls_across_zones,
     a_service_in_both_zones,
     a_zone_lost_and_back,
+)
+# These run on the new build even if the journey has begun with the former one, so only that journey takes them.
+STEPS_FROM_THE_UPGRADE_ON = (
     upgraded_replicas,
     upgraded_proxies,
     a_backup_and_a_restore,
@@ -445,17 +448,16 @@ async def wheel(tmp_path: Path) -> Path:
 
 
 async def take_all_steps(directory: Path, first_tree: Path, first_wheel: Path, next_wheel: Path) -> None:
-    """Take the journey. If both wheels are the same, it has no upgrade."""
-    left_out = (upgraded_replicas, upgraded_proxies) if first_wheel == next_wheel else ()
+    """Take the journey. If both wheels are the same, it ends before the upgrade."""
+    steps = STEPS if first_wheel == next_wheel else (*STEPS, *STEPS_FROM_THE_UPGRADE_ON)
     versions = version_of(first_wheel), version_of(next_wheel)
     print(f"\nFrom {' to '.join(versions)}. The hosts' logs are in {directory}.")
     print(ROW.format("step", "seconds", "requests", "failures"))
     async with Network(0) as network:
         journey = Journey(directory, network, first_tree, *versions)
         try:
-            for step in STEPS:
-                if step not in left_out:
-                    await journey.take(step)
+            for step in steps:
+                await journey.take(step)
         finally:
             await journey.close()
     journey.check_requests()
