@@ -14,6 +14,7 @@ import pytest
 from chaos.waiting import eventually
 from dp.errors import BootstrapRefused
 from dp.ports import free_ports
+from mesh.proxies import reauthorization
 from mesh.resource import PROXYLESS
 from raftmesh.cli import main
 from tests.support.policies.harness import DEADLINE_S, HOST, Services, World
@@ -98,8 +99,10 @@ async def shop(directory: Path) -> AsyncIterator[Shop]:
     ids=["mtls-from", "identity-rules", "mtls-rules", "identity-from"],
 )
 async def test_a_revoked_instance_is_refused_and_its_service_goes_on(
-    shop: Shop, has_identity: bool, permission: dict[str, Any]
+    shop: Shop, has_identity: bool, permission: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # These Envoys have no runner that closes denied connections, so its result never comes, and the port is drained.
+    monkeypatch.setattr(reauthorization, "RESULT_TIMEOUT_S", 1.0)
     shop.has_identity = has_identity
     shop.permission = permission
     await shop.start({"meshServices": {"mode": "Exclusive"}, **({} if has_identity else MTLS)})
