@@ -153,9 +153,18 @@ class GlobalSide:
                 store=self._store, live=self._live, id=cluster, release=version(), replica=self._node_id
             )
             link = connection.link = EventLink(
-                here, call.zone, is_global=True, notice=notice, preconditions=_preconditions_of(call.zone)
+                here,
+                call.zone,
+                is_global=True,
+                notice=notice,
+                preconditions=_preconditions_of(call.zone),
+                on_hello=partial(self._note_version, call.zone),
             )
             yield link
+
+    def _note_version(self, zone: str, release: str) -> None:
+        log.info("zone %s: runs raftmesh %.64r", zone, release)
+        self._report(zone)
 
     async def check_health(self, call: ZoneCall) -> float:
         if JOINING_HEADER in call.headers and (

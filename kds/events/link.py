@@ -66,6 +66,7 @@ class EventLink:
         is_global: Whether the local cluster is Global.
         notice: On Global, the reason why it accepts no resources from this zone, or "" if it accepts them.
         preconditions: Conditions that are added to every transaction of received changes. If one fails, the link ends.
+        on_hello: Is called with the peer's release when its Hello frame has arrived.
 
     Attributes:
         session: The protocol state. It is None until `run` has created it.
@@ -82,8 +83,10 @@ class EventLink:
         is_global: bool,
         notice: str = "",
         preconditions: Sequence[Precondition] = (),
+        on_hello: Callable[[str], None] = lambda release: None,
     ) -> None:
         self._notice, self._preconditions = notice, preconditions
+        self._on_hello = on_hello
         self._cluster, self._zone, self._is_global = cluster, zone, is_global
         self._wake = asyncio.Event()  # Wakes the sending task after a message, a commit or a write.
         self._may_write = asyncio.Event()  # Wakes the writing task after the sending task has run.
@@ -212,7 +215,10 @@ class EventLink:
         """Pass each incoming message to the session."""
         clock = asyncio.get_running_loop().time
         async for message in messages:
+            was_introduced = session.peer is not None
             session.received(message, clock())
+            if session.peer is not None and not was_introduced:
+                self._on_hello(session.peer.release)
             self._wake.set()
 
     async def _send(self, session: Session, send: Callable[[bytes], Awaitable[None]]) -> None:

@@ -217,7 +217,7 @@ async def test_global_delays_zone_sync_until_its_default_resources_exist(
 async def test_a_raftmesh_zone_syncs_with_the_event_protocol_on_the_kds_port(
     api: Api, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # In an upgrade, Global is ahead of its zones.
+    # During an upgrade, Global and a zone have different versions.
     monkeypatch.setattr(global_side, "version", lambda: "99.0.0")
     await allow(api, "east")
     port = api.worker.ports["multizone.global.kds.grpcPort"]
