@@ -1,7 +1,6 @@
 """The faults. Each begins with a site under traffic, and must work with any workloads, credentials and features.
 
-After each series, the runner of the matrix checks that changes still reach all proxies. So a fault only follows
-another one if it restarts nothing that could hide the other's damage, or if the other has shown a recovery.
+After each, the runner of the matrix checks that changes still reach all callers, and after a series also all servers.
 """
 
 from __future__ import annotations

@@ -42,8 +42,9 @@ from tests.support.zones import documents
 
 ISSUER = Issuer()
 DAY_S = 86_400
-# All lead to the same server. "report" and "mail" exist from the start, and "fresh" is created after the fault.
-SERVICES = ("backend", "report", "mail", "fresh")
+# All lead to the same server. "report" and "mail" exist from the start, and a fresh one is created after each fault.
+FRESH_SERVICES = ("fresh-1", "fresh-2", "fresh-3")
+SERVICES = ("backend", "report", "mail", *FRESH_SERVICES)
 
 
 def state_disk(proxy: Proxy) -> Path:
@@ -75,6 +76,7 @@ class Scene:
         self.clocks: list[WallClock] = []
         self._exits = exits
         self._token_lifetime = ""
+        self._unused_names = list(FRESH_SERVICES)
         self._is_proxyless = case.workload is Workload.PROXYLESS
         self._protocol = "grpc" if self._is_proxyless else "http"
         self._grpc_applications: dict[Proxy, Application] = {}
@@ -162,16 +164,20 @@ class Scene:
         """Deny all callers, and wait until that takes effect."""
 
         async def is_denied() -> bool:
-            # A fault may have added a second server, and each must deny.
-            return not any([await self.is_served() for _ in range(4)])
+            # A fault may have added a second server, which the caller picks at random. Each must deny.
+            for _ in range(20):
+                if await self.is_served():
+                    return False
+            return True
 
         await self.cluster.put(self._permission("deny"))
         await watch_until(self.rig, f"the denial in {self.mesh} takes effect", is_denied)
 
     async def add_service(self) -> None:
         """Create a service, and wait until the caller reaches it."""
-        await self.cluster.put(self._service("fresh"))
-        await self.until_served("fresh")
+        name = self._unused_names.pop()
+        await self.cluster.put(self._service(name))
+        await self.until_served(name)
 
     # --- machines ---------------------------------------------------------------------------------
 

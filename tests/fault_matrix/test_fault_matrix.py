@@ -44,6 +44,9 @@ async def play(series: Series, of_series: Sequence[Case], directory: Path, build
                     if feature in scene.case.features:
                         await in_progress.enter_async_context(operation(scene))
             for fault in series.faults:
+                if fault is not series.faults[0]:
+                    # The next fault could repair what the former one has broken.
+                    await site.in_each(Scene.add_service)
                 print(f"fault: {fault.__name__}")
                 await fault(site)
         # Changes still apply: each caller learns of a new service, and each server of a denial.

@@ -69,9 +69,9 @@ async def until_replicas_agree(shop: site.Site, expected: dict[str, Json]) -> No
     await eventually(agree, "all replicas list the same problems", 60, poll_s=5)
 
 
-async def assert_packet_loss_is_listed_without_a_pause(shop: site.Site, lossy: set[str]) -> None:
+async def assert_packet_loss_is_listed_without_a_pause(shop: site.Site, expected: set[str]) -> None:
     async def are_listed() -> bool:
-        return lossy <= set(await listed(shop))
+        return set(await listed(shop)) == expected
 
     await eventually(are_listed, "the packet loss is listed", 15, poll_s=5)
     for _ in range(SAMPLES):
@@ -120,7 +120,7 @@ async def run(shop: site.Site) -> None:
     for problem in problems.values():
         assert abs(datetime.fromisoformat(problem["since"]).timestamp() - began) < PAUSE_S / 3, problem
         assert "change" not in problem, problem
-    await assert_packet_loss_is_listed_without_a_pause(shop, lossy_services)
+    await assert_packet_loss_is_listed_without_a_pause(shop, {*problems, *lossy_services})
     for deployment in lossy.values():
         await deployment.instances[0].proxy.run("nft", "delete table inet loss")
     await until_replicas_agree(shop, problems)

@@ -39,6 +39,8 @@ def results(
     # Each broken build gets its own copies of outages. Those with many calls take the least time.
     busiest = sorted(of_seed.values(), key=lambda outage: -outage.calls_per_minute)
     builds = [chosen["broken"] for chosen in selected(request, test_broken_build)] * OUTAGES_PER_BUILD
+    if request.config.option.build:
+        builds = []
     build_by_outage = {f"b{number:02}": broken for number, broken in enumerate(builds, 1)}
     outages |= zip(build_by_outage, busiest, strict=False)
     assignments = [f"{outage}={broken}" for outage, broken in build_by_outage.items()]
@@ -59,6 +61,8 @@ def test_outage(results: dict[str, list[Result]], name: str) -> None:
 
 
 @pytest.mark.parametrize("broken", broken_builds.BUILDS)
-def test_broken_build(results: dict[str, list[Result]], broken: str) -> None:
+def test_broken_build(results: dict[str, list[Result]], broken: str, pytestconfig: pytest.Config) -> None:
+    if pytestconfig.option.build:
+        pytest.skip("only this checkout can be broken; leave out --build")
     grades = [result.label for result in results[broken] if result.verdict is not None and result.harmed]
     assert grades.count("right") < RIGHT_SHARE_MIN * len(grades)

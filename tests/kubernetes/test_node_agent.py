@@ -196,24 +196,27 @@ async def until_restarted(cluster: Kubernetes, namespace: str, count: int) -> No
 
 
 async def assert_only_a_new_sandbox_needs_the_agent(cluster: Kubernetes, namespace: str) -> None:
-    """Kill the containers of web and backend, which have restarted once, and then backend's sandbox."""
+    """Kill the containers of web and backend, which have restarted twice, and then backend's sandbox."""
     pods = await web_and_backend(cluster, namespace)
+    await remove_agents(cluster)
     for pod in pods.values():
         pod.kill()
-    await until_restarted(cluster, namespace, 2)
+    await until_restarted(cluster, namespace, 3)
     await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
 
-    # The first reboot may have left such an Event.
+    # The reboots have left such an Event.
     await cluster.kubectl("delete", "events", "--all", "-n", namespace)
     of_backend = f'labels."io.kubernetes.pod.name"=={pods["backend"].name}'
     sandboxes = f'labels."io.cri-containerd.kind"==sandbox,{of_backend}'
     running = (await cluster.run("ctr", "-n", "k8s.io", "tasks", "list", "-q")).split()
-    # The sandbox from before the reboot may still be listed.
+    # The sandbox from before a reboot may still be listed.
     listed = (await cluster.run("ctr", "-n", "k8s.io", "containers", "list", "-q", sandboxes)).split()
     (sandbox,) = set(listed) & set(running)
     await cluster.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal=KILL", sandbox)
     await until_event(cluster, namespace, "NodeAgentAbsent", "backend")
     assert not is_ready(await cluster.get("pod", pods["backend"].name, namespace))
+    await install(cluster)
+    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
 
 
 async def test_after_a_reboot_or_a_new_sandbox_pods_are_redirected_again_or_are_not_ready(
@@ -235,7 +238,6 @@ async def test_after_a_reboot_or_a_new_sandbox_pods_are_redirected_again_or_are_
     assert not await is_redirected(cluster.network)
 
     await remove_agents(cluster)
-    await assert_only_a_new_sandbox_needs_the_agent(cluster, namespace)
     await reboot(cluster)
     for each in (SYSTEM_NAMESPACE, outside):
         await until_restarted(cluster, each, 2)
@@ -246,6 +248,8 @@ async def test_after_a_reboot_or_a_new_sandbox_pods_are_redirected_again_or_are_
         assert not is_ready(waiting) and "running" not in waiting["status"]["containerStatuses"][0]["state"]
     await install(cluster)
     await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
+
+    await assert_only_a_new_sandbox_needs_the_agent(cluster, namespace)
 
 
 async def test_an_agent_serves_only_its_own_node(cluster: Kubernetes) -> None:

@@ -60,8 +60,13 @@ class Project:
     def __enter__(self) -> Project:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        print(self.shell("docker compose logs --tail 5", status=None))
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        logs = self.shell("docker compose logs --tail 5", status=None)
+        if error is None:
+            print(logs)
+        else:
+            # What a thread prints is shown with whichever test pytest is waiting for.
+            error.add_note(logs)
         self.shell("docker compose --profile '*' down --volumes --remove-orphans --timeout 0")
 
     def shell(self, script: str, status: int | None = 0) -> str:
