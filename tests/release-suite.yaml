@@ -93,7 +93,7 @@ BadInstancesAreAvoided:
 # The README, and the pages of docs/start.
 README.md:
 - e2e/howto/test_cluster.py::test_the_blocks_of_the_readme_form_a_cluster_and_use_any_replica
-- e2e/howto/test_compose_test.py::test_case[readme]
+- e2e/howto/test_compose_test.py::test_the_block_of_the_readme_ends_in_a_report
 - e2e/howto/test_federation.py::test_the_block_of_the_readme_ends_in_a_call
 cluster.md:
 - e2e/howto/test_cluster.py::test_the_page_works_and_clients_of_the_first_replica_trust_all

@@ -97,10 +97,7 @@ async def test_all_weaknesses_are_found(poll: Project) -> None:
         assert "--scenario cut:vote:db:5432 --" in await page.locator("tr:target code").inner_text()
 
 
-# --- cases that run side by side ----------------------------------------------------------------
-
-
-def the_block_of_the_readme_ends_in_a_report(poll: Project) -> None:
+def test_the_block_of_the_readme_ends_in_a_report(poll: Project) -> None:
     as_it_is, *add_mesh, with_mesh = readme_block("Find the weaknesses")
     # All scenarios without a mesh run in test_all_weaknesses_are_found. The exit status reports this one's finding.
     assert " passed, " in poll.shell(as_it_is.replace(" -- ", " --scenario kill:vote -- "), status=1)
@@ -110,6 +107,9 @@ def the_block_of_the_readme_ends_in_a_report(poll: Project) -> None:
     # The example never reconnects to its database, and the restart of either sidecar ends that connection.
     failed = {name for name, result in results(poll).items() if result["status"] == "failed"}
     assert failed == {"restart-sidecar:db", "restart-sidecar:vote", "restart-sidecar:vote-2"}
+
+
+# --- cases that run side by side ----------------------------------------------------------------
 
 
 def none_is_reported_for_the_mended_twin(poll: Project) -> None:
@@ -221,9 +221,8 @@ INTERRUPTIONS = {
     "pause:ads": "SIGKILL",
     "kill:ads": "SIGKILL",
 }
-# The longest cases come first, so that all threads end at about the same time.
+# The longest case comes first, so that all threads end at about the same time.
 CASES: dict[str, Case] = {
-    "readme": the_block_of_the_readme_ends_in_a_report,
     "mended-twin": none_is_reported_for_the_mended_twin,
     "repeated-row": a_row_is_repeated_by_its_command_and_fails_only_if_it_gets_worse,
     "kept-damage": partial(damage_is_not_blamed_on_the_next_row, reset="", later="unchanged"),
