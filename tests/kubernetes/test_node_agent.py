@@ -195,33 +195,7 @@ async def until_restarted(cluster: Kubernetes, namespace: str, count: int) -> No
     await eventually(are_ready, f"the pods of {namespace} have restarted", START_S, poll_s=2 * POLL_S)
 
 
-async def assert_only_a_new_sandbox_needs_the_agent(cluster: Kubernetes, namespace: str) -> None:
-    """Kill the containers of web and backend, which have restarted twice, and then backend's sandbox."""
-    pods = await web_and_backend(cluster, namespace)
-    await remove_agents(cluster)
-    for pod in pods.values():
-        pod.kill()
-    await until_restarted(cluster, namespace, 3)
-    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
-
-    # The reboots have left such an Event.
-    await cluster.kubectl("delete", "events", "--all", "-n", namespace)
-    of_backend = f'labels."io.kubernetes.pod.name"=={pods["backend"].name}'
-    sandboxes = f'labels."io.cri-containerd.kind"==sandbox,{of_backend}'
-    running = (await cluster.run("ctr", "-n", "k8s.io", "tasks", "list", "-q")).split()
-    # The sandbox from before a reboot may still be listed.
-    listed = (await cluster.run("ctr", "-n", "k8s.io", "containers", "list", "-q", sandboxes)).split()
-    (sandbox,) = set(listed) & set(running)
-    await cluster.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal=KILL", sandbox)
-    await until_event(cluster, namespace, "NodeAgentAbsent", "backend")
-    assert not is_ready(await cluster.get("pod", pods["backend"].name, namespace))
-    await install(cluster)
-    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
-
-
-async def test_after_a_reboot_or_a_new_sandbox_pods_are_redirected_again_or_are_not_ready(
-    cluster: Kubernetes,
-) -> None:
+async def test_after_a_reboot_pods_are_redirected_again_or_are_not_ready(cluster: Kubernetes) -> None:
     await install(cluster)
     namespace, outside = await cluster.namespace("shop", IN_MESH), await cluster.namespace("out", RESTRICTED)
     await cluster.apply_when_ready(*restricted("web", namespace), *restricted("backend", namespace))
@@ -249,7 +223,26 @@ async def test_after_a_reboot_or_a_new_sandbox_pods_are_redirected_again_or_are_
     await install(cluster)
     await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
 
-    await assert_only_a_new_sandbox_needs_the_agent(cluster, namespace)
+
+async def test_a_new_sandbox_needs_the_agent_but_a_new_container_does_not(cluster: Kubernetes) -> None:
+    await install(cluster)
+    namespace = await cluster.namespace("shop", IN_MESH)
+    await cluster.apply_when_ready(*restricted("web", namespace), *restricted("backend", namespace))
+    pods = await web_and_backend(cluster, namespace)
+    await remove_agents(cluster)
+    for pod in pods.values():
+        pod.kill()
+    await until_restarted(cluster, namespace, 1)
+    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
+
+    of_backend = f'labels."io.kubernetes.pod.name"=={pods["backend"].name}'
+    sandboxes = f'labels."io.cri-containerd.kind"==sandbox,{of_backend}'
+    sandbox = await cluster.run("ctr", "-n", "k8s.io", "containers", "list", "-q", sandboxes)
+    await cluster.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal=KILL", sandbox.strip())
+    await until_event(cluster, namespace, "NodeAgentAbsent", "backend")
+    assert not is_ready(await cluster.get("pod", pods["backend"].name, namespace))
+    await install(cluster)
+    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
 
 
 async def test_an_agent_serves_only_its_own_node(cluster: Kubernetes) -> None:
