@@ -12,6 +12,7 @@ import shutil
 import sys
 import tempfile
 import tomllib
+import zlib
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
@@ -51,7 +52,13 @@ async def _made(name: str, make: Callable[[Path], Awaitable[object]]) -> Path:
 
 async def clock_library() -> Path:
     """Raises Unavailable."""
-    return await _made(f"{preload.WALL_CLOCK}.so", lambda draft: preload.build(preload.WALL_CLOCK, draft))
+    # A library that was built from an earlier source must not be used.
+    name = f"{preload.WALL_CLOCK}-{zlib.crc32(preload.source_of(preload.WALL_CLOCK).read_bytes()):08x}.so"
+
+    async def build(draft: Path) -> None:
+        (await preload.build(preload.WALL_CLOCK, draft)).rename(draft / name)
+
+    return await _made(name, build)
 
 
 async def own_clock(machine: Machine) -> WallClock:

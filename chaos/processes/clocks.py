@@ -32,7 +32,8 @@ class WallClock:
     @property
     def environ(self) -> dict[str, str]:
         """Environment variables for processes that also preload the library."""
-        return {"RAFTMESH_WALL_CLOCK": str(self._path)}
+        # A runner would hide a variable that begins with RAFTMESH_ from its Envoy.
+        return {"WALL_CLOCK_FILE": str(self._path)}
 
     def now(self) -> float:
         """The time of this clock, in seconds since 1970."""

@@ -16,10 +16,13 @@ WALL_CLOCK, UNSYNCED = "wallclock", "unsynced"
 SLOW_SYNC = "slowsync"
 
 
+def source_of(name: str) -> Path:
+    return Path(__file__).with_name(f"{name}.c")
+
+
 async def build(name: str, directory: Path) -> Path:
     """Compile one of the libraries. Raises CommandFailed."""
     library = directory / f"{name}.so"
-    source = Path(__file__).with_name(f"{name}.c")
     options = ("-shared", "-fPIC", "-O1", "-Wall", "-Werror")
-    await run(COMPILER, *options, "-o", str(library), str(source), "-ldl")
+    await run(COMPILER, *options, "-o", str(library), str(source_of(name)), "-ldl")
     return library

@@ -1,7 +1,7 @@
 /* A wall clock that can be set per process, for LD_PRELOAD: see clocks.py.
  *
  * Adds a number of nanoseconds to every time that is read from CLOCK_REALTIME. The number is in the file named by
- * RAFTMESH_WALL_CLOCK (one int64, mapped into memory, so that a change affects running
+ * WALL_CLOCK_FILE (one int64, mapped into memory, so that a change affects running
  * processes immediately). All other clocks, and therefore all timers, are not changed. */
 
 #define _GNU_SOURCE
@@ -21,7 +21,7 @@ static const volatile int64_t *moved_ns;
 
 __attribute__((constructor)) static void begin(void) {
     real_gettime = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
-    const char *path = getenv("RAFTMESH_WALL_CLOCK");
+    const char *path = getenv("WALL_CLOCK_FILE");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0)
         return;

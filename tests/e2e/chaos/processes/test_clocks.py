@@ -35,4 +35,4 @@ def test_a_clock_jump_keeps_the_inode_of_the_memory_mapped_file(tmp_path: Path) 
 
 
 def test_environment_variable_points_to_the_clock_file(tmp_path: Path) -> None:
-    assert WallClock(tmp_path / "clock").environ == {"RAFTMESH_WALL_CLOCK": str(tmp_path / "clock")}
+    assert WallClock(tmp_path / "clock").environ == {"WALL_CLOCK_FILE": str(tmp_path / "clock")}
