@@ -101,7 +101,7 @@ compose.md:
 - e2e/howto/test_compose.py::test_calls_reach_both_instances_through_the_mesh
 - e2e/howto/test_compose.py::test_a_timeout_mends_a_call_that_hangs
 compose-test.md:
-- e2e/howto/test_compose_test.py::test_case[example]
+- e2e/howto/test_compose_test.py::test_all_weaknesses_are_found
 first-call.md:
 - e2e/howto/test_first_call.py::test_quickstart_steps_succeed
 installation.md:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import signal
 import subprocess
@@ -73,35 +72,7 @@ def poll(tmp_path: Path) -> Iterator[Project]:
         yield project
 
 
-def test_the_block_of_the_readme_ends_in_a_report(poll: Project) -> None:
-    as_it_is, *add_mesh, with_mesh = readme_block("Find the weaknesses")
-    # All scenarios without a mesh run in all_weaknesses_are_found. The exit status reports this one's finding.
-    assert " passed, " in poll.shell(as_it_is.replace(" -- ", " --scenario kill:vote -- "), status=1)
-    poll.shell("\n".join(add_mesh))
-    output = poll.shell(with_mesh, status=1)
-    assert "\n1 finding. " in output and "beside itself" not in output, output
-    # The example never reconnects to its database, and the restart of either sidecar ends that connection.
-    failed = {name for name, result in results(poll).items() if result["status"] == "failed"}
-    assert failed == {"restart-sidecar:db", "restart-sidecar:vote", "restart-sidecar:vote-2"}
-
-
-# --- cases that run side by side ----------------------------------------------------------------
-
-
-async def check_page(poll: Project, summary: str) -> None:
-    async with chromium() as browser:
-        page = await browser.new_page()
-        await page.goto((poll.path / "raftmesh-report/report.html").as_uri())
-        assert await page.locator("ol h3").count() == 10
-        assert await page.get_by_text(summary).count() == 1
-        assert "restart: unless-stopped" in await page.locator("p code").all_inner_texts()
-        assert await page.locator("svg rect").count() == 6
-        await page.get_by_text("5432: no recovery").click()
-        await page.locator("tr:target summary").click()
-        assert "--scenario cut:vote:db:5432 --" in await page.locator("tr:target code").inner_text()
-
-
-def all_weaknesses_are_found(poll: Project) -> None:
+async def test_all_weaknesses_are_found(poll: Project) -> None:
     output = poll.shell(TEST.script, status=1)
     assert matches(TEST.shown or "", output), output
     assert with_effect(poll, "hangs") == HANGING and with_effect(poll, "slower") >= SLOWER
@@ -113,7 +84,32 @@ def all_weaknesses_are_found(poll: Project) -> None:
         <= 120
     )
     assert is_working(poll)
-    asyncio.run(check_page(poll, summary=output.splitlines()[-1]))
+
+    async with chromium() as browser:
+        page = await browser.new_page()
+        await page.goto((poll.path / "raftmesh-report/report.html").as_uri())
+        assert await page.locator("ol h3").count() == 10
+        assert await page.get_by_text(output.splitlines()[-1]).count() == 1
+        assert "restart: unless-stopped" in await page.locator("p code").all_inner_texts()
+        assert await page.locator("svg rect").count() == 6
+        await page.get_by_text("5432: no recovery").click()
+        await page.locator("tr:target summary").click()
+        assert "--scenario cut:vote:db:5432 --" in await page.locator("tr:target code").inner_text()
+
+
+def test_the_block_of_the_readme_ends_in_a_report(poll: Project) -> None:
+    as_it_is, *add_mesh, with_mesh = readme_block("Find the weaknesses")
+    # All scenarios without a mesh run in test_all_weaknesses_are_found. The exit status reports this one's finding.
+    assert " passed, " in poll.shell(as_it_is.replace(" -- ", " --scenario kill:vote -- "), status=1)
+    poll.shell("\n".join(add_mesh))
+    output = poll.shell(with_mesh, status=1)
+    assert "\n1 finding. " in output and "beside itself" not in output, output
+    # The example never reconnects to its database, and the restart of either sidecar ends that connection.
+    failed = {name for name, result in results(poll).items() if result["status"] == "failed"}
+    assert failed == {"restart-sidecar:db", "restart-sidecar:vote", "restart-sidecar:vote-2"}
+
+
+# --- cases that run side by side ----------------------------------------------------------------
 
 
 def none_is_reported_for_the_mended_twin(poll: Project) -> None:
@@ -225,9 +221,8 @@ INTERRUPTIONS = {
     "pause:ads": "SIGKILL",
     "kill:ads": "SIGKILL",
 }
-# The longest cases come first, so that all threads end at about the same time.
+# The longest case comes first, so that all threads end at about the same time.
 CASES: dict[str, Case] = {
-    "example": all_weaknesses_are_found,
     "mended-twin": none_is_reported_for_the_mended_twin,
     "repeated-row": a_row_is_repeated_by_its_command_and_fails_only_if_it_gets_worse,
     "kept-damage": partial(damage_is_not_blamed_on_the_next_row, reset="", later="unchanged"),
