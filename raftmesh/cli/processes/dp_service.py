@@ -32,6 +32,7 @@ from raftmesh.cli.processes.dp_dataplane import (
     protocol_warnings,
 )
 from raftmesh.cli.processes.dp_flags import RunFlags
+from raftmesh.cli.processes.dp_variables import read_variables
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -221,8 +222,13 @@ def describes_zone_proxy(described: ServiceFlags, flags: RunFlags) -> bool:
     """Return whether the flags ask for an ingress or egress that has neither a file nor a stored resource."""
     if flags.proxy_type == SIDECAR or flags.dataplane_file or flags.dataplane or flags.pod:
         return False
-    # As in kuma-dp, a name alone refers to a ZoneIngress or ZoneEgress that is already stored.
-    return not flags.name or any((*vars(described).values(), flags.join_token, flags.join_token_file))
+    if not flags.name or any((*vars(described).values(), flags.join_token, flags.join_token_file)):
+        return True
+    # As in kuma-dp, a name refers to a stored ZoneIngress or ZoneEgress, if there is a way to connect as that one.
+    variables = read_variables()
+    has_address = flags.cp_addresses or variables.control_plane_url
+    has_trust = flags.ca_cert_file or variables.control_plane_ca_cert or flags.skip_verify
+    return not (has_address or has_trust or flags.dataplane_token or flags.dataplane_token_file)
 
 
 def egress_of(described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:

@@ -11,7 +11,13 @@ from mesh.proxies.identity import services_of
 from mesh.resource import Resource
 from raftmesh.cli.processes.dp_dataplane import parse_outbound
 from raftmesh.cli.processes.dp_flags import RunFlags
-from raftmesh.cli.processes.dp_service import ServiceFlags, check_flags, dataplane_of, egress_of
+from raftmesh.cli.processes.dp_service import (
+    ServiceFlags,
+    check_flags,
+    dataplane_of,
+    describes_zone_proxy,
+    egress_of,
+)
 from tests.support.cli.arguments import parse_flags
 
 
@@ -91,6 +97,24 @@ def test_an_egress_is_a_dataplane_with_one_listener_and_an_identity() -> None:
     (listener,) = dataplane.spec.networking.listeners
     assert (listener.type, listener.address, listener.port) == ("ZoneEgress", "10.0.0.1", 10020)
     assert services_of(dataplane) == ("zone-egress",)
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_stored"),
+    [
+        ("", False),
+        ("--address 10.0.0.1 --cp-address https://cp.test:5678", False),
+        ("--cp-address https://cp.test:5678", True),
+        ("--dataplane-token-file token", True),
+        ("--ca-cert-file ca.pem", True),
+    ],
+)
+def test_a_name_only_means_a_stored_zone_proxy_with_the_flags_to_connect_as_it(
+    flags: str, is_stored: bool
+) -> None:
+    arguments = ["dp", "run", "--proxy-type=egress", "--name=egress-1", *flags.split()]
+    parsed = parse_flags(ServiceFlags, *arguments), parse_flags(RunFlags, *arguments)
+    assert describes_zone_proxy(*parsed) is not is_stored
 
 
 @pytest.mark.parametrize("flag", ["--port=8080", "--label=a=b", "--advertise=a.test"])
