@@ -14,7 +14,7 @@ from tests.generated_outages.alarms import Alarms
 from tests.generated_outages.faults import FAULTS
 from tests.generated_outages.grading import concerning
 from tests.generated_outages.outage import Outage, draw
-from tests.generated_outages.results import Result
+from tests.generated_outages.results import Result, table
 from tests.generated_outages.trial import Check, Trial
 from tests.support.paths import ROOT
 
@@ -54,15 +54,15 @@ async def stage(
 async def stage_all(
     directory: Path,
     seed: int,
-    outages: Mapping[str, Outage],
+    names: Sequence[str],
     *,
     build: Sequence[str] = THIS_BUILD,
-    environ: Mapping[str, str] | None = None,
 ) -> list[Result]:
-    """Stage and grade outages beside the noise of a seed. Raises AssertionError if the noise has raised an alarm."""
+    """Stage and grade these outages of a seed. Raises AssertionError if the noise has raised an alarm meanwhile."""
+    outages = {name: outage for name, outage in drawn(seed).items() if name in names}
     records = records_directory()
     async with (
-        site.running(directory, is_federated=True, environ=environ, build=build) as shop,
+        site.running(directory, is_federated=True, build=build) as shop,
         noise.running(shop, seed) as background,
     ):
         alarms = Alarms(shop, background, records)
@@ -70,5 +70,6 @@ async def stage_all(
         while not results.done():
             await alarms.check(concerning(noise.NAME, await shop.problems(shop.home)))
             await asyncio.sleep(site.POLL_S)
+    print(table(results.result()))
     assert not alarms.raised, f"the noise has raised {len(alarms.raised)} errors and alerts"
     return results.result()

@@ -1,21 +1,25 @@
-"""Follows problems through time and through the loss of replicas."""
+"""Follows problems through time and through the loss of replicas, and checks that the grading notices false ones."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable
 from datetime import datetime
 from pathlib import Path
 
 import pytest
 
 from chaos.builders import Json
+from chaos.trials import at_start
 from chaos.waiting import eventually
 from chaos.workloads.dimensions import Workload
-from tests.generated_outages import site
+from tests.generated_outages import broken_builds, site
 from tests.generated_outages.applications import Behavior
 from tests.generated_outages.clients import OK, Client
 from tests.generated_outages.deployment import PORT, Deployment
+from tests.generated_outages.results import RIGHT_SHARE_MIN
+from tests.generated_outages.staging import drawn, records_directory, stage
 from tests.support.policies.tokens import Issuer
 from tests.support.protocols.protocol import Protocol
 
@@ -23,6 +27,10 @@ from tests.support.protocols.protocol import Protocol
 PAUSE_S = 40.0
 # Five seconds apart, they span three windows.
 SAMPLES = 18
+OUTAGES_PER_BUILD = 3
+BUILD_BY_OUTAGE = {
+    f"b{number:02}": build for number, build in enumerate(list(broken_builds.BUILDS) * OUTAGES_PER_BUILD, 1)
+}
 HALF_LOST = (
     "add table inet loss; add chain inet loss arriving { type filter hook prerouting priority raw; }; "
     f"add rule inet loss arriving iifname != lo tcp dport {PORT} numgen random mod 2 == 0 drop"
@@ -30,8 +38,9 @@ HALF_LOST = (
 
 
 async def listed(shop: site.Site) -> dict[str, Json]:
-    """Return the errors and warnings about the called services, by name."""
+    """Return the errors and warnings about the called services, by name, except for the falsified ones."""
     problems = (await shop.home.call("GET", "/problems"))["items"]
+    problems = [problem for problem in problems if problem["name"].partition("-")[0] not in BUILD_BY_OUTAGE]
     for problem in problems:
         print(
             time.strftime("%X"),
@@ -79,7 +88,8 @@ async def assert_packet_loss_is_listed_without_a_pause(shop: site.Site, expected
         assert await are_listed()
 
 
-async def run(shop: site.Site) -> None:
+async def run(shop: site.Site, others: Awaitable[None]) -> None:
+    """No replica is killed until `others`, which also use the site, have ended."""
     rare, slow, login = (
         Deployment(shop, name, Protocol.HTTP, Workload.SIDECAR) for name in ("rare", "slow", "login")
     )
@@ -125,6 +135,7 @@ async def run(shop: site.Site) -> None:
         await deployment.instances[0].proxy.run("nft", "delete table inet loss")
     await until_replicas_agree(shop, problems)
 
+    await others
     for replica in shop.home.replicas:
         print(f"{replica.name} is killed.", flush=True)
         await replica.kill()
@@ -143,8 +154,24 @@ async def run(shop: site.Site) -> None:
     await asyncio.gather(late.stop(), *(each.client.stop() for each in (slow, login, *lossy.values())))
 
 
+async def assert_broken_builds_are_noticed(shop: site.Site) -> None:
+    """Stage the outages whose problems the replicas falsify."""
+    busiest = sorted(drawn(seed=1).values(), key=lambda outage: -outage.calls_per_minute)
+    results = await stage(shop, dict(zip(BUILD_BY_OUTAGE, busiest, strict=False)), records_directory())
+    graded = [result for result in results if result.verdict is not None and result.harmed]
+    for build in broken_builds.BUILDS:
+        grades = [result.label for result in graded if BUILD_BY_OUTAGE[result.name] == build]
+        assert grades.count("right") < RIGHT_SHARE_MIN * len(grades), build
+
+
 @pytest.mark.long
 @pytest.mark.isolated(root=True)
-async def test_problems_outlast_their_window_and_each_replica(machines_directory: Path) -> None:
-    async with site.running(machines_directory, replicas=3) as shop:
-        await run(shop)
+async def test_problems_last_and_broken_builds_are_noticed(machines_directory: Path) -> None:
+    """Both mostly wait, so they share a site. The main run of the outages has no addresses to spare."""
+    assignments = [f"{outage}={build}" for outage, build in BUILD_BY_OUTAGE.items()]
+    environ = at_start(machines_directory / "hook", broken_builds.install, *assignments)
+    async with (
+        site.running(machines_directory, replicas=3, environ=environ) as shop,
+        asyncio.TaskGroup() as tasks,
+    ):
+        await run(shop, others=tasks.create_task(assert_broken_builds_are_noticed(shop)))
