@@ -365,26 +365,31 @@ async def test_a_canary_in_another_zone_gets_its_share_and_a_bad_instance_is_sti
     await eventually(partial(has_shares, dict.fromkeys(stable, 33)), "v2 gets no requests", 60)
 
 
-@pytest.mark.parametrize("bad", ["backend-home", "backend-a"])
-async def test_a_bad_instance_of_a_tagged_service_in_two_zones_is_avoided(
-    harness: MeshHarness, bad: str
-) -> None:
+async def test_a_bad_instance_of_a_tagged_service_in_two_zones_is_avoided(harness: MeshHarness) -> None:
+    """One service has its bad instance in the caller's zone, and the other one in west."""
     harness.style = Style.KUMA_2
+    bad_instances = {"backend": "backend-home", "stock": "stock-a"}
     _, east, west = await harness.two_zones(skipCreatingInitialPolicies=[])
-    web, _, *instances = await asyncio.gather(
-        harness.proxy(east, "web-1", calls=["backend"]),
-        harness.proxy(west, "ingress-west"),
-        harness.proxy(east, "backend-home"),
-        *(harness.proxy(west, f"backend-{letter}") for letter in "abc"),
+    web, _ = await asyncio.gather(
+        harness.proxy(east, "web-1", calls=list(bad_instances)), harness.proxy(west, "ingress-west")
     )
-    by_name = {instance.name: instance for instance in instances}
-    await (await harness.traffic(web, "backend", *instances, ports=[FIRST_OUTBOUND_PORT])).stop()
-    by_name[bad].status = 503
-    served = await _count_responses(web, 600)
-    print(served)
-    # Without ejections, at least 150 would fail.
-    assert served[""] <= 45, served
-    assert served.total() - served[""] - served["backend-home"] >= 250, "the healthy part of west serves"
+
+    async def assert_is_avoided(service: str, bad: str) -> None:
+        instances = await asyncio.gather(
+            harness.proxy(east, f"{service}-home"),
+            *(harness.proxy(west, f"{service}-{letter}") for letter in "abc"),
+        )
+        port, _ = web.ports_of(service)
+        await (await harness.traffic(web, service, *instances, ports=[port])).stop()
+        next(instance for instance in instances if instance.name == bad).status = 503
+        served = await _count_responses(web, 600, port)
+        print(served)
+        # Without ejections, at least 150 would fail.
+        assert served[""] <= 45, served
+        in_west = served.total() - served[""] - served[f"{service}-home"]
+        assert in_west >= 250, "the healthy part of west serves"
+
+    await asyncio.gather(*(assert_is_avoided(service, bad) for service, bad in bad_instances.items()))
 
 
 async def test_an_advertised_address_that_leads_elsewhere_is_reported_before_a_failover(

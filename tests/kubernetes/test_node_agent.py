@@ -130,6 +130,8 @@ async def test_pod_security_refuses_injected_pods_until_the_agent_is_installed(c
             await cluster.kubectl("auth", "can-i", verb, resource, "-n", namespace, account)
     await cluster.kubectl("auth", "can-i", "watch", "pods", "-n", namespace, account)
 
+    await check_a_new_sandbox_needs_the_agent_but_a_new_container_does_not(cluster, namespace)
+
 
 async def test_only_new_pods_of_the_mesh_notice_that_the_agent_is_away_or_upgraded(
     cluster: Kubernetes,
@@ -224,10 +226,9 @@ async def test_after_a_reboot_pods_are_redirected_again_or_are_not_ready(cluster
     await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
 
 
-async def test_a_new_sandbox_needs_the_agent_but_a_new_container_does_not(cluster: Kubernetes) -> None:
-    await install(cluster)
-    namespace = await cluster.namespace("shop", IN_MESH)
-    await cluster.apply_when_ready(*restricted("web", namespace), *restricted("backend", namespace))
+async def check_a_new_sandbox_needs_the_agent_but_a_new_container_does_not(
+    cluster: Kubernetes, namespace: str
+) -> None:
     pods = await web_and_backend(cluster, namespace)
     await remove_agents(cluster)
     for pod in pods.values():

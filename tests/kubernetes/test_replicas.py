@@ -217,17 +217,28 @@ async def test_the_loss_of_the_record_of_a_majority_and_of_all_volumes(cluster: 
 RECOVER = ("cluster", "recover", "--unsafe-new-cluster")
 
 
+async def install_on_two_nodes(cluster: Kubernetes) -> None:
+    await cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second-")
+    await chart.install(cluster, {})
+    replicas = (await cluster.get("pods", namespace=SYSTEM_NAMESPACE))["items"]
+    nodes = {replica["spec"]["nodeName"] for replica in replicas}
+    assert nodes == {"node", SECOND_NODE}, "the replicas spread over the nodes"
+
+
 async def place_majority_on_second_node(release: Release) -> None:
-    """Move the replicas 1 and 2, each of which is rebuilt on a new volume."""
-    await release.cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second-")
-    await release.cluster.kubectl("cordon", "node")
-    try:
-        for ordinal in (1, 2):
+    """Leave only replica 0 on the first node. Each one that moves is rebuilt on a new volume."""
+    cluster = release.cluster
+    for ordinal, wrong_node in enumerate((SECOND_NODE, "node", "node")):
+        pod = await cluster.get("pod", f"{CONTROL_PLANE}-{ordinal}", SYSTEM_NAMESPACE)
+        if pod["spec"]["nodeName"] != wrong_node:
+            continue
+        await cluster.kubectl("cordon", wrong_node)
+        try:
             await release.lose_volumes(ordinal)
             await release.settled(3)
-    finally:
-        await release.cluster.kubectl("uncordon", "node")
-    await release.cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second:NoSchedule")
+        finally:
+            await cluster.kubectl("uncordon", wrong_node)
+    await cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second:NoSchedule")
 
 
 @pytest.mark.long
@@ -242,8 +253,9 @@ async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(cl
             await chart.raftmesh(cluster, *RECOVER[:-1])
         return "to continue, add" in str(refusal.value)
 
-    await chart.install(cluster, {})
-    async with cluster.second_node(), opened(cluster) as release:
+    async with cluster.second_node(), contextlib.AsyncExitStack() as stack:
+        await install_on_two_nodes(cluster)
+        release = await stack.enter_async_context(opened(cluster))
         await place_majority_on_second_node(release)
         shop = await Shop.create(cluster, README_MESH)
         await shop.start(
@@ -289,15 +301,6 @@ async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(cl
             await lose_and_recover("second", is_destroyed=True)
             await shop.kubectl("delete", "pod", "old")
             await load.until_served("second", 100)
-
-
-@pytest.mark.long
-async def test_the_replicas_spread_over_the_nodes(cluster: Kubernetes) -> None:
-    async with cluster.second_node():
-        await cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second-")
-        await chart.install(cluster, {})
-        replicas = (await cluster.get("pods", namespace=SYSTEM_NAMESPACE))["items"]
-        assert {replica["spec"]["nodeName"] for replica in replicas} == {"node", SECOND_NODE}
 
 
 @pytest.mark.long
