@@ -1,9 +1,9 @@
 # One image for the control plane, the data-plane runner, and the init container of a pod (docs/start/installation.md).
 #
-# BASE is any image with Python 3.11 or newer, `venv`, and the certificates of public CAs, with which proxies verify
+# BASE is any image with Python 3.14 or newer, `venv`, and the certificates of public CAs, with which proxies verify
 # an https `jwks.url` and external services. If no image can be pulled, compose/base.sh creates one from Debian's
 # packages. If compose/wheels.sh has built the wheels, the build needs nothing else; otherwise it uses a package index.
-ARG BASE=python:3.11-slim
+ARG BASE=python:3.14-slim
 FROM ${BASE} AS build
 # If this is set, bytecode records the hash of its source instead of a time, and the build is reproducible.
 ARG SOURCE_DATE_EPOCH

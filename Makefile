@@ -1,7 +1,6 @@
 # All tasks for developers and CI; `make help` lists them.
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
-PYTHON ?= python3
 # If another user created .venv with a Python that this user cannot run (`sudo make demo`), this user gets his own.
 ifndef VENV
 VENV := $(shell [ ! -e .venv ] || [ -x "$$(readlink -f .venv/bin/python)" ] && echo .venv || echo .venv-$$(id -u))
@@ -103,7 +102,7 @@ test-more-sim:
 test-side-by-side: setup
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-compose test-faults test-conformance
 # The scenarios mostly wait, so more of them than cores run at a time.
-test-faults: opa test-wheel-newest
+test-faults: opa test-wheel
 	$(BIN)/python -m pytest tests/faults tests/fault_matrix -m 'not long' -rfEs -n 3 --dist worksteal $(ARGS)
 test-conformance:
 	$(BIN)/python -m pytest tests/conformance -rfEs -n 2 --dist worksteal $(ARGS)
@@ -115,7 +114,7 @@ test-deployments: setup opa
 test-applications test-pairwise: test-%:
 	$(BIN)/python -m pytest tests/$* -m 'not long' -rfEs $(ARGS)
 
-# The scripts that set up Docker or other versions of Python only run without a time limit.
+# The scripts that set up Docker or a fresh environment only run without a time limit.
 TIME_LIMIT = $(if $(filter command line,$(origin MINUTES)),--minutes $(MINUTES))
 # Long tests mostly wait, so three run at a time, in the ledger's order. ARGS=-n0 runs one after the other.
 RECORDED = --ledger -n 3 --no-loadscope-reorder $(TIME_LIMIT)
@@ -123,7 +122,7 @@ RECORDED = --ledger -n 3 --no-loadscope-reorder $(TIME_LIMIT)
 test-long: needs-git setup opa ## run the long tests, the most overdue first, and record them in tests/ledger.jsonl: [MINUTES=40]
 	@$(ON_KUBERNETES) tmp=$$(mktemp -d /tmp/test-XXXX); \
 	$(BIN)/python -m pytest -m long $(RECORDED) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
-	$(if $(TIME_LIMIT)$(ARGS),,@PYTEST_ADDOPTS=--ledger $(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-overlay)
+	$(if $(TIME_LIMIT)$(ARGS),,@PYTEST_ADDOPTS=--ledger $(MAKE) --no-print-directory test-wheel WHEEL_DEMO='--zones 2' test-compose HOWTO=yes test-overlay)
 
 .PHONY: test-release
 test-release: require-programs ## as root, run the release tests that have not passed on this product code, and record them: [MINUTES=40]
@@ -166,11 +165,9 @@ test-vault: export VAULT_BINARY ?= $(VAULT_TOOLS)/bin/vault
 test-vault: setup $(if $(VAULT_BINARY),,$(VAULT_TOOLS)/bin/vault)
 	$(BIN)/python -m pytest tests/integration/cp/pki -rs -k 'vault or guide' $(ARGS)
 
-# Test proxyless gRPC with grpc-java from Maven Central; as root on Debian, it installs a missing JDK and Maven
+# Test proxyless gRPC with grpc-java from Maven Central; needs JDK 25 and Maven
 .PHONY: test-java
-test-java: setup
-	@command -v javac >/dev/null && command -v mvn >/dev/null || \
-	    { apt-get update -qq && apt-get install -y -qq --no-install-recommends default-jdk-headless maven; }
+test-java: needs-javac needs-mvn setup
 	$(BIN)/python -m pytest tests/integration/proxyless -rs -k java $(ARGS)
 
 # The tests of `make integration` and the slow ones. In one run, each file is collected and set up only once.
@@ -186,13 +183,11 @@ test-demo: setup
 test-sim:
 	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 PROXY_SEEDS=1
 
-# Build the wheel, and run the demo from fresh environments of the oldest and the newest Python
-.PHONY: test-wheel test-wheel-newest
-test-wheel-newest:
-	@$(MAKE) --no-print-directory test-wheel ONLY_NEWEST=yes
+# Build the wheel, and run the demo from a fresh environment
+.PHONY: test-wheel
 test-wheel: setup
 	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
-	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
+	export PYTHON=$(BIN)/python; scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl $(WHEEL_DEMO)
 
 .PHONY: packages
 packages: needs-git needs-micromamba needs-dpkg-deb needs-rpmbuild setup ## build the wheel, the .deb, the .rpm and the tarball in dist/; needs micromamba, dpkg-deb and rpmbuild
@@ -296,8 +291,8 @@ BENCH = $(if $(PROXIES),RAFTMESH_BENCH_PROXIES=$(PROXIES)) $(if $(SERVICES),RAFT
 reference: setup ## make docs/reference, the ADR index and the recorded help again, after a change of settings, kinds, commands or ADRs
 	$(BIN)/python -m scripts.reference
 
-$(VENV)-docs/.ready: requirements/docs.txt
-	$(PYTHON) -m venv $(VENV)-docs
+$(VENV)-docs/.ready: requirements/docs.txt | $(VENV)/.run
+	$(BIN)/python -m venv $(VENV)-docs
 	$(VENV)-docs/bin/pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r $<
 	@touch $@
 
@@ -319,4 +314,4 @@ bench-compare: needs-git setup ## print ratios to a former build: BASE=commit [N
 
 .PHONY: clean
 clean: ## delete everything that make created
-	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-compose .venv-kubernetes .venv-opa .venv-vault build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results
+	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-compose .venv-kubernetes .venv-opa .venv-vault .venv-python .venv-gcc build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results

@@ -13,9 +13,8 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from itertools import count, islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
-T = TypeVar("T")
 # So many seeds wait for each process, so that one long schedule does not leave the others idle.
 _QUEUED_PER_JOB = 4
 
@@ -33,7 +32,7 @@ class Outcome(NamedTuple):
     trace: Sequence[str]
 
 
-def run_seeds(
+def run_seeds[T](
     run: Callable[[int], T], first: int, *, seeds: int, minutes: float | None = None, jobs: int = 0
 ) -> Iterator[T]:
     """Yield run(first), run(first + 1) and so on. Ctrl-C ends the run early.
@@ -56,7 +55,7 @@ def run_seeds(
                 return
 
 
-def _in_processes(run: Callable[[int], T], seeds: Iterable[int], jobs: int) -> Iterator[T]:
+def _in_processes[T](run: Callable[[int], T], seeds: Iterable[int], jobs: int) -> Iterator[T]:
     pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("forkserver"), initializer=_quiet)
     # The pool's own `map` would submit an endless series at once.
     futures = (pool.submit(run, seed) for seed in seeds)

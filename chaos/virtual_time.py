@@ -10,9 +10,7 @@ import asyncio
 import selectors
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 # Where an event may come, in seconds from the moment of a timer: an iteration before it; in the same iteration,
 # before it and after it (the loop runs together what is due within its clock's resolution); an iteration after it.
@@ -59,7 +57,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._virtual.passed += seconds
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run `work` to its end in virtual time."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(work)

@@ -7,11 +7,10 @@ import contextlib
 import inspect
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from chaos.trials import RigFailed
 
-T = TypeVar("T")
 # Enough for several replicas to start at once on a busy machine.
 DEADLINE_S = 120.0
 # For a reaction to a change. A controller's periodic resync must not make up for one that it has missed.
@@ -27,7 +26,7 @@ class Timeout(RigFailed, AssertionError):
 
 
 @overload
-async def eventually(
+async def eventually[T](
     condition: Callable[[], Awaitable[T | None]],
     what: Description = ...,
     within_s: float = ...,
@@ -35,7 +34,7 @@ async def eventually(
     poll_s: float = ...,
 ) -> T: ...
 @overload
-async def eventually(
+async def eventually[T](
     condition: Callable[[], T | None], what: Description = ..., within_s: float = ..., *, poll_s: float = ...
 ) -> T: ...
 async def eventually(

@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from msgspec import structs
 
@@ -28,7 +27,6 @@ from raftstore.port import Checksum, Status, Store
 from raftstore.state.records import Requests
 from raftstore.types import Bookmark, Commit, FeedItem, Outcome, Put, Txn
 
-T = TypeVar("T")
 ENVIRON = LOOPBACK | NO_KEYS | TAGGED_SERVICES
 REPLICAS = ("r1", "r2", "r3")
 LAG_S = 0.02
@@ -185,7 +183,7 @@ class HastyWorker(SkippingWorker):
 class UnconfirmedWriter(ResourceWriter):
     """Rejects writes because of its own view, which no quorum has confirmed."""
 
-    async def check_with_view(self, check: Callable[[View], T]) -> T:
+    async def check_with_view[T](self, check: Callable[[View], T]) -> T:
         return check(self._live.view)
 
 

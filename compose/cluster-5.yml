@@ -49,7 +49,7 @@ services:
       context: ..
       dockerfile: Dockerfile
       args:
-        BASE: ${RAFTMESH_BASE:-python:3.11-slim}
+        BASE: ${RAFTMESH_BASE:-python:3.14-slim}
     entrypoint: ["/bin/sh", "-ec"]
     command:
       - |

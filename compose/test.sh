@@ -40,7 +40,7 @@ case $topology in
 esac
 
 if [[ -z ${RAFTMESH_BASE:-} ]]; then
-    RAFTMESH_BASE=python:3.11-slim
+    RAFTMESH_BASE=python:3.14-slim
     # The guides need systemd, which only our own base image has.
     if [[ -n ${HOWTO:-} ]] && compose/base.sh raftmesh-base:bookworm; then
         RAFTMESH_BASE=raftmesh-base:bookworm

@@ -13,7 +13,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache, partial
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from dp.envoy.bootstrap import Bootstrap
@@ -35,7 +35,6 @@ from raftmesh_api.version import installed_version
 
 log = logging.getLogger("raftmesh.dp")
 
-T = TypeVar("T")
 
 BOOTSTRAP_BYTES_MAX = 4 << 20
 REQUEST_TIMEOUT_S = 10.0
@@ -278,7 +277,7 @@ async def enroll(options: Options, join_token: str, secret: str, clock: Callable
     return await _from_any("token", ask, options, clock)
 
 
-async def _from_any(
+async def _from_any[T](
     what: str,
     ask: Callable[[ssl.SSLContext, str], Awaitable[T]],
     options: Options,
@@ -345,7 +344,7 @@ async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstra
         for response in asyncio.as_completed(asked, timeout=PATIENCE_S):
             try:
                 return await response
-            except (_TokenRefused, _Unknown, BootstrapRefused):
+            except _TokenRefused, _Unknown, BootstrapRefused:
                 is_refused = True
             except (Failed, _Retry, _WrongPort, TimeoutError) as error:
                 log.warning(

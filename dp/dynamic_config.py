@@ -89,12 +89,12 @@ class DynamicConfig:
                 elif response.status == 404:
                     gone.add(path)
             self._read_at = began_at
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             # Envoy starts, or has no such listener.
             gone = set(self._receivers)
             self._read_at = began_at
             self._connection.close()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             gone = set()
             self._connection.close()
         for path in gone & {OTEL_PATH, OPA_PATH}:

@@ -83,7 +83,7 @@ def reserved_port(unless: Container[int] = ()) -> Iterator[int]:
 def _first_ephemeral() -> int:
     try:
         return int(EPHEMERAL.read_text().split()[0])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return 32_768  # Linux's default
 
 

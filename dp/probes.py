@@ -105,7 +105,7 @@ class ProbeProxy:
         try:
             with closing(self._connected(int(text), _timeout_s(settings))) as connection:
                 is_healthy = kind == "tcp" or _serves(connection, settings.get("grpc-service", ""))
-        except (OSError, EOFError):
+        except OSError, EOFError:
             return UNHEALTHY
         return HEALTHY if is_healthy else UNHEALTHY
 

@@ -274,7 +274,7 @@ class Reports:
             try:
                 async with asyncio.timeout(ASK_S):
                     await self._report(deregisters=False)
-            except (NotRecorded, TimeoutError):
+            except NotRecorded, TimeoutError:
                 await asyncio.sleep(ASK_PAUSE_S_MAX)
             else:
                 reported = news

@@ -99,7 +99,7 @@ class TelemetryMonitor:
         try:
             (locality,) = json.loads(text)["configs"][0]["cluster"]["load_assignment"]["endpoints"]
             address = locality["lb_endpoints"][0]["endpoint"]["address"]["socket_address"]
-        except (ValueError, LookupError):
+        except ValueError, LookupError:
             return ""
         host = f"[{address['address']}]" if ":" in address["address"] else address["address"]
         return f"{host}:{address['port_value']}"

@@ -9,15 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, NamedTuple
-
-from typing_extensions import TypeVar  # before Python 3.13, only the backport has defaults
-
-Spec_co = TypeVar("Spec_co", covariant=True, default=Any)
-Status_co = TypeVar("Status_co", covariant=True, default=Any)
-SpecT = TypeVar("SpecT", default=Any)
-StatusT = TypeVar("StatusT", default=Any)
-ConfigT = TypeVar("ConfigT", default=Any)
+from typing import Any, NamedTuple
 
 DISPLAY_NAME = "kuma.io/display-name"
 ENV = "kuma.io/env"
@@ -108,7 +100,7 @@ class ResourceKey(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Resource(Generic[Spec_co, Status_co]):
+class Resource[SpecT = Any, StatusT = Any]:
     """One resource at one version: `Resource[Dataplane]`, or plain `Resource` for one of any kind.
 
     The second type parameter is that of the status, as in `Resource[MeshService, MeshServiceStatus]`.
@@ -122,8 +114,8 @@ class Resource(Generic[Spec_co, Status_co]):
     mesh: str
     name: str
     labels: Mapping[str, str] = field(default_factory=dict)
-    spec: Spec_co = _NO_SPEC
-    status: Status_co | None = None
+    spec: SpecT = _NO_SPEC
+    status: StatusT | None = None
     version: int = 0
     created_ms: int = 0
     modified_ms: int = 0

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache, wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from mesh.resource import Resource
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
-
-def cache_last_version(
+def cache_last_version[**P, R](
     maxsize: int,
 ) -> Callable[[Callable[Concatenate[Resource, P], R]], Callable[Concatenate[Resource, P], R]]:
     """Return a decorator like `lru_cache`, which has one entry for each resource and choice of further arguments.

@@ -17,7 +17,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from mesh.indexes import INDEXES, entries
 from mesh.resource import Resource, ResourceKey
@@ -29,7 +29,6 @@ Change = tuple[ResourceKey, Resource | None]
 IndexKey = tuple[Any, ...]
 # For each index key, whether each key is added to it (True) or removed (None).
 _IndexChanges = defaultdict[IndexKey, dict[ResourceKey, bool | None]]
-_T = TypeVar("_T")
 KIND: Final = "kind"
 # If a larger share of the members changed, sorting is cheaper than patching.
 _PATCH_SHARE = 8
@@ -333,11 +332,11 @@ def _index_changes(
         changed[come][key] = True
 
 
-def _apply(
-    groups: Map[Any, _T],
+def _apply[T](
+    groups: Map[Any, T],
     changed: Mapping[Any, Mapping[Any, Any]],
-    following: Callable[[_T | None, Mapping[Any, Any]], _T | None],
-) -> Map[Any, _T]:
+    following: Callable[[T | None, Mapping[Any, Any]], T | None],
+) -> Map[Any, T]:
     """Return a map of groups with the changes to their members applied, and without groups that became empty.
 
     Args:

@@ -9,11 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any
 
 from mesh.limits import WORK_MAX
-
-R = TypeVar("R")
 
 
 class Overrun(BaseException):
@@ -53,7 +51,7 @@ def spend(units: int) -> None:
         meter.spend(units)
 
 
-def run_metered(meter: Meter, function: Callable[..., R], *args: Any) -> R:
+def run_metered[R](meter: Meter, function: Callable[..., R], *args: Any) -> R:
     """Call a function under a budget. Raises Overrun.
 
     The watchdog may interrupt the function at any point, so it must not change state that outlives it.
@@ -72,7 +70,7 @@ def pause_point() -> None:
         wait()
 
 
-def run_pausable(wait: Callable[[], None], function: Callable[..., R], *args: Any) -> R:
+def run_pausable[R](wait: Callable[[], None], function: Callable[..., R], *args: Any) -> R:
     """Call a function, and `wait` at each of its pause points. Each metered function begins with one."""
     token = _WAIT.set(wait)
     try:

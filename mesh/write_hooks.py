@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from mesh.proxies import mtls_rollout
 from mesh.records import CHARGED_POLICIES, IDENTITY_ARRIVALS, MTLS_STEP
@@ -16,11 +16,10 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
-F = TypeVar("F", covariant=True)
 ALL_KINDS = frozenset(KINDS)
 
 
-class Hooks(Generic[F]):
+class Hooks[F]:
     """The hooks of one phase, as rows of a kind (or several) and a function. They run in the order of the rows."""
 
     def __init__(self, *rows: tuple[str | Collection[str], F]) -> None:

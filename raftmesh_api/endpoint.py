@@ -13,13 +13,10 @@ For example:
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
-
-RequestT = TypeVar("RequestT")
-ResponseT = TypeVar("ResponseT")
 
 NO_BODY: type[None] = type(None)
 Document = dict[str, Any]
@@ -38,7 +35,7 @@ class Empty(Model, frozen=True):
     """An object without fields."""
 
 
-class Endpoint(Generic[RequestT, ResponseT]):
+class Endpoint[RequestT, ResponseT]:
     """One method and path, with the types of its JSON bodies.
 
     Args:

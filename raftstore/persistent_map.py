@@ -1,17 +1,82 @@
-"""The persistent hash map of the state and of the view.
+"""The persistent hash map of the state and of the view: a trie of `rpds-py` with the interface of a Mapping.
 
-It is that of `immutables`, which has no wheels for Python 3.14 and newer. There, `rpds-py` takes its place, so that the
-installation needs no compiler. That map is several times slower, and its order differs from one process to the next.
+The order of its items differs between processes, whatever PYTHONHASHSEED is. Sort them where the order matters.
 """
 
 from __future__ import annotations
 
-from importlib.util import find_spec
-from typing import TYPE_CHECKING
+from collections.abc import ItemsView, Iterator, Mapping, MutableMapping, ValuesView
+from typing import Any, Self, overload
 
-if TYPE_CHECKING or find_spec("immutables"):
-    from immutables import Map, MapMutation
-else:
-    from raftstore.rpds_map import Map, MapMutation
+from rpds import HashTrieMap
 
-__all__ = ["Map", "MapMutation"]
+
+class Map[K, V](Mapping[K, V]):
+    """An immutable mapping whose changed copies share most of its memory."""
+
+    __slots__ = ("_trie",)
+
+    def __init__(self, items: Mapping[K, V] | None = None) -> None:
+        self._trie: HashTrieMap[K, V] = HashTrieMap.convert(items or {})
+
+    def __getitem__(self, key: K) -> V:
+        return self._trie[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._trie
+
+    def __iter__(self) -> Iterator[K]:
+        return iter(self._trie)
+
+    def __len__(self) -> int:
+        return len(self._trie)
+
+    def __hash__(self) -> int:
+        return hash(self._trie)
+
+    @overload
+    def get(self, key: K, /) -> V | None: ...
+    @overload
+    def get[D](self, key: K, default: D, /) -> V | D: ...
+    def get(self, key: K, default: Any = None, /) -> Any:
+        return self._trie.get(key, default)
+
+    def items(self) -> ItemsView[K, V]:
+        return self._trie.items()
+
+    def values(self) -> ValuesView[V]:
+        return self._trie.values()
+
+    def set(self, key: K, value: V) -> Map[K, V]:
+        """Return a copy with this item."""
+        return Map(self._trie.insert(key, value))
+
+    def delete(self, key: K) -> Map[K, V]:
+        """Return a copy without this key. Raises KeyError."""
+        return Map(self._trie.remove(key))
+
+    def mutate(self) -> MapMutation[K, V]:
+        """Return a mutable copy."""
+        return MapMutation(self._trie)
+
+
+class MapMutation[K, V](Map[K, V], MutableMapping[K, V]):
+    """A mutable copy of a Map."""
+
+    __slots__ = ()
+
+    def __setitem__(self, key: K, value: V) -> None:
+        self._trie = self._trie.insert(key, value)
+
+    def __delitem__(self, key: K) -> None:
+        self._trie = self._trie.remove(key)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        pass
+
+    def finish(self) -> Map[K, V]:
+        """Return an immutable map with the current contents."""
+        return Map(self._trie)

@@ -7,16 +7,25 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$1 what=$2
-python=${PYTHON:-python3}
+preferred=python$(<.python-version)
+python=${PYTHON:-$preferred}
+[[ -n ${PYTHON:-} ]] || "$python" -c '' 2>/dev/null || python=python3
 # An existing environment keeps its interpreter.
 [[ ! -x $venv/bin/pip ]] || python=$venv/bin/python
 
-# For a newer version, the locked packages have no wheels.
-"$python" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' ||
-    { echo "raftmesh supports Python 3.11 to 3.14; remove $venv if it exists, and run make with PYTHON=/path/to/python3.13" >&2; exit 1; }
+# For a newer version, the locked packages have no wheels. Those of orjson for Python 3.15 need a recent C library.
+supported='import platform, sys
+library, version = platform.libc_ver()
+is_old = library == "glibc" and [int(part) for part in version.split(".")] < [2, 39]
+sys.exit(sys.version_info[:2] not in ([(3, 14)] if is_old else [(3, 14), (3, 15)]))'
+if ! "$python" -c "$supported"; then
+    echo "raftmesh needs Python 3.14, or 3.15 with glibc 2.39 or newer; remove $venv if it exists, and run make with PYTHON=/path/to/$preferred" >&2
+    exit 1
+fi
 if [[ ! -x $venv/bin/pip ]]; then
     echo "creating a virtual environment in $venv"
-    "$python" -m venv "$venv"
+    # Without links such as pyenv's, which lead through a home directory that the users of services cannot enter.
+    "$("$python" -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv "$venv"
 fi
 if [[ ! -e $venv/.uv || requirements/uv.txt -nt $venv/.uv || requirements/build.txt -nt $venv/.uv ]]; then
     # uv downloads in parallel, and is much faster than pip.

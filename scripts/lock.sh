@@ -7,15 +7,15 @@
 #   release.txt  the tools of `make release`              docs.txt    the tools of `make docs`
 #   mutation.txt the tool of `make mutation-testing`, which is installed on top of develop.txt
 #
-# Each file is valid for all platforms and for Python 3.11 and newer: it contains conditions as markers, and the hashes
-# of all files of a version. pip can read it: `pip install --require-hashes --no-deps -r`.
+# Each file is valid for all platforms and for the Python of .python-version and newer: it contains conditions as
+# markers, and the hashes of all files of a version. pip can read it: `pip install --require-hashes --no-deps -r`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=${VENV:-.venv}
 lock() {  # FILE [OPTION...] SOURCE
     local file=requirements/$1.txt
     shift
-    "$venv/bin/uv" pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-annotate \
+    "$venv/bin/uv" pip compile --quiet --universal --python-version "$(<.python-version)" --generate-hashes --no-annotate \
         --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" --output-file "$file" "$@"
 }
 

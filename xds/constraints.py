@@ -115,7 +115,7 @@ def _message(message: Any, partial: bool, path: str) -> Iterator[str]:
     if message.DESCRIPTOR.full_name == "google.protobuf.Any":
         try:
             message = proto.unpack_any(message)
-        except (proto.UnknownMessage, ValueError):
+        except proto.UnknownMessage, ValueError:
             return
     yield from violations(message, partial=partial, path=path)
 

@@ -90,7 +90,7 @@ async def current(side: Any, member: Any, entries: int) -> None:
 async def reads(side: Any, member: Any, number: int) -> bool:
     try:
         client = await connect(side.name, member.address, RANGE)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     done: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
     client.read(number, lambda good: None if done.done() else done.set_result(good))

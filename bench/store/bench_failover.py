@@ -81,5 +81,5 @@ async def written(side: Any, member: Any) -> None:
                     await acknowledged(client, 0, b"x")
                 client.close()
                 return
-            except (OSError, RuntimeError, TimeoutError):
+            except OSError, RuntimeError, TimeoutError:
                 await asyncio.sleep(0.05)

@@ -203,7 +203,7 @@ def until(
         try:
             if holds():
                 return
-        except (OSError, urllib.error.HTTPError):
+        except OSError, urllib.error.HTTPError:
             pass
         assert time.monotonic() < deadline, f"timeout: {what}"
         assert process is None or process.poll() is None, f"the process has ended: {what}"

@@ -43,7 +43,7 @@ async def read_log(directory: Path, after: int, upto: int) -> list[Commit] | Non
                         found.append(item)
                     if isinstance(item, Commit | Bookmark) and item.index >= upto:
                         return found
-        except (Compacted, StoreError, TimeoutError):
+        except Compacted, StoreError, TimeoutError:
             return None
         finally:
             await store.close()

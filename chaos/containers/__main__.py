@@ -64,7 +64,7 @@ async def own_project(engine: Engine) -> str:
     """The compose project of the container in which this process runs. Raises NothingToTest."""
     try:
         return str((await engine.inspect(socket.gethostname()))["Config"]["Labels"][PROJECT])
-    except (EngineError, KeyError):
+    except EngineError, KeyError:
         raise NothingToTest(
             "this process does not run in a container of a compose project; add --project NAME"
         ) from None
@@ -124,7 +124,7 @@ def main() -> int:
     except (NothingToTest, Stalled) as error:
         print(f"cannot test: {error}", file=sys.stderr)
         return 2
-    except (asyncio.CancelledError, KeyboardInterrupt):
+    except asyncio.CancelledError, KeyboardInterrupt:
         return 130
     print(summary("containers", reports))
     return int(any(report.violations for report in reports))

@@ -62,7 +62,7 @@ class Zones:
         """Run `raftmesh COMMAND` in the container of a control plane. Returns whether it succeeded in time."""
         try:
             await self.engine.run(await self.container(service), ["sh", "-c", f"raftmesh {command}"])
-        except (EngineError, TimeoutError):
+        except EngineError, TimeoutError:
             return False
         return True
 

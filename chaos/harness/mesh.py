@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.harness.kuma import RAFTMESH
@@ -20,8 +20,6 @@ from chaos.trials import RigFailed, merged
 from chaos.waiting import eventually
 from raftmesh.demo.launcher import THIS_BUILD
 from raftstore.net.certificates import create_ca
-
-M = TypeVar("M", bound=Machine)
 
 MESH = "default"
 STRICT_MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
@@ -95,7 +93,7 @@ class MeshHarness:
     async def close(self) -> None:
         await self._exits.aclose()
 
-    async def machine(self, kind: type[M], name: str) -> M:
+    async def machine[M: Machine](self, kind: type[M], name: str) -> M:
         """A new machine, on which nothing runs yet."""
         machine = kind(name, self.network, await self.network.add(), self.directory, self.environ)
         machine.program = self.build

@@ -175,7 +175,7 @@ def valid_documents(kind: Kind, name: str = "sample") -> st.SearchStrategy[Json]
 def is_valid(document: Json) -> bool:
     try:
         return not validate(decode(document))
-    except (BadRequest, Invalid):
+    except BadRequest, Invalid:
         return False
 
 

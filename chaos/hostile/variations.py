@@ -10,7 +10,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
@@ -18,7 +18,6 @@ from msgspec import inspect as mi
 
 from mesh.registry import KINDS
 
-T = TypeVar("T")
 # Keys of objects; 0 stands for the first item of a list, -1 for a new last one.
 Path = tuple[str | int, ...]
 Change = tuple[Path, Any]
@@ -48,7 +47,7 @@ class Variation:
         return ", ".join(said) or "no change"
 
 
-def examples(strategy: st.SearchStrategy[T], count: int, number: int = 0) -> list[T]:
+def examples[T](strategy: st.SearchStrategy[T], count: int, number: int = 0) -> list[T]:
     """At most `count` examples, the same for the same seed `number`. A small strategy is exhausted.
 
     They are drawn in advance, as a failure cannot be shrunk against a replica that remembers earlier examples.

@@ -23,6 +23,6 @@ def source_of(name: str) -> Path:
 async def build(name: str, directory: Path) -> Path:
     """Compile one of the libraries. Raises CommandFailed."""
     library = directory / f"{name}.so"
-    options = ("-shared", "-fPIC", "-O1", "-Wall", "-Werror")
+    options = ("-std=gnu23", "-shared", "-fPIC", "-O1", "-Wall", "-Werror")
     await run(COMPILER, *options, "-o", str(library), str(source_of(name)), "-ldl")
     return library

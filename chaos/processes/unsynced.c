@@ -3,7 +3,6 @@
  * fsync, with which a replica keeps what it is, stays honest: without that it would not start
  * again, and the lie would be found too early. */
 
-int fdatasync(int file) {
-    (void)file;
+int fdatasync([[maybe_unused]] int file) {
     return 0;
 }

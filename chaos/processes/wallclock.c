@@ -14,18 +14,18 @@
 #include <time.h>
 #include <unistd.h>
 
-#define SECOND 1000000000LL
+static constexpr int64_t SECOND = 1'000'000'000;
 
 static int (*real_gettime)(clockid_t, struct timespec *);
 static const volatile int64_t *moved_ns;
 
-__attribute__((constructor)) static void begin(void) {
+[[gnu::constructor]] static void begin() {
     real_gettime = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     const char *path = getenv("WALL_CLOCK_FILE");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0)
         return;
-    void *map = mmap(NULL, sizeof *moved_ns, PROT_READ, MAP_SHARED, file, 0);
+    void *map = mmap(nullptr, sizeof *moved_ns, PROT_READ, MAP_SHARED, file, 0);
     close(file);
     if (map != MAP_FAILED)
         moved_ns = map;
@@ -43,9 +43,8 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return failed;
 }
 
-int gettimeofday(struct timeval *restrict now, void *restrict zone) {
+int gettimeofday(struct timeval *restrict now, [[maybe_unused]] void *restrict zone) {
     struct timespec exact;
-    (void)zone;
     if (clock_gettime(CLOCK_REALTIME, &exact) != 0)
         return -1;
     now->tv_sec = exact.tv_sec;

@@ -15,7 +15,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from random import Random
-from typing import IO, Any, NamedTuple, TypeVar, cast
+from typing import IO, Any, NamedTuple, cast
 
 # A worker would import this during the first simulation, and its modules would keep that one's clocks and patches.
 import observe.extension  # noqa: F401
@@ -33,8 +33,6 @@ from raftstore.limits import RESTORE_EPOCH_GAP, SILENCE_S
 from raftstore.port import Checksum, Member, Status
 from raftstore.state.records import State
 from raftstore.types import FeedItem, Outcome, Txn
-
-T = TypeVar("T")
 
 # Far below the defaults, so that deletions happen within a schedule.
 RETENTION_S, CLEANUP_AGE_S = 60, 180
@@ -124,7 +122,7 @@ class Link:
         self._replica, self._store, self._process = replica, replica.store, process
         self.answer: Callable[[bytes], bytes] | None = None
 
-    async def _ask(self, work: Coroutine[Any, Any, T], timeout_s: float, error: type[Exception]) -> T:
+    async def _ask[T](self, work: Coroutine[Any, Any, T], timeout_s: float, error: type[Exception]) -> T:
         """A store that was frozen still carries the request out, also if the worker has given up."""
         task = self._store.spawn(work)
         task.add_done_callback(lambda done: done.cancelled() or done.exception())

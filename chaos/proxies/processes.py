@@ -15,11 +15,9 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from functools import cache, partial
 from types import FunctionType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from chaos.virtual_time import VirtualLoop
-
-T = TypeVar("T")
 
 BEGIN_S = 1.8e9  # Unix seconds at which a simulation begins
 DAY_S = 86_400
@@ -66,10 +64,10 @@ class Process:
         self._context = contextvars.Context()
         self._context.run(_CURRENT.set, self)
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         return asyncio.create_task(work, context=self._context.copy())
 
-    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         return self._context.copy().run(function, *arguments)
 
     def freeze(self) -> None:
@@ -133,7 +131,7 @@ class ProcessLoop(VirtualLoop):
         task.add_done_callback(self._tasks.pop)
         return task
 
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override,unused-ignore]
+    def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override,unused-ignore]
         """Run the function at once. Virtual time would run away while a real thread signs a certificate."""
         return super().run_in_executor(None, func, *args)
 
@@ -163,7 +161,7 @@ class ProcessLoop(VirtualLoop):
         self.resume()
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run `work` to its end. Meanwhile the module `time` has the clocks of the current process."""
     loop = ProcessLoop()
 

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
 from types import ModuleType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -32,10 +32,9 @@ from cp.http_errors import bad_request
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from mesh.kinds.base import Kind
-from raftmesh_api.endpoint import Endpoint, RequestT, ResponseT
+from raftmesh_api.endpoint import Endpoint
 
 Function = Callable[..., Awaitable[Any]]
-F = TypeVar("F", bound=Function)
 Json = dict[str, Any]
 
 GUI_PATH = "/gui"
@@ -64,7 +63,7 @@ class Operation:
 
 
 @dataclass(frozen=True)
-class Reply(Generic[ResponseT]):
+class Reply[ResponseT]:
     """A typed response that needs headers, or another status than 200."""
 
     body: ResponseT
@@ -74,7 +73,7 @@ class Reply(Generic[ResponseT]):
 
 
 @dataclass(frozen=True)
-class JsonReply(Generic[ResponseT]):
+class JsonReply[ResponseT]:
     """A response that is assembled as JSON, because the request decides which members it has.
 
     Prefer a struct: mypy cannot compare this body with the declared type, so a test has to
@@ -126,7 +125,7 @@ class Route:
         return handle
 
 
-def route(
+def route[F: Function](
     *endpoints: Endpoint[Any, Any] | str,
     right: Right,
     scope: Scope = Scope.CLUSTER,
@@ -180,7 +179,9 @@ def route(
     return declare
 
 
-async def read_body(request: web.Request, endpoint: Endpoint[RequestT, Any], title: str) -> RequestT:
+async def read_body[RequestT](
+    request: web.Request, endpoint: Endpoint[RequestT, Any], title: str
+) -> RequestT:
     """Return the request body as the endpoint's request type. Raises Problem: 400 with that title, 413 or 415."""
     try:
         return msgspec.convert(await read_object(request, title), endpoint.request)

@@ -113,7 +113,7 @@ def _parsed(token: str) -> PodToken | None:
         namespace, pod, uid, account = (str(name)[:253] for name in names)
         audiences = (audiences,) if isinstance(audiences, str) else tuple(map(str, audiences))
         return PodToken(digest, namespace, pod, uid, account, audiences, float(claims["exp"]))
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except KeyError, TypeError, ValueError, OverflowError:
         # `check_name` refuses a token without a pod UID.
         return PodToken(digest, "", "", "", "", (), 0.0)
 

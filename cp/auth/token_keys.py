@@ -79,7 +79,7 @@ class Verifier:
         """
         try:
             kid = key_id(token)
-        except (jwt.PyJWTError, ValueError):
+        except jwt.PyJWTError, ValueError:
             return {}
         pems = candidate_keys(reader, keys, kid, self.public_keys(keys), use_secrets=self.use_secrets)
         return claims_if_signed(token, pems)

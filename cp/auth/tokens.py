@@ -273,7 +273,7 @@ def sign(pem: bytes, kid: str, claims: Mapping[str, Any], now_s: int, valid_s: f
 
 
 def _signed(pem: bytes, kid: str, claims: dict[str, Any]) -> str:
-    return jwt.encode(claims, _private(pem), algorithm=ALGORITHM, headers={"kid": kid})
+    return jwt.encode(claims, jwt.Key.load(_private(pem), ALGORITHM), headers={"kid": kid})
 
 
 def _with_id_and_times(claims: Mapping[str, Any], now_s: int, valid_s: float) -> dict[str, Any]:
@@ -322,7 +322,7 @@ def unverified_claims(token: str) -> dict[str, Any]:
         return dict(known.claims)
     try:
         return jwt.decode(token, options={"verify_signature": False})
-    except (jwt.PyJWTError, ValueError):
+    except jwt.PyJWTError, ValueError:
         return {}
 
 
@@ -402,7 +402,7 @@ def claims_if_signed(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
     """Return a token's claims if one of the keys signed it, otherwise {}. Expiry and revocation are not checked."""
     try:
         return dict(_signed_claims(token, pems)) if pems else {}
-    except (jwt.PyJWTError, ValueError):
+    except jwt.PyJWTError, ValueError:
         return {}
 
 
@@ -433,7 +433,7 @@ def _signed_claims(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
 def _check_signature(token: str, pem: bytes) -> dict[str, Any]:
     # `_check_times` checks the times against the cluster's clock. PyJWT would use this machine's.
     options: Any = {"verify_exp": False, "verify_nbf": False, "verify_iat": False, "verify_aud": False}
-    claims = jwt.decode(token, read_public_key(pem), algorithms=[ALGORITHM], options=options)
+    claims = jwt.decode(token, jwt.Key.load(read_public_key(pem), ALGORITHM), options=options)
     if len(token) <= _SIGNED_CHARS_MAX:
         if len(_SIGNED) >= _SIGNED_MAX:
             _SIGNED.clear()

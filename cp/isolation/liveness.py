@@ -23,7 +23,7 @@ def signs_of_life(pid: int, activity: Path) -> object | None:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
         state, user_ticks, system_ticks = fields[0], fields[11], fields[12]
         return None if state == b"R" else (user_ticks, system_ticks, activity.stat().st_mtime_ns)
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return None
 
 

@@ -57,7 +57,7 @@ class ClusterKey:
         iv, encrypted = sealed[:_IV_BYTES], sealed[_IV_BYTES:]
         try:
             plain = AESGCM(self._derive("state")).decrypt(iv, encrypted, nonce.encode())
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             return None
         return msgspec.json.decode(plain, type=HostState)
 

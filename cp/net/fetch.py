@@ -9,21 +9,19 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import aiohttp
 import msgspec
 
 from cp.net.api_client import why
 
-T = TypeVar("T")
-
 
 class FetchError(Exception):
     """An HTTP request got no usable response. The message begins with the URL, and quotes neither body."""
 
 
-class Response(NamedTuple, Generic[T]):
+class Response[T](NamedTuple):
     """The status code and the complete body of an HTTP response, which may be an error response."""
 
     status: int
@@ -108,7 +106,7 @@ async def fetch(
     return Response(response.status, body)
 
 
-async def fetch_json(
+async def fetch_json[T](
     session: aiohttp.ClientSession, url: str, body_type: type[T], *, bytes_max: int, **request: Any
 ) -> Response[T]:
     """Send an HTTP request as `fetch` does, and decode the response's JSON body as `body_type`.
@@ -119,5 +117,5 @@ async def fetch_json(
     status, body = await fetch(session, url, bytes_max=bytes_max, **request)
     try:
         return Response(status, msgspec.json.decode(body, type=body_type))
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         raise FetchError(f"{url}: status {status} without the expected JSON object") from None

@@ -18,7 +18,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 from aiohttp import web
 
@@ -31,10 +31,8 @@ from xds.server.budgets import CpuBudget, MemoryBudget
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-C = TypeVar("C", bound=Hashable)
 
-
-class Deadlines(Generic[C]):
+class Deadlines[C: Hashable]:
     """The running timeouts of items that all have the same duration, oldest first. The caller supplies the time."""
 
     def __init__(self, timeout_s: float) -> None:

@@ -17,7 +17,7 @@ import importlib
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from cp.api.context import Context
 from cp.api.routing import Route, routes_in
@@ -28,7 +28,6 @@ from cp.zones.queries.serving import ZoneQueryServer
 
 log = logging.getLogger(__name__)
 
-WorkerT = TypeVar("WorkerT")
 
 # The settings are tested here, so that a worker does not pay for importing an extension that it does not use.
 EXTENSIONS: Mapping[str, Callable[[Config], bool]] = {
@@ -49,7 +48,7 @@ class Stage(enum.Enum):
     CLUSTER_JOINED = enum.auto()  # proxies and zones are not served yet
 
 
-class Component(NamedTuple, Generic[WorkerT]):
+class Component[WorkerT](NamedTuple):
     """A part of a worker.
 
     Attributes:
@@ -66,7 +65,7 @@ class Component(NamedTuple, Generic[WorkerT]):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Extension(Generic[WorkerT]):
+class Extension[WorkerT]:
     """The parts that an extension adds to each worker.
 
     Attributes:

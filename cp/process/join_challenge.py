@@ -59,7 +59,7 @@ async def ask_name(config: Config) -> Responses:
     """Ask every address of the name; none if it cannot be resolved. Raises SettingsError for the secret."""
     try:
         return await ask_hosts(config, await addresses_of(config.cluster.dns_name))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return Responses()
 
 

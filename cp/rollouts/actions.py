@@ -95,7 +95,7 @@ def check_well_formed(state: MeshState, rollout: Rollout) -> None:
     try:
         for step in rollout.steps:
             state.at(rollout, step)
-    except (LookupError, TypeError, ValueError, AttributeError, BadRequest, Invalid):
+    except LookupError, TypeError, ValueError, AttributeError, BadRequest, Invalid:
         raise refusal from None
 
 

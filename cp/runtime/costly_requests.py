@@ -5,19 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from cp.http_errors import Problem
 from cp.limits import INLINE_WORK_MAX
 from mesh.work import Meter, Overrun, run_metered
 
-R = TypeVar("R")
-
 # One thread: more would only compete with the event loop for the processor.
 _THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="costly")
 
 
-async def within_budget(name: str, remedy: str, function: Callable[..., R], *args: Any) -> R:
+async def within_budget[R](name: str, remedy: str, function: Callable[..., R], *args: Any) -> R:
     """Call a side-effect-free function under a work budget. If it proves costly, restart it in a thread.
 
     Args:

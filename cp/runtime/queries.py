@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
@@ -23,8 +23,6 @@ from raftstore.port import Workers
 
 log = logging.getLogger(__name__)
 
-RequestT = TypeVar("RequestT")
-ResponseT = TypeVar("ResponseT")
 
 NO_REQUEST: type[None] = type(None)
 OK = b"ok\n"
@@ -37,7 +35,7 @@ class QueryError(Exception):
 
 
 @dataclass(frozen=True)
-class Query(Generic[RequestT, ResponseT]):
+class Query[RequestT, ResponseT]:
     """The declaration of a query.
 
     Attributes:
@@ -77,7 +75,9 @@ class WorkerQueryServer:
     def __init__(self) -> None:
         self._handlers: dict[str, tuple[Query[Any, Any], Callable[[Any], Any]]] = {}
 
-    def serve(self, query: Query[RequestT, ResponseT], handler: Callable[[RequestT], ResponseT]) -> None:
+    def serve[RequestT, ResponseT](
+        self, query: Query[RequestT, ResponseT], handler: Callable[[RequestT], ResponseT]
+    ) -> None:
         """Register the handler of a query. It runs on the event loop, so it must not block."""
         assert query.name not in self._handlers, f"two queries are named {query.name!r}"
         self._handlers[query.name] = query, handler
@@ -94,7 +94,7 @@ class WorkerQueryServer:
             return ERROR + str(error).encode()
 
 
-class WorkerResponses(NamedTuple, Generic[ResponseT]):
+class WorkerResponses[ResponseT](NamedTuple):
     """The result of a query to all workers.
 
     Attributes:
@@ -107,7 +107,7 @@ class WorkerResponses(NamedTuple, Generic[ResponseT]):
     errors: dict[str, str]
 
 
-async def ask_all(
+async def ask_all[RequestT, ResponseT](
     workers: Workers, query: Query[RequestT, ResponseT], request: RequestT
 ) -> WorkerResponses[ResponseT]:
     """Send a query to all workers of all replicas, including this one.

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, cast
 
 
 class Services:
@@ -21,13 +19,13 @@ class Services:
             for service_type in type(service).__mro__:
                 self._instances.setdefault(service_type, service)
 
-    def get(self, service_type: type[T]) -> T:
+    def get[T](self, service_type: type[T]) -> T:
         """Return the instance of a class, such as ResourceWriter. Raises LookupError if none was added."""
         if service_type not in self._instances:
             raise LookupError(f"this worker has no {service_type.__name__}")
         return cast(T, self._instances[service_type])
 
-    def get_or_create(self, create: Callable[..., T], *arguments: object) -> T:
+    def get_or_create[T](self, create: Callable[..., T], *arguments: object) -> T:
         """Return an object that needs no start, such as a lock, a cache or a client.
 
         Args:

@@ -80,7 +80,7 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
     if source.inline is not None:
         try:
             return base64.b64decode(source.inline, validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise _Missing("could not load data: inline has to be base64-encoded bytes") from None
     if source.secret is None:
         return None
@@ -119,12 +119,12 @@ def _signer_errors(path: str, certificate: x509.Certificate) -> Iterator[FieldEr
     try:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value
         is_authority = constraints.ca
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         is_authority = False
     try:
         usage = certificate.extensions.get_extension_for_class(x509.KeyUsage).value
         signs, agrees = usage.key_cert_sign, usage.key_agreement
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         signs = agrees = False
     if not is_authority:
         rule = "see X509-SVID: 4.1. Basic Constraints"

@@ -22,7 +22,6 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import TypeVar
 
 from cp.auth import tokens
 from cp.auth.roles import Edit
@@ -45,7 +44,6 @@ from raftstore.errors import Overloaded, StoreError, UnknownOutcome
 from raftstore.port import Store
 from raftstore.types import Outcome, Txn
 
-T = TypeVar("T")
 Amend = Callable[[Plan], object]
 """Adds writes to a plan, or refuses it by raising Problem. It runs for each attempt, so it must do nothing else."""
 # The HTTP statuses that a stale view can cause: invalid (no such mesh), forbidden (no such role), not found,
@@ -85,7 +83,7 @@ def allow_everything(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> 
     """Allow any write. Passing this function as the authorization check marks a write as the control plane's own."""
 
 
-async def run_check(check: Callable[[View], T], view: View) -> T:
+async def run_check[T](check: Callable[[View], T], view: View) -> T:
     """Call a function that checks or plans a write, and return its result. A costly call is moved to a thread.
 
     Raises:
@@ -201,7 +199,7 @@ class ResourceWriter:
         without = (mesh for mesh in created if not tokens.of_dataplanes(mesh).exist(made.view))
         return list(islice(without, KEYS_PER_WRITE_MAX))
 
-    async def check_with_view(self, check: Callable[[View], T]) -> T:
+    async def check_with_view[T](self, check: Callable[[View], T]) -> T:
         """Call `check` with this worker's view, and return its result.
 
         If it raises a Problem that a stale view could have caused, catch up with the leader, and call it once more if

@@ -86,7 +86,7 @@ def _parse_response(url: str, response: Response) -> TokenResponse:
                 return TokenResponse(
                     Outcome.VALID, body["token"], float(body["renewIn"]), float(body["expiresIn"])
                 )
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             pass
         return TokenResponse(Outcome.UNREACHABLE, f"{url}: the response contains no token")
     if response.status in (404, 405):

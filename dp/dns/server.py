@@ -198,7 +198,7 @@ class DnsServer:
                     answer = await self._resolve_by_tcp(query)
                     writer.write(len(answer).to_bytes(2, "big") + answer)
                     await writer.drain()
-        except (TimeoutError, asyncio.IncompleteReadError, ConnectionError, Invalid):
+        except TimeoutError, asyncio.IncompleteReadError, ConnectionError, Invalid:
             pass
         finally:
             self._clients -= 1

@@ -34,7 +34,7 @@ def parse_bootstrap(bootstrap: bytes) -> Mapping[str, Any]:
 def _load(text: str) -> object:
     try:
         return json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         # Only Kuma and earlier releases send YAML, whose parser is expensive to import.
         from mesh.formats.yaml_loader import load
 

@@ -196,7 +196,7 @@ def _send_http1(address: str, port: int) -> bytes:
         with socket.create_connection((address, port), PROBE_S) as connection:
             connection.sendall(b"OPTIONS / HTTP/1.0\r\nHost: localhost\r\n\r\n")
             return connection.recv(_RESPONSE_BYTES_MAX)
-    except (ConnectionResetError, BrokenPipeError):
+    except ConnectionResetError, BrokenPipeError:
         return b""
 
 

@@ -66,7 +66,7 @@ class SocketCheck:
                 return False
             if self._is_refused(application):
                 return True
-        except (OSError, ValueError):
+        except OSError, ValueError:
             # A sandbox may forbid netlink, and the address may be a host name.
             return False
         self._forwarded.add(application)

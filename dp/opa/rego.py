@@ -222,7 +222,7 @@ def _run(opa: str, arguments: Sequence[str], deadline: float) -> dict[str, Any]:
         output: dict[str, Any] = json.loads(done.stdout or done.stderr or "{}")
     except subprocess.TimeoutExpired:
         raise OSError(f"`opa {arguments[0]}` did not finish in time") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise OSError(f"the output of `opa {arguments[0]}` is unreadable; use OPA 1.0 or newer") from None
     if done.returncode and not output.get("errors"):
         raise OSError(f"`opa {arguments[0]}` exited with status {done.returncode}")

@@ -39,7 +39,7 @@ class Exporter:
             return await self._channel.call(self._method, request, target.headers, target.timeout_s)
         except Failed as error:
             raise RpcError(UNAVAILABLE, str(error)) from None
-        except (ValueError, TypeError):  # their messages quote the header
+        except ValueError, TypeError:  # their messages quote the header
             raise RpcError("INVALID_ARGUMENT", "OTEL_EXPORTER_OTLP_HEADERS: has an invalid header") from None
 
     async def _post(self, request: bytes) -> bytes:

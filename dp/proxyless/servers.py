@@ -38,6 +38,6 @@ async def is_still_serving(work_dir: Path) -> bool:
             async with asyncio.timeout(CONNECT_S):
                 _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
             writer.close()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return bool(addresses)

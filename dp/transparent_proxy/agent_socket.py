@@ -75,7 +75,7 @@ def _next_outcome(listening: socket.socket) -> Outcome | None:
                 return None
             connection.sendall(READY)
             return msgspec.json.decode(stream.read(OUTCOME_BYTES_MAX), type=Outcome)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

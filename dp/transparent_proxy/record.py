@@ -77,7 +77,7 @@ def read() -> Installed | None:
     """Return the record of the installed rules; None if there are none, or if another program installed them."""
     try:
         settings = json.loads(path().read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     host = settings.pop("host", {"has_ipv6": settings["ipFamilyMode"] != "ipv4"})
     if "cookie" in host and host["cookie"] != _cookie():

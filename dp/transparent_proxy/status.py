@@ -41,5 +41,5 @@ def read() -> str:
     try:
         written_s, _, problem = path().read_text().partition(" ")
         return STOPPED if time.monotonic() - float(written_s) > STALE_S else problem
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""

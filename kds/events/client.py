@@ -49,7 +49,7 @@ async def run(channel: grpc.aio.Channel, link: EventLink, metadata: Sequence[tup
         # Wait for Global's first message: if the call is refused during a write, gRPC loses the status.
         if hello := await call.read():
             await link.run(_messages(call, hello), call.write)
-    except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+    except grpc.aio.AioRpcError, asyncio.InvalidStateError:
         # The call has ended, and its status is raised below. A write after the end raises InvalidStateError.
         pass
     finally:

@@ -114,7 +114,7 @@ class Sender:
             return False
         try:
             _, first = next(self._live.history.oldest_first(self.position))
-        except (Compacted, StopIteration):
+        except Compacted, StopIteration:
             return False
         if first.commit is not commit:
             return False

@@ -9,14 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Generator
 from time import perf_counter
-from typing import TypeVar
 
-T = TypeVar("T")
-Steps = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 SLICE_S = 0.005
 
 
-def at_once(steps: Steps[T]) -> T:
+def at_once[T](steps: Steps[T]) -> T:
     """Run a stepwise computation to its end without pausing, and return its result."""
     while True:
         try:
@@ -26,7 +24,7 @@ def at_once(steps: Steps[T]) -> T:
             return result
 
 
-async def in_slices(steps: Steps[T]) -> T:
+async def in_slices[T](steps: Steps[T]) -> T:
     """Run a stepwise computation and return its result, yielding to the event loop every SLICE_S seconds."""
     until = perf_counter() + SLICE_S
     while True:

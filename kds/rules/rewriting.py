@@ -209,7 +209,7 @@ def _source_3_0(source: DataSource) -> DataSource | None:
     if source.inline is not None:
         try:
             text = base64.b64decode(source.inline).decode()
-        except (binascii.Error, UnicodeDecodeError):
+        except binascii.Error, UnicodeDecodeError:
             return None
     return DataSource(type="InsecureInline", insecure_inline=InsecureInline(value=text)) if text else None
 

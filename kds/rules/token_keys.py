@@ -78,7 +78,7 @@ def _public_pem(pem: bytes) -> bytes | None:
             public = key.public_key()
         else:
             public = serialization.load_pem_public_key(pem)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         return None
     if not isinstance(public, rsa.RSAPublicKey):
         return None

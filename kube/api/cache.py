@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Hashable, Iterable, Mapping
-from typing import Generic, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
-from kube.api.objects import Ref, T, Watch
+from kube.api.objects import Ref, Watch
 
 log = logging.getLogger(__name__)
 
@@ -26,7 +26,7 @@ class Failure(NamedTuple):
     message: str
 
 
-class Objects(Generic[T]):
+class Objects[T]:
     """The indexed cache of one watch's objects, like an informer's store.
 
     Attributes:

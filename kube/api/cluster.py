@@ -12,7 +12,7 @@ from cp.runtime.background_tasks import BackgroundTasks
 from kube.api.cache import ALL_NAMESPACES, Failure, Objects
 from kube.api.client import Api, ApiFailure
 from kube.api.events import Events
-from kube.api.objects import T, Watch
+from kube.api.objects import Watch
 from kube.api.reflector import Reflector, revision_of
 from mesh.tasks.concurrency import run_all
 
@@ -50,7 +50,7 @@ class Cluster:
         self._shared: dict[Watch[Any], _Shared] = {}
         self._tasks = BackgroundTasks()
 
-    def watch(self, watch: Watch[T]) -> tuple[Objects[T], Callable[[], None]]:
+    def watch[T](self, watch: Watch[T]) -> tuple[Objects[T], Callable[[], None]]:
         """Return a shared watch's object cache, and a function that the caller must call once to release it.
 
         The watch starts with its first user, and stops when the last one has released it.

@@ -16,11 +16,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-T = TypeVar("T")
 Json = dict[str, Any]
 
 
@@ -107,7 +106,7 @@ class ApiObject(Fields, frozen=True):
 
 
 @dataclass(frozen=True, eq=False)
-class Watch(Generic[T]):
+class Watch[T]:
     """Which objects to follow, and what to keep of each. All users of one instance share one list-and-watch.
 
     Attributes:

@@ -12,13 +12,13 @@ import logging
 import random
 import sys
 from contextlib import aclosing
-from typing import Any, Generic
+from typing import Any
 
 import msgspec
 
 from kube.api.cache import Cause, Failure, Objects
 from kube.api.client import Api, ApiFailure, failure_in, path_of, selectors
-from kube.api.objects import Ref, T
+from kube.api.objects import Ref
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
 
@@ -64,7 +64,7 @@ def revision_of(resource_version: str) -> int:
     return int(resource_version) if resource_version.isdecimal() else 0
 
 
-class Reflector(Generic[T]):
+class Reflector[T]:
     """Lists and watches one namespace, or all, to keep a cache current while `run` runs.
 
     Attributes:

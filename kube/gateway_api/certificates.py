@@ -62,7 +62,7 @@ def _parse(chain_pem: bytes, key_pem: bytes) -> Bundle:
     try:
         chain = x509.load_pem_x509_certificates(chain_pem)
         public_key = chain[0].public_key()
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         raise ValueError("tls.crt is not a certificate chain in PEM") from None
     try:
         key = load_private_key(key_pem)

@@ -26,7 +26,6 @@ from kube.api.objects import (
     Fields,
     Meta,
     Ref,
-    T,
     Watch,
 )
 from kube.injection.keys import EXCLUDE_INBOUND_PORTS
@@ -226,7 +225,7 @@ class Reporter:
         self._meshed = self._watch(PODS)
         self._unmeshed = self._watch(UNMESHED_PODS)
 
-    def _watch(self, watch: Watch[T]) -> Objects[T]:
+    def _watch[T](self, watch: Watch[T]) -> Objects[T]:
         objects, release = self._cluster.watch(watch)
         self._context.on_stop(release)
         return objects

@@ -63,7 +63,7 @@ def _errors(operation: object) -> Iterator[str]:
     if operation["op"] in ("add", "replace"):
         try:
             _value(operation)
-        except (TypeError, ValueError, RecursionError):
+        except TypeError, ValueError, RecursionError:
             yield """.value: must be a string that contains JSON, such as '"1Gi"' or '{"name": "A"}'"""
 
 
@@ -83,7 +83,7 @@ def patched(container: Json, patches: Sequence[Mapping[str, Any]], section: Sect
         for index, operation in enumerate((patch.get("spec") or {}).get(section) or ()):
             try:
                 container = _applied(container, operation)
-            except (PatchError, RecursionError):  # whose text may quote the container
+            except PatchError, RecursionError:  # whose text may quote the container
                 raise Refused(
                     f"{where}: spec.{section}[{index}]: cannot {operation['op']} {operation['path'][:100]} in "
                     f"container {name}; correct the path"

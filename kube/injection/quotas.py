@@ -82,6 +82,6 @@ def _is_guaranteed(container: Json) -> bool:
         # A request defaults to its limit.
         requests = limits | (container["resources"].get("requests") or {})
         pairs = [(amount_of(requests[name]), amount_of(limits[name])) for name in _RESOURCES]
-    except (KeyError, TypeError, ValueError):  # the API server reports invalid values
+    except KeyError, TypeError, ValueError:  # the API server reports invalid values
         return False
     return all(limit and request == limit for request, limit in pairs)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -23,8 +23,6 @@ from mesh.kinds.proxies.dataplane_networking import (
     validate_networking,
 )
 from mesh.resource import MESH
-
-T = TypeVar("T")
 
 GATEWAY, INJECTION = "kuma.io/gateway", "kuma.io/sidecar-injection"
 SWITCHES = {"enabled": True, "true": True, "yes": True, "disabled": False, "false": False, "no": False}
@@ -83,7 +81,7 @@ class Annotations:
         self.errors: list[str] = []
         self._annotations = annotations
 
-    def _get(self, name: str, parse: Callable[[str], T]) -> T | None:
+    def _get[T](self, name: str, parse: Callable[[str], T]) -> T | None:
         text = self._annotations.get(name)
         try:
             if text is not None and len(text) > _CHARS_MAX:

@@ -8,10 +8,9 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Generic
 
 from kube.api.cache import ALL_NAMESPACES, Objects
-from kube.api.objects import Ref, T, Watch
+from kube.api.objects import Ref, Watch
 
 
 class Stage(enum.IntEnum):
@@ -33,7 +32,7 @@ DURATIONS_S = {Stage.PREPARING: 3.0, Stage.OVERLAPPING: 0.25, Stage.SWITCHED: 0.
 
 
 @dataclass(frozen=True)
-class Transition(Generic[T]):
+class Transition[T]:
     """A make-before-break change of a Kubernetes object in progress: its previous version, and the current stage."""
 
     former: T
@@ -41,7 +40,7 @@ class Transition(Generic[T]):
 
 
 @dataclass(frozen=True)
-class StagedChanges(Generic[T]):
+class StagedChanges[T]:
     """Declares which updates of a Kubernetes kind reach proxies in make-before-break stages, not all at once.
 
     Attributes:
@@ -53,7 +52,7 @@ class StagedChanges(Generic[T]):
     applies: Callable[[T, T], bool]
 
 
-class Transitions(Generic[T]):
+class Transitions[T]:
     """Tracks the make-before-break changes that are in progress for the objects of one Kubernetes kind.
 
     Subscribers of `objects` are notified as for a Kubernetes watch.

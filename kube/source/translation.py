@@ -16,18 +16,17 @@ import enum
 import time
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 from cp.runtime.settings.schema import Config
 from kube.api.cache import Objects
-from kube.api.objects import Event, Json, T, Watch
+from kube.api.objects import Event, Json, Watch
 from kube.source.transitions import StagedChanges
 from mesh.documents.json_form import rfc3339
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from mesh.view import KIND
 
-U = TypeVar("U")
 MESSAGE_CHARS_MAX = 4_096
 EXISTENCE = "exists"
 """Marks the dependency keys of `Inputs.has`."""
@@ -108,12 +107,12 @@ class Inputs:
         self.reader: Reader = _RecordingReader(view, self.dependencies)
         self._objects = objects
 
-    def get(self, watch: Watch[U], namespace: str, name: str) -> U | None:
+    def get[U](self, watch: Watch[U], namespace: str, name: str) -> U | None:
         """Return a cached Kubernetes object, or None if it does not exist, and record a dependency on it either way."""
         self.dependencies.add((watch, namespace, name))
         return self._listed(watch, namespace).get(namespace, name)
 
-    def lookup(self, watch: Watch[U], namespace: str | None, index: str, value: Hashable) -> list[U]:
+    def lookup[U](self, watch: Watch[U], namespace: str | None, index: str, value: Hashable) -> list[U]:
         """Return the cached objects that have `value` in the named index, in one namespace or in all if it is None.
 
         The query is recorded, so the calling translator runs again when its result changes.
@@ -121,7 +120,7 @@ class Inputs:
         self.dependencies.add((watch, namespace, index, value))
         return self._listed(watch, namespace).lookup(namespace, index, value)
 
-    def has(self, watch: Watch[U], namespace: str, index: str, value: Hashable) -> bool:
+    def has[U](self, watch: Watch[U], namespace: str, index: str, value: Hashable) -> bool:
         """Return whether a cached object of a namespace has `value` in the named index.
 
         Unlike after `lookup`, the calling translator runs again only when an object gains or loses that value.
@@ -129,7 +128,7 @@ class Inputs:
         self.dependencies.add((watch, namespace, index, value, EXISTENCE))
         return bool(self._listed(watch, namespace).lookup(namespace, index, value))
 
-    def values(self, watch: Watch[U], namespace: str | None = None) -> list[U]:
+    def values[U](self, watch: Watch[U], namespace: str | None = None) -> list[U]:
         """Return all cached objects of a watched kind in one namespace, or in all if it is None, in sorted order.
 
         The calling translator runs again whenever such an object is created, changed or deleted.
@@ -137,7 +136,7 @@ class Inputs:
         self.dependencies.add((watch, namespace))
         return self._listed(watch, namespace).values(namespace)
 
-    def _listed(self, watch: Watch[U], namespace: str | None) -> Objects[U]:
+    def _listed[U](self, watch: Watch[U], namespace: str | None) -> Objects[U]:
         objects = self._objects[watch]
         # An incomplete cache would make existing objects look deleted.
         if not objects.is_listed(namespace):
@@ -167,7 +166,7 @@ class _RecordingReader:
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Translator(Generic[T]):
+class Translator[T]:
     """Declares how the Kubernetes objects of one kind become mesh resources. All of its functions must be pure.
 
     Attributes:

@@ -211,7 +211,7 @@ class ResourceWebhooks:
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 return await self._get(kind, "", name) or {}
-        except (ApiFailure, TimeoutError):
+        except ApiFailure, TimeoutError:
             return None
 
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from mesh.admission.admit import Sent
 from mesh.admission.labels import ControlPlane
 from mesh.proxies.coverage import Gap
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
-
-T = TypeVar("T")
 
 
 class Write(NamedTuple):
@@ -73,7 +71,7 @@ class AnalysisContext:
         """The name of the local zone, or "" on Global."""
         return "" if self.is_global else self.control_plane.zone
 
-    def shared(self, compute: Callable[..., T], *arguments: Hashable) -> T:
+    def shared[T](self, compute: Callable[..., T], *arguments: Hashable) -> T:
         """Return `compute(self, *arguments)`, which is called only once for all analyzers and resources."""
         key = (compute, arguments)
         if key not in self._results:

@@ -14,14 +14,12 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
 from functools import cache
-from typing import TypeVar
 
 from mesh.analysis.codes import CODES
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
-Function = TypeVar("Function", bound=Callable[..., Iterable[Diagnostic]])
 Wording = Callable[[Resource, Diagnostic], str]
 """Formats a diagnostic as a warning in the response to a write."""
 
@@ -91,7 +89,7 @@ def verbatim(resource: Resource, diagnostic: Diagnostic) -> str:
 _ANALYZERS: dict[str, Analyzer] = {}
 
 
-def analyzer(
+def analyzer[Function: Callable[..., Iterable[Diagnostic]]](
     *codes: str,
     needs: Needs,
     inputs: Collection[str] = (),

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from importlib import import_module
 from types import ModuleType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from mesh.analysis import analyzers
 from mesh.analysis.context import AnalysisContext
@@ -22,8 +22,6 @@ from mesh.reader import Reader
 from mesh.records import UNREACHABLE_ZONES
 from mesh.resource import Resource, ResourceKey
 from mesh.work import Meter, Overrun, run_metered
-
-T = TypeVar("T")
 
 
 def load_analyzers(package: ModuleType) -> None:
@@ -50,7 +48,7 @@ class Budget:
         """Whether no work is left for another resource."""
         return self._work_left <= 0
 
-    def run(self, function: Callable[..., T], *arguments: Any) -> T | None:
+    def run[T](self, function: Callable[..., T], *arguments: Any) -> T | None:
         """Return `function(*arguments)`, or None if it exceeds the limit for one resource or the remaining budget."""
         meter = Meter("computing a status", min(STATUS_WORK_MAX, self._work_left))
         try:

@@ -159,7 +159,7 @@ def _decode_fast(raw: bytes, kind: Kind) -> Resource | None:
         return None
     try:
         return _typed(raw, kind)
-    except (msgspec.ValidationError, RecursionError):
+    except msgspec.ValidationError, RecursionError:
         return None
 
 

@@ -39,7 +39,7 @@ def certificates_in(*texts: bytes) -> list[bytes]:
     for block in _CERTIFICATE.findall(b"\n".join(texts)):
         try:
             certificates[x509.load_pem_x509_certificate(block).public_bytes(Encoding.PEM)] = None
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             continue
     return list(certificates)
 
@@ -55,7 +55,7 @@ def public_keys_in(text: bytes) -> list[bytes]:
         try:
             key = x509.load_pem_x509_certificate(pem).public_key()
             keys.append(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo))
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             keys.append(pem)
     return keys
 

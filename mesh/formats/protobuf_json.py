@@ -12,7 +12,7 @@ import json
 import re
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import inspect as mi
@@ -24,7 +24,6 @@ _VARIANTS = re.compile(rb'"[a-z][a-zA-Z0-9]*_[a-zA-Z0-9_]*":|\\[rn]|[\[:,]null')
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 _WHOLE = re.compile(r"-?(0|[1-9][0-9]*)")
 _DIGITS_MAX = 40
-_T = TypeVar("_T")
 _BREAKS = str.maketrans("", "", "\r\n")
 
 
@@ -38,7 +37,7 @@ def normalize(declared: Any, value: Any) -> Any:
     return _plain(_info(declared), value)
 
 
-def read(declared: type[_T], value: Any) -> _T:
+def read[T](declared: type[T], value: Any) -> T:
     """Normalize a Protobuf JSON value and convert it to the declared type. Raises Invalid with all its errors."""
     plain = normalize(declared, value)
     if errors := structural.validation_errors(declared, plain, ""):

@@ -17,15 +17,13 @@ import contextlib
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, Generic, Literal, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 import msgspec
 from msgspec import Struct
 
 from mesh.formats.booleans import parse_bool
 from mesh.formats.durations import format_s, parse_s
-
-S = TypeVar("S", bound=Struct)
 
 PREFIXES = ("KUMA_", "RAFTMESH_")  # later ones win
 HIDDEN = "*****"
@@ -115,7 +113,7 @@ class Setting:
         )
 
 
-class Schema(Generic[S]):
+class Schema[S: Struct]:
     """The settings that a struct declares, by path. Each field needs a default; one that is a struct is a section.
 
     Args:
@@ -176,7 +174,7 @@ class Schema(Generic[S]):
         return tree
 
 
-class Loader(Generic[S]):
+class Loader[S: Struct]:
     """Collects the values of one schema's settings from several sources, of which later ones win.
 
     Attributes:
@@ -292,7 +290,7 @@ def _settings_of(section: Struct, prefix: str = "", attributes: tuple[str, ...] 
             yield Setting(path, env, names, field.type, default, **extra)
 
 
-def _with_values(section: S, values: Mapping[str, Any], prefix: str = "") -> S:
+def _with_values[S: Struct](section: S, values: Mapping[str, Any], prefix: str = "") -> S:
     fields = {}
     # Not msgspec.structs.fields, which evaluates all annotations at each call.
     for name, key in zip(section.__struct_fields__, section.__struct_encode_fields__, strict=True):

@@ -44,7 +44,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Flag, auto
-from typing import Annotated, Any, ClassVar, Generic, Literal, TypeGuard, TypeVar, cast, dataclass_transform
+from typing import Annotated, Any, ClassVar, Literal, TypeGuard, cast, dataclass_transform
 
 import msgspec
 from msgspec import Meta
@@ -52,7 +52,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.formats.durations import DURATION_CHARS_MAX, DURATION_PATTERN
 from mesh.reader import Reader
-from mesh.resource import ConfigT, Resource, SpecT, StatusT
+from mesh.resource import Resource
 
 
 def default(value: Any) -> Any:
@@ -145,10 +145,9 @@ class Kds(Flag):
     WRITABLE_ON_ZONE = auto()
 
 
-_T = TypeVar("_T")
 Scope = Literal["global", "mesh"]
-Validator = Callable[[Resource[SpecT], Reader], Iterable[FieldError]]
-Warner = Callable[[Resource[SpecT]], Iterable[str]]
+type Validator[SpecT = Any] = Callable[[Resource[SpecT], Reader], Iterable[FieldError]]
+type Warner[SpecT = Any] = Callable[[Resource[SpecT]], Iterable[str]]
 
 
 def no_errors(resource: Resource, reader: Reader) -> Iterable[FieldError]:
@@ -162,7 +161,7 @@ def no_warnings(resource: Resource) -> Iterable[str]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Kind(Generic[SpecT, StatusT]):
+class Kind[SpecT = Any, StatusT = Any]:
     """The declaration of a resource kind, from which its API routes, schema, CLI names and KDS sync are derived.
 
     Attributes:
@@ -281,7 +280,7 @@ POLICY_KDS = Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
+class PolicyKind[SpecT = Any, ConfigT = Any](Kind[SpecT]):
     """The declaration of a policy: a kind that configures the proxies that its `targetRef` selects.
 
     The defaults of the attributes are the restrictive choices.
@@ -342,7 +341,7 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
         return not (self.has_to or self.has_from or self.has_rules)
 
 
-def required(value: _T | None) -> _T:
+def required[T](value: T | None) -> T:
     """Return the value of an optional field that validation guarantees here, such as `zipkin` in a Zipkin backend.
 
     Raises:

@@ -120,7 +120,7 @@ def is_base64(text: str) -> bool:
     """Return whether the text is valid base64. Line breaks are allowed."""
     try:
         base64.b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return False
     return True
 

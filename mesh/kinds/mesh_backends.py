@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol
 
 from msgspec import field
 
@@ -18,7 +18,6 @@ Conf = dict[str, Any]
 _EMPTY = "cannot be empty"
 _API_VERSIONS = ("httpJsonV1", "httpJson", "httpProto")
 _SAMPLING_MAX = 100.0
-_Settings = TypeVar("_Settings", bound=Model)
 
 
 class TcpLogging(Model):
@@ -100,7 +99,7 @@ class Prometheus(Model):
     tls: PrometheusTls | None = None
 
 
-def read_conf(declared: type[_Settings], conf: Conf | None) -> tuple[_Settings, str]:
+def read_conf[Settings: Model](declared: type[Settings], conf: Conf | None) -> tuple[Settings, str]:
     """Decode a backend's `conf` as the declared struct.
 
     Returns:

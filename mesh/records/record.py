@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from itertools import takewhile
-from typing import Generic, Protocol, TypeVar, cast
+from typing import Protocol, cast
 
 import msgspec
 
@@ -17,8 +17,6 @@ from mesh.resource import Resource, ResourceKey
 RECORD_KIND = CONFIG.name
 """The kind of the resources in which all internal records are stored."""
 
-T = TypeVar("T")
-
 
 class HasRecords(Protocol):
     """Anything that can look up a resource by its key, such as a view or a derivation's reader."""
@@ -26,7 +24,7 @@ class HasRecords(Protocol):
     def get(self, kind: str, mesh: str, name: str) -> Resource | None: ...
 
 
-class Record(Generic[T]):
+class Record[T]:
     """A type of internal record. The methods take the `suffix` that tells the records of the type apart.
 
     Args:

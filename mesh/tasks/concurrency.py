@@ -1,19 +1,16 @@
 """Runs jobs concurrently, and leaves none of them running behind the caller.
 
-Unlike `asyncio.TaskGroup`, these functions raise a job's exception as it is, not in an ExceptionGroup, and they keep a
-cancellation that coincides with a failure, which a TaskGroup loses before Python 3.13.
+Unlike `asyncio.TaskGroup`, these functions raise a job's exception as it is, not in an ExceptionGroup.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Collection, Iterable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-async def race(*jobs: Awaitable[T], timeout_s: float | None = None) -> T | None:
+async def race[T](*jobs: Awaitable[T], timeout_s: float | None = None) -> T | None:
     """Run jobs until the first one ends, then cancel the others and wait until they have ended.
 
     Args:
@@ -35,7 +32,7 @@ async def run_all(*jobs: Awaitable[object]) -> None:
     await _run(jobs, asyncio.FIRST_EXCEPTION, None)
 
 
-async def hedge(jobs: Iterable[Awaitable[T]], delay_s: float) -> AsyncGenerator[T]:
+async def hedge[T](jobs: Iterable[Awaitable[T]], delay_s: float) -> AsyncGenerator[T]:
     """Yield the results of jobs as they end. The next job starts when one has ended, or after `delay_s`.
 
     Pass a generator, so that only the jobs that start are created. Use `contextlib.aclosing`: closing this generator
@@ -54,7 +51,7 @@ async def hedge(jobs: Iterable[Awaitable[T]], delay_s: float) -> AsyncGenerator[
         await _cancel(running)
 
 
-async def _run(jobs: Collection[Awaitable[T]], until: str, timeout_s: float | None) -> list[T]:
+async def _run[T](jobs: Collection[Awaitable[T]], until: str, timeout_s: float | None) -> list[T]:
     """Wait for jobs as `asyncio.wait` does, cancel the unfinished coroutines, and return the results in job order."""
     futures = [asyncio.ensure_future(job) for job in jobs]
     own = [future for future, job in zip(futures, jobs, strict=True) if future is not job]

@@ -128,7 +128,7 @@ def _series_document(series: TimeSeries, first_seen: float, now: float) -> Json:
     return {
         "rate": _series(series.rate, first_seen, now),
         "errorRate": _series(series.error_rate, first_seen, now),
-        "latencyMs": [*map(_mean_ms, series.latency_us or _IDLE, series.timed or _IDLE)],
+        "latencyMs": [*map(_mean_ms, series.latency_us or _IDLE, series.timed or _IDLE, strict=False)],
     }
 
 

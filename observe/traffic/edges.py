@@ -6,7 +6,7 @@ import zlib
 from collections.abc import Iterable, Iterator
 from itertools import starmap, zip_longest
 from operator import add, itemgetter, mul
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -109,7 +109,7 @@ class Sighting(NamedTuple):
 
     def merged(self, other: Sighting | None) -> Sighting:
         """Return the later of each time."""
-        return self if other is None else Sighting(*map(max, self, other))
+        return self if other is None else Sighting(*map(max, self, other, strict=True))
 
 
 def is_gateway_listener(source: Source, target: Target) -> bool:
@@ -120,7 +120,6 @@ def is_gateway_listener(source: Source, target: Target) -> bool:
 Shares = list[tuple[Failure, float]]
 """Failures, each with its rate per second."""
 
-_Shared = TypeVar("_Shared", Failure, Target)
 _FIRST, _RATE = itemgetter(0), itemgetter(1)
 
 ProxyKey = tuple[str, str, str]
@@ -287,8 +286,8 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         Otherwise requests that all end at a timeout of 15 s would have a median of 12.5 s.
         """
         total_ms = self.latency_us / 1000
-        least_ms = sum(map(mul, self.buckets[1:], LATENCY_BOUNDS_MS))
-        most_ms = sum(map(mul, self.buckets, LATENCY_BOUNDS_MS))
+        least_ms = sum(map(mul, self.buckets[1:], LATENCY_BOUNDS_MS, strict=False))
+        most_ms = sum(map(mul, self.buckets, LATENCY_BOUNDS_MS, strict=False))
         if any(self.buckets[len(LATENCY_BOUNDS_MS) :]):
             return lower, upper  # the last bucket has no upper bound, so the sum says nothing
         # The mean of an even spread is in its middle, so the spread is twice the mean's distance from a bound.
@@ -347,9 +346,11 @@ class History(msgspec.Struct, array_like=True, gc=False):
     last_calls: Values | None = None
 
 
-def added_up(shares: Iterable[tuple[_Shared, float]]) -> list[tuple[_Shared, float]]:
+def added_up[Shared: (Failure, Target)](
+    shares: Iterable[tuple[Shared, float]],
+) -> list[tuple[Shared, float]]:
     """Sum the rates of equal failures or destinations, and return them with the most frequent first."""
-    rates: dict[_Shared, float] = {}
+    rates: dict[Shared, float] = {}
     for failure, rate in shares:
         rates[failure] = rates.get(failure, 0.0) + rate
     if len(rates) < 2:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
-from typing import TypeVar
 
 from cp.write.impact import Impact, may_end_calls
 from mesh.resource import Resource, ResourceKey, is_binding
@@ -18,8 +17,6 @@ from observe.traffic.plaintext.needs import rejected_callers
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
 from raftmesh_api.traffic import PlaintextCaller
-
-T = TypeVar("T")
 
 _PERMISSION = "MeshTrafficPermission"
 
@@ -37,7 +34,7 @@ class Effects:
     ) -> None:
         assert impact.paths is not None
 
-        def in_order(now: T, changed: T) -> tuple[T, T]:
+        def in_order[T](now: T, changed: T) -> tuple[T, T]:
             return (changed, now) if is_reversed else (now, changed)
 
         self._views = in_order(view, view.with_changes(view.index, changes)[0])

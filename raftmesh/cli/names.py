@@ -86,7 +86,7 @@ def _names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: st
             query = {"size": str(PAGE_SIZE_MAX)} | ({"name": incomplete} if incomplete else {})
             items = Connection(**settings).client().call("GET", path, params=query).body["items"]
             names = [str(item["name"]) for item in items]
-    except (CommandError, KeyError, TypeError):
+    except CommandError, KeyError, TypeError:
         return []
     return [name for name in names if name.startswith(incomplete) and _SAFE_IN_SHELL.fullmatch(name)]
 
@@ -150,7 +150,7 @@ def similar_name(client: Client, kind: Kind, mesh: str, name: str) -> str:
     try:
         items = client.call("GET", path_of(kind, None), params={"size": str(PAGE_SIZE_MAX)}).body["items"]
         keys = [(str(item.get("mesh", mesh)), str(item["name"])) for item in items]
-    except (CommandError, KeyError, TypeError):
+    except CommandError, KeyError, TypeError:
         return ""
     meshes = [f"--mesh {other}" for other, known in keys if known == name and other != mesh]
     similar = meshes[0] if meshes else closest(name, (known for other, known in keys if other == mesh))

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -19,14 +19,13 @@ from mesh.formats.durations import parse_lifetime_s
 from raftmesh.cli.command import name_of
 from raftmesh.cli.errors import CommandError
 
-T = TypeVar("T")
 Function = Callable[..., Any]
 Decorator = Callable[[Function], Function]
 
 # --- types -----------------------------------------------------------------------------------
 
 
-class Parsed(click.ParamType[T]):
+class Parsed[T](click.ParamType[T]):
     """The type of a value that a function parses.
 
     Args:

@@ -23,7 +23,7 @@ def _string(dumper: yaml.SafeDumper, value: str) -> yaml.ScalarNode:
 def _style(dumper: yaml.SafeDumper, value: str) -> str | None:
     if "\n" in value:
         return "|"
-    tag = dumper.resolve(yaml.ScalarNode, value, (True, False))  # type: ignore[no-untyped-call]
+    tag = dumper.resolve(yaml.ScalarNode, value, (True, False))
     ambiguous = tag not in _STRING_TAGS or value in _SHORT_BOOLEANS or _looks_like_a_time(value)
     return '"' if ambiguous else None
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-
-T = TypeVar("T")
 
 
 class Error(Exception):
@@ -89,7 +87,7 @@ def api_error(status: int, body: Any) -> ApiError:
     return {404: NotFound, 409: Conflict, 410: Compacted, 412: Conflict}.get(status, ApiError)(status, body)
 
 
-def decode_response(body: Any, model: type[T]) -> T:
+def decode_response[T](body: Any, model: type[T]) -> T:
     """Convert the JSON of a response to `model`. Raises Error if it has another shape."""
     try:
         return msgspec.convert(body, model)

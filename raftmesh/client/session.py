@@ -23,7 +23,7 @@ import uuid
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
-from typing import Any, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, overload
 from urllib.parse import parse_qs, urlencode, urlsplit
 
 import msgspec
@@ -42,7 +42,7 @@ from raftmesh.client.transport import (
     send,
 )
 from raftmesh_api.cluster import GET_ADDRESSES, ClusterAddresses
-from raftmesh_api.endpoint import Document, Endpoint, RequestT, ResponseT
+from raftmesh_api.endpoint import Document, Endpoint
 from raftmesh_api.headers import (
     INDEX_HEADER,
     MIN_INDEX_HEADER,
@@ -57,8 +57,6 @@ from raftmesh_api.transport.urls import is_confidential
 
 log = logging.getLogger("raftmesh.client")
 
-T = TypeVar("T")
-ReceivedT = TypeVar("ReceivedT", bound=Response | ApiResponse)
 ITEMS_MAX = 1_000_000
 TRY_ANOTHER = (502, 503, 504)  # this replica could not serve the request, but another one may
 # While no replica has a quorum, not every read should wait for the unreachable ones.
@@ -150,7 +148,7 @@ class Session:
         return self._target.headers.get("Authorization", "").startswith("Bearer ")
 
     @overload
-    def request(
+    def request[ResponseT](
         self,
         endpoint: Endpoint[None, ResponseT],
         /,
@@ -161,7 +159,7 @@ class Session:
     ) -> ResponseT: ...
 
     @overload
-    def request(
+    def request[RequestT, ResponseT](
         self,
         endpoint: Endpoint[RequestT, ResponseT],
         body: RequestT,
@@ -172,7 +170,7 @@ class Session:
         **path: str,
     ) -> ResponseT: ...
 
-    def request(
+    def request[ResponseT](
         self,
         endpoint: Endpoint[Any, ResponseT],
         body: Any = None,
@@ -195,7 +193,7 @@ class Session:
             )
         return decode_response(response.body, endpoint.response)
 
-    def read(
+    def read[ResponseT](
         self, endpoint: Endpoint[None, ResponseT], /, *, params: Mapping[str, str] | None = None, **path: str
     ) -> tuple[ResponseT, Any]:
         """Like `request`, but also return the JSON as the server sent it, for output."""
@@ -312,7 +310,7 @@ class Session:
         try:
             response = self._send(address, Request("GET", "/healthy", {}), VERIFY_S)
             return response if response.read().status == 200 else None
-        except (RequestFailed, ResponseTooLarge):
+        except RequestFailed, ResponseTooLarge:
             return None
 
     def _has_healthy_replica(self, address: str) -> bool:
@@ -327,7 +325,9 @@ class Session:
         self._target = target
         return is_found
 
-    def _avoiding_stale(self, response: ReceivedT, repeat: Callable[[], ReceivedT]) -> ReceivedT:
+    def _avoiding_stale[ReceivedT: Response | ApiResponse](
+        self, response: ReceivedT, repeat: Callable[[], ReceivedT]
+    ) -> ReceivedT:
         """Return the response of a current replica in place of a stale one. If there is none, log a warning."""
         if _is_stale(response) and time.monotonic() >= self._next_search_at:
             address = self._addresses[0]
@@ -400,7 +400,7 @@ class Session:
             None if body is None else msgspec.json.encode(body),
         )
 
-    def _with_failover(
+    def _with_failover[T](
         self,
         request: Request,
         receive: Callable[[Response], T],

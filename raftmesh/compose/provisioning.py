@@ -14,7 +14,6 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import yaml
@@ -26,7 +25,6 @@ from raftmesh.compose.resources import dataplane, services_and_permissions
 from raftstore.net.certificates import CA_CERT, create_ca, issue
 from raftstore.private_files import write_private
 
-T = TypeVar("T")
 WAIT_S = 120.0
 SYNC_ATTEMPTS = 5
 POLL_S = 0.2
@@ -101,7 +99,7 @@ def _raftmesh(*arguments: str, attempts: int = 1) -> None:
     sys.exit(status)
 
 
-def _wait_for(subject: str, read: Callable[[], T]) -> T:
+def _wait_for[T](subject: str, read: Callable[[], T]) -> T:
     deadline = time.monotonic() + WAIT_S
     while time.monotonic() < deadline:
         # `docker compose restart` does not wait until the replicas are ready.

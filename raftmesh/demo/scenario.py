@@ -175,7 +175,7 @@ class Scenario:
             self._no_failures()
             try:
                 return bool((await self._api.get(replica.api, "/cluster"))["appliedIndex"] >= index)
-            except (ApiError, aiohttp.ClientError, TimeoutError):
+            except ApiError, aiohttp.ClientError, TimeoutError:
                 return False
 
         await until(f"{replica.name} is back and has applied index {index}", caught_up)
@@ -194,7 +194,7 @@ class Scenario:
         for replica in self._mesh.running_replicas():
             try:
                 streams = await self._api.get(replica.api, "/xds/streams")
-            except (ApiError, aiohttp.ClientError, TimeoutError):
+            except ApiError, aiohttp.ClientError, TimeoutError:
                 continue
             for stream in streams:
                 if stream["proxy"] == proxy:

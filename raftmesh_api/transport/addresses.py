@@ -8,9 +8,6 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 def resolve(host: str) -> list[str]:
@@ -20,7 +17,7 @@ def resolve(host: str) -> list[str]:
     return list(dict.fromkeys(socket.getnameinfo(answer[4], socket.NI_NUMERICHOST)[0] for answer in answers))
 
 
-def connect_to_any(
+def connect_to_any[T](
     addresses: list[str], connect: Callable[[str], T], failures: tuple[type[Exception], ...] = (OSError,)
 ) -> T:
     """Return the first connection that succeeds. If all fail, raise a certificate's error, or else the last one."""

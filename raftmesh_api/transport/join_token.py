@@ -71,7 +71,7 @@ def unverified_claims(token: str) -> dict[str, Any]:
     try:
         _, payload, _ = credential_of(token).split(".")
         claims = json.loads(base64.urlsafe_b64decode(payload + "=="))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return claims if isinstance(claims, dict) else {}
 
@@ -91,7 +91,7 @@ def parse_join_token(text: str, purpose: Purpose) -> JoinToken:
         compressed = base64.urlsafe_b64decode(match[2] + "==")
         cluster = json.loads(zlib.decompressobj().decompress(compressed, _CLUSTER_BYTES_MAX))
         token = JoinToken(purpose, tuple(map(str, cluster["addresses"])), str(cluster["ca"]), match[3])
-    except (ValueError, LookupError, TypeError, zlib.error):
+    except ValueError, LookupError, TypeError, zlib.error:
         raise damaged from None
     # Without a CA a client would trust those of the system, and without TLS it would reveal the credential.
     if (

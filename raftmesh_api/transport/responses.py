@@ -90,7 +90,7 @@ def decoded_body(content: bytearray) -> Any:
     """Return the body as JSON, or as text if it is not JSON."""
     try:
         return msgspec.json.decode(content)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return content.decode(errors="replace")
 
 

@@ -16,6 +16,6 @@ def verifying_context(*, ca_pem: str | None = None, ca_file: str | None = None) 
     # With an operator's own certificate, a join token may have the server's chain without its root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if ca_pem or ca_file:
-        # Unlike Envoy and earlier versions, Python 3.13 refuses a CA without key usage, as `openssl req` creates it.
+        # Unlike Envoy, Python refuses a CA without key usage, as `openssl req` creates it.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

@@ -9,15 +9,13 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 
 from raftstore.driver.interface import Lane
 from raftstore.driver.procedures import Pace
 
-T = TypeVar("T")
 
-
-async def paced(steps: Iterable[T], share: float) -> AsyncIterator[T]:
+async def paced[T](steps: Iterable[T], share: float) -> AsyncIterator[T]:
     """Iterate over the steps of a long computation, with pauses, so that it uses `share` of the event loop's time."""
     pace = Pace(time.perf_counter, share)
     for step in pace.timed(steps):
@@ -70,13 +68,15 @@ class AsyncioDriver:
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
 
-    def run(self, lane: Lane, work: Callable[[], T], on_done: Callable[[T | BaseException], object]) -> None:
+    def run[T](
+        self, lane: Lane, work: Callable[[], T], on_done: Callable[[T | BaseException], object]
+    ) -> None:
         thread = self._threads.get(lane)
         if thread is None:
             thread = self._threads[lane] = _Thread(lane, self._loop)
         thread.run(work, on_done)
 
-    async def finished(self, lane: Lane, work: Callable[[], T]) -> T:
+    async def finished[T](self, lane: Lane, work: Callable[[], T]) -> T:
         """Run a blocking job on a lane's thread, after the jobs that are queued there, and return its result."""
         done: asyncio.Future[T] = self._loop.create_future()
 

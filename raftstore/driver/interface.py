@@ -10,9 +10,8 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
-T = TypeVar("T")
 Address = tuple[str, int]
 
 
@@ -51,7 +50,9 @@ class Driver(Protocol):
         """Call `callback` after `delay_s` seconds."""
         ...
 
-    def run(self, lane: Lane, work: Callable[[], T], on_done: Callable[[T | BaseException], object]) -> None:
+    def run[T](
+        self, lane: Lane, work: Callable[[], T], on_done: Callable[[T | BaseException], object]
+    ) -> None:
         """Run blocking work. on_done gets its result or exception, in a separate event-loop iteration."""
         ...
 

@@ -10,16 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from raftstore.driver.interface import Driver, Lane
 from raftstore.errors import StoreError
 
-T = TypeVar("T")
-Steps = Coroutine[Any, Any, T]
+type Steps[T] = Coroutine[Any, Any, T]
 
 
-class Promise(Generic[T]):
+class Promise[T]:
     """A minimal awaitable future that works without asyncio, and is settled once with a result or an exception."""
 
     __slots__ = ("_result", "_then", "settled")
@@ -122,13 +121,13 @@ class Procedures:
     def __len__(self) -> int:
         return len(self._running)
 
-    def start(self, steps: Steps[T], on_done: Callable[[T | StoreError], object]) -> Procedure:
+    def start[T](self, steps: Steps[T], on_done: Callable[[T | StoreError], object]) -> Procedure:
         """Run a procedure until its first wait. on_done gets its result, or the StoreError that it raised."""
         procedure = self.prepare(steps, on_done)
         procedure.resume()
         return procedure
 
-    def prepare(self, steps: Steps[T], on_done: Callable[[T | StoreError], object]) -> Procedure:
+    def prepare[T](self, steps: Steps[T], on_done: Callable[[T | StoreError], object]) -> Procedure:
         """Register a coroutine without running it, so that the caller can store its handle before calling `resume`."""
         procedure = Procedure(steps, self._driver, self._ended)
         self._running[procedure] = on_done
@@ -145,7 +144,7 @@ class Procedures:
         for procedure in running:
             procedure.stop()
 
-    def blocking(self, lane: Lane, work: Callable[[], T]) -> Promise[T]:
+    def blocking[T](self, lane: Lane, work: Callable[[], T]) -> Promise[T]:
         """Return the result of work that may block. The work is completed even if the procedure has been stopped."""
         promise: Promise[T] = Promise()
         self._driver.run(lane, work, promise.settle)
@@ -180,7 +179,7 @@ class Pace:
         self._share = share
         self._spent = 0.0
 
-    def timed(self, steps: Iterable[T]) -> Iterator[T]:
+    def timed[T](self, steps: Iterable[T]) -> Iterator[T]:
         """Iterate over the steps, none of which should take longer than a millisecond."""
         iterator = iter(steps)
         while True:

@@ -170,7 +170,7 @@ class DataDir:
         try:
             saved = (self.path / _CHECKPOINTS).read_bytes()
             return msgspec.json.decode(saved, type=dict[str, tuple[int, int, int]])
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return {}
 
     def save_checkpoints(self, checkpoints: Mapping[str, tuple[int, int, int]]) -> None:
@@ -231,7 +231,7 @@ def read_addresses(path: Path | str) -> dict[str, str]:
     """Return the last known HOST:PORT of each replica; none if there is no usable cache. Takes no lock."""
     try:
         return msgspec.json.decode((Path(path) / _ADDRESSES).read_bytes(), type=dict[str, str])
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return {}
 
 

@@ -15,7 +15,7 @@ import logging
 import zlib
 from collections.abc import Collection, Mapping
 from functools import partial
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -34,7 +34,6 @@ SAVE_S = 1.0
 # An entry begins with a time and a random request ID.
 _CHECKED_BYTES = 4096
 
-T = TypeVar("T")
 _Number = Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX)]
 
 
@@ -273,7 +272,7 @@ class Positions:
             self._saved = {}
 
 
-def parse(value: object, shape: type[T]) -> T:
+def parse[T](value: object, shape: type[T]) -> T:
     """Validate a value from a peer's frame, and convert it to the given named tuple. Raises ValueError."""
     try:
         return msgspec.convert(value, shape)

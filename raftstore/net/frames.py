@@ -9,12 +9,11 @@ hashable and immutable.
 from __future__ import annotations
 
 import struct
-from typing import TypeAlias
 
 import msgpack
 import msgspec
 
-Value: TypeAlias = bool | int | float | str | bytes | tuple["Value", ...] | dict[str, "Value"] | None
+type Value = bool | int | float | str | bytes | tuple["Value", ...] | dict[str, "Value"] | None
 
 _pack = msgspec.msgpack.Encoder().encode  # the same bytes as msgpack.packb, but faster
 LENGTH = struct.Struct(">I")

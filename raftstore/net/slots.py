@@ -11,13 +11,11 @@ from __future__ import annotations
 import socket
 from collections import Counter
 from collections.abc import Collection
-from typing import Generic, TypeVar
 
-C = TypeVar("C")
 _IPV4_MAPPED = bytes(10) + b"\xff\xff"
 
 
-class Slots(Generic[C]):
+class Slots[C]:
     """Limits unauthenticated connections, in total and per client address, by evicting the oldest."""
 
     def __init__(self, total: int, per_address: int) -> None:
@@ -61,7 +59,7 @@ def network_of(address: str) -> str:
     # The ipaddress module would cost more than accepting the connection does.
     try:
         packed = socket.inet_pton(socket.AF_INET6, address.partition("%")[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return address
     if packed.startswith(_IPV4_MAPPED):  # an IPv4 client of a dual-stack socket
         return socket.inet_ntoa(packed.removeprefix(_IPV4_MAPPED))

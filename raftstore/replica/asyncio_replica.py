@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from raftstore.codec import check_txn
 from raftstore.driver.asyncio_driver import AsyncioDriver
@@ -28,8 +28,6 @@ from raftstore.state.subscriptions import Subscriptions
 from raftstore.types import FeedItem, Outcome, Txn
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class Replica:
@@ -127,7 +125,7 @@ class Replica:
         )
         return replace(status, members=members, non_members=transport.non_members())
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         """Run one of the core's coroutines from asyncio, and return its result.
 
         It continues if the caller is cancelled. Raises Unavailable if the replica stops first.

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raftstore.driver.procedures import Steps
 from raftstore.replica.administration import Admin
-
-T = TypeVar("T")
 
 
 class Run(Protocol):
     """The signature of `Replica.run`, which makes one of the core's coroutines awaitable from asyncio."""
 
-    def __call__(self, steps: Steps[T]) -> Awaitable[T]: ...
+    def __call__[T](self, steps: Steps[T]) -> Awaitable[T]: ...
 
 
 class Operators:

@@ -8,7 +8,6 @@ import os
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
-from typing import TypeVar
 
 from raftstore.consensus.core import SnapshotMeta
 from raftstore.driver.interface import Address
@@ -27,8 +26,6 @@ from raftstore.state.snapshot import load_latest
 from raftstore.state.storage import Storage
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -71,7 +68,7 @@ async def open_replica(config: StoreConfig) -> Opened:
     return await _in_thread(lambda: _open_disk(config, cluster_id, tls, listen))
 
 
-async def _in_thread(work: Callable[[], T]) -> T:
+async def _in_thread[T](work: Callable[[], T]) -> T:
     return await asyncio.get_running_loop().run_in_executor(None, work)
 
 

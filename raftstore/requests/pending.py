@@ -5,10 +5,8 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable
 from itertools import count
-from typing import Generic, TypeVar
 
 OnApplied = Callable[[bool], None]
-T = TypeVar("T")
 
 
 class AppliedWaits:
@@ -49,7 +47,7 @@ class AppliedWaits:
             on_done(applied)
 
 
-class Answers(Generic[T]):
+class Answers[T]:
     """Callbacks that are called once: with the answer, or at their deadline. Sans-io."""
 
     def __init__(self) -> None:

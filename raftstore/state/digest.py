@@ -14,11 +14,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
-from typing import Generic, TypeVar
 
 from raftstore.codec import pack
-
-M = TypeVar("M")
 
 DIGEST_BYTES = 16
 MODULUS: int = 2 ** (8 * DIGEST_BYTES)
@@ -33,7 +30,7 @@ def hash_of(member: object) -> int:
     return int.from_bytes(blake2b(pack(member), digest_size=DIGEST_BYTES).digest(), "big")
 
 
-class Digest(Generic[M]):
+class Digest[M]:
     """A lazily computed, order-independent hash of one version of an immutable collection."""
 
     __slots__ = ("_before", "_came", "_hashed", "_noted", "_value", "_went")

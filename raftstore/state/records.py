@@ -1,6 +1,6 @@
 """The state that results from applying the log: records and the outcomes of recent requests.
 
-All values are persistent data structures (hash array mapped tries of `immutables`): a change creates a new value,
+All values are persistent data structures (hash array mapped tries): a change creates a new value,
 which shares everything except one path with the old one. So a reference to a state *is* a snapshot; nothing is
 copied, and no writer waits.
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec import Struct
 
@@ -25,8 +25,8 @@ from raftstore.types import Key, Outcome, Record, Scope
 _EMPTY: Map[Any, Any] = Map()
 _NO_NAMES: Map[str, Record] = Map()
 
-Names: TypeAlias = "Map[str, Record]"
-Meshes: TypeAlias = "Map[str, Names]"
+type Names = "Map[str, Record]"
+type Meshes = "Map[str, Names]"
 
 
 def record_hash(record: Record) -> int:
@@ -168,7 +168,7 @@ class AppliedRequest(Struct, frozen=True, gc=False):
     position: int
 
 
-RequestItem: TypeAlias = tuple[str, AppliedRequest]
+type RequestItem = tuple[str, AppliedRequest]
 
 
 def request_hash(item: RequestItem) -> int:

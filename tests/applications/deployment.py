@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.harness.clusters import Cluster
 from chaos.harness.machines import Machine, prioritize_session
@@ -25,7 +25,6 @@ from tests.support.policies.opa import OPA
 from xds.ecds.drains import DEFAULT_DRAIN_TIME_S
 
 Json = dict[str, Any]
-M = TypeVar("M", bound=Machine)
 
 SERVICE = "kuma.io/service"
 # Both kinds of gateway have the names that the Gateway `edge` gets, so that the same policies select them.
@@ -230,7 +229,7 @@ class Deployment:
         for pid in proxy.pids("envoy"):
             prioritize_session(pid)
 
-    def _own(self, machine: M) -> M:
+    def _own[M: Machine](self, machine: M) -> M:
         self._machines.append(machine)
         return machine
 

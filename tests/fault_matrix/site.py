@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from chaos.harness import kit
 from chaos.harness.clusters import Cluster
@@ -16,8 +15,6 @@ from chaos.outages.scenarios.data_loss.restores import watch_until
 from chaos.processes.clocks import WallClock
 from chaos.workloads.dimensions import Case
 from tests.fault_matrix.scene import Scene
-
-T = TypeVar("T")
 
 
 class Site:
@@ -52,7 +49,7 @@ class Site:
             self.scenes.append(Scene(self.rig, self.cluster, case, number, self._exits))
             await self.scenes[-1].start(token_lifetime_s)
 
-    async def in_each(self, step: Callable[[Scene], Awaitable[T]]) -> list[T]:
+    async def in_each[T](self, step: Callable[[Scene], Awaitable[T]]) -> list[T]:
         """Take a step in all meshes at once."""
         return await asyncio.gather(*map(step, self.scenes))
 

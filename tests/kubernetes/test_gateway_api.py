@@ -225,7 +225,7 @@ async def until_responder(address: str, server_name: str, service: str) -> None:
         try:
             async with connection(address, server_name) as stream:
                 return await responder(stream) == service
-        except (OSError, EOFError):
+        except OSError, EOFError:
             return not service
 
     await eventually(responds, f"{server_name or 'TCP'} leads to {service or 'nothing'}", WITHIN_S)

@@ -53,9 +53,9 @@ def _stored() -> list[Case]:
     known = [{word_of(each): each for each in values} for values in DIMENSIONS.values()]
     rows = (line.split() for line in STORED.read_text().splitlines() if not line.startswith("#"))
     found = (
-        Case._make(map(dict.__getitem__, known, row))
+        Case._make(map(dict.__getitem__, known, row, strict=False))
         for row in rows
-        if len(row) == len(known) and all(map(dict.__contains__, known, row))
+        if len(row) == len(known) and all(map(dict.__contains__, known, row, strict=False))
     )
     return [case for case in found if not any(rule.matches(case) for rule in RULES)]
 

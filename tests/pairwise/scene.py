@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.guarantees import Violation
 from chaos.trials import RigFailed, path_of
@@ -31,7 +31,6 @@ from tests.support.protocols.clients import Headers, Response, send
 
 __all__ = ["Declined", "Party", "Scene", "Target", "Violated"]
 
-T = TypeVar("T")
 POLL_S = 0.1
 
 
@@ -75,7 +74,7 @@ class Scene:
         elif self.case.path is Path.ZONE_DATAPLANES:
             (self.server,) = await self.world.passed(self.target.sort)
 
-    async def until(self, what: str, condition: Callable[[], Awaitable[T | None]]) -> T:
+    async def until[T](self, what: str, condition: Callable[[], Awaitable[T | None]]) -> T:
         """The first true result of `condition`. Raises Violated."""
         try:
             return await eventually(condition, what, self._within_s, poll_s=POLL_S)

@@ -7,7 +7,7 @@ import contextlib
 import itertools
 import os
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.harness.clusters import Cluster
 from chaos.harness.machines import Machine
@@ -34,7 +34,6 @@ from tests.pairwise.services import (
 from tests.support.kubernetes.kuma import Programs
 from tests.support.mesh.gateways import mesh_gateway
 
-T = TypeVar("T")
 _LINES = {zone: line for line, zone in KUMA_ZONES.items()}
 _LINES_ON_KUBERNETES = {zone: line for line, zone in KUMA_ON_KUBERNETES.items()}
 
@@ -45,7 +44,7 @@ class Once:
     def __init__(self) -> None:
         self._tasks: dict[str, asyncio.Future[Any]] = {}
 
-    async def __call__(self, name: str, start: Callable[[], Awaitable[T]]) -> T:
+    async def __call__[T](self, name: str, start: Callable[[], Awaitable[T]]) -> T:
         if name not in self._tasks:
             self._tasks[name] = asyncio.ensure_future(start())
         started: T = await self._tasks[name]

@@ -69,7 +69,7 @@ def from_token(token: str) -> Access:
     try:
         compressed = base64.b64decode(token, altchars=b"-_", validate=True)
         return Access(token, zlib.decompressobj().decompress(compressed, ACCESS_JSON_BYTES_MAX))
-    except (ValueError, zlib.error):
+    except ValueError, zlib.error:
         return Access(token, b"")
 
 
@@ -80,7 +80,7 @@ def is_revoked(before: Access, after: Access) -> bool:
         return False
     try:
         return not implies(msgspec.json.decode(before.condition), msgspec.json.decode(after.condition))
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return True
 
 

@@ -18,14 +18,11 @@ transformations whose fetches are their dependencies).
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, Protocol
 
 import msgspec
 
 from mesh.reader import Reader
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 # A key is (kind, mesh, name); an index key (index, *parts).
 Key = tuple[str, str, str]
@@ -49,7 +46,7 @@ class Context(Reader, Protocol):
         """Return the result of another derivation. Raises DerivationFailed, Cycle."""
 
 
-class Derivation(Generic[P, R]):
+class Derivation[**P, R]:
     """A pure function whose results the engine memoises.
 
     Attributes:
@@ -79,6 +76,6 @@ class Derivation(Generic[P, R]):
         return f"<derivation {self.name}>"
 
 
-def derivation(fn: Callable[Concatenate[Context, P], R]) -> Derivation[P, R]:
+def derivation[**P, R](fn: Callable[Concatenate[Context, P], R]) -> Derivation[P, R]:
     """Decorator that makes a function a derivation."""
     return Derivation(fn)

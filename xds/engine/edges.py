@@ -6,16 +6,13 @@ Most results have one reader, and a dict with one entry takes five times the mem
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import TypeVar
 
-T = TypeVar("T", bound=Hashable)
-
-Edges = tuple[T, ...] | dict[T, None]
+type Edges[T: Hashable] = tuple[T, ...] | dict[T, None]
 
 TUPLE_MAX = 12
 
 
-def with_edge(edges: Edges[T], edge: T) -> Edges[T]:
+def with_edge[T: Hashable](edges: Edges[T], edge: T) -> Edges[T]:
     """Return the set with one more member, if it is new. The argument must not be used afterwards."""
     if isinstance(edges, dict):
         edges[edge] = None
@@ -25,7 +22,7 @@ def with_edge(edges: Edges[T], edge: T) -> Edges[T]:
     return (*edges, edge) if len(edges) < TUPLE_MAX else dict.fromkeys((*edges, edge))
 
 
-def without_edge(edges: Edges[T], edge: T) -> Edges[T]:
+def without_edge[T: Hashable](edges: Edges[T], edge: T) -> Edges[T]:
     """Return the set without a member, if it has it. The argument must not be used afterwards."""
     if isinstance(edges, dict):
         edges.pop(edge, None)

@@ -31,7 +31,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -44,9 +44,6 @@ from xds.engine.node import CLEAN, DIRTY, NEW, RUNNING, Node, Reads
 from xds.engine.pending_views import Changes
 from xds.engine.run_queue import RunQueue
 from xds.engine.turns import SHARED, Breakers
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class _Unwind(BaseException):
@@ -114,7 +111,7 @@ class Engine:
 
     # -- reading ---------------------------------------------------------------------------
 
-    def get(self, derivation: Derivation[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+    def get[**P, R](self, derivation: Derivation[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """Return the result on the newest view, computed ahead of the queue. Raises DerivationFailed."""
         result: R = self.result(derivation.query(*args, **kwargs))
         return result

@@ -25,7 +25,7 @@ class State(enum.Enum):
     RUNNING = "running"
 
 
-# Python 3.11 takes several times as long to find a member in its class.
+# Python finds a global faster than a member of its class.
 NEW, CLEAN, DIRTY, RUNNING = State.NEW, State.CLEAN, State.DIRTY, State.RUNNING
 STALE = (NEW, DIRTY)
 

@@ -10,17 +10,14 @@ import random
 from collections import deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from xds import limits
 
 _TICK_S = 0.001
 _RECENT = 32
 
-H = TypeVar("H", bound=Hashable)
 
-
-class MemoryBudget(Generic[H]):
+class MemoryBudget[H: Hashable]:
     """Track the bytes that holders, such as calls or connections, keep in memory, per account and in total.
 
     The budget only counts. Its user enforces the limits by closing the holders that `excess` returns.

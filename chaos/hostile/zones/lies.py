@@ -165,7 +165,7 @@ def _has(value: Any, path: Path) -> bool:
     try:
         for part in path:
             value = value[part]
-    except (KeyError, IndexError):
+    except KeyError, IndexError:
         return False
     return True
 

@@ -8,11 +8,9 @@ from collections import deque
 from collections.abc import Callable
 from enum import StrEnum
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from raftstore.driver.interface import Lane
-
-T = TypeVar("T")
 
 # By how much `effort` increases with each call, so that long computations are interrupted as in production.
 EFFORT_S = 0.0006
@@ -77,7 +75,9 @@ class VirtualDriver:
     def later(self, delay_s: float, callback: Callable[[], object], /) -> None:
         self._push(self._timers, delay_s, callback)
 
-    def run(self, lane: Lane, work: Callable[[], T], on_done: Callable[[T | BaseException], object]) -> None:
+    def run[T](
+        self, lane: Lane, work: Callable[[], T], on_done: Callable[[T | BaseException], object]
+    ) -> None:
         queue = self._lanes[lane]
         queue.append(partial(self._do, lane, work, on_done))
         if len(queue) == 1:
@@ -99,7 +99,7 @@ class VirtualDriver:
             for _ in range(len(self._ready)):
                 self._ready.popleft()()
 
-    def event(self, handle: Callable[[], T]) -> T:
+    def event[T](self, handle: Callable[[], T]) -> T:
         """Handle an event from outside; timers that wait for one fire immediately before or after it."""
         timer_order = self._timer_order()
         if timer_order is TimerOrder.BEFORE:

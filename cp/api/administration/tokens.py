@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import orjson
 from aiohttp import web
@@ -50,8 +50,6 @@ from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.formats.durations import parse_lifetime_s
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, ZONE_PROXY_TYPES
 from mesh.resource import Resource
-
-T = TypeVar("T")
 
 INVALID = "Invalid request"
 DISABLED = Problem(400, TITLE, "issuing tokens using the control plane is disabled.")
@@ -333,7 +331,7 @@ class _Body:
             self.add_error(name, str(error))
             return math.nan
 
-    def _read(self, name: str, default: T, fits: Callable[[Any], bool], reason: str) -> T:
+    def _read[T](self, name: str, default: T, fits: Callable[[Any], bool], reason: str) -> T:
         value: Any = self._given.get(name)
         if value is None:
             return default

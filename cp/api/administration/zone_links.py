@@ -38,7 +38,7 @@ from mesh.records.links import LinkStatus
 from mesh.records.links import Problem as LinkProblem
 from mesh.records.permissions import Permissions
 from mesh.view import View
-from raftmesh_api.endpoint import Empty, ResponseT
+from raftmesh_api.endpoint import Empty
 from raftmesh_api.headers import INDEX_HEADER
 from raftmesh_api.zones import (
     CHANGE_PERMISSIONS,
@@ -104,7 +104,7 @@ def _zone_of_global(request: web.Request, context: Context) -> str:
     return zone
 
 
-async def _write(
+async def _write[ResponseT](
     context: Context, origin: Origin, operations: Sequence[Operation], body: ResponseT
 ) -> Reply[ResponseT]:
     if not operations:

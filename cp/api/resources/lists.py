@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 from aiohttp import web
 
@@ -34,7 +33,6 @@ from raftmesh_api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 NONE = {"total": 0, "items": [], "next": None}
 RETRIEVE = "Could not retrieve resources"
 Filter = Callable[[Resource], bool]
-T = TypeVar("T")
 Position = tuple[str, str]
 """The unique sort key of a list item, such as its mesh and name. The first part contains no slash."""
 _LABEL_FILTER = re.compile(r"filter\[labels\.([^\]]+)\](.*)", re.DOTALL)
@@ -98,7 +96,7 @@ def resource_position(resource: Resource) -> Position:
     return resource.mesh, resource.name
 
 
-def paginate(
+def paginate[T](
     request: web.Request, context: Context, items: Sequence[T], position: Callable[[T], Position]
 ) -> tuple[Sequence[T], str | None]:
     """Return the requested page, and the link to the next one or None. Raises Problem for an invalid parameter.

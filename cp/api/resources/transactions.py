@@ -226,7 +226,7 @@ def _if_unchanged(operation: Operation, then: View) -> Operation:
     else:
         try:
             key = decode(operation.document).key
-        except (BadRequest, Invalid):
+        except BadRequest, Invalid:
             return operation  # the planner reports its errors
     earlier = then.get(*key)
     return replace(operation, expect=Expect(version=earlier.version) if earlier else Expect(absent=True))

@@ -182,7 +182,7 @@ class LocalAdmin:
         keys = MultiFernet([_derive_key(secret, purpose) for secret in secrets])
         try:
             return keys.decrypt(text + "=" * (-len(text) % 4))
-        except (InvalidToken, ValueError):
+        except InvalidToken, ValueError:
             return None
 
     def _mark_used(self, link: Link, now_s: float) -> None:

@@ -11,7 +11,7 @@ import ssl
 import time
 from collections.abc import Mapping
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote_plus
 
 import msgspec
@@ -21,8 +21,6 @@ from cp.auth.users import User
 from cp.net.fetch import FetchError, fetch_json, open_session
 from cp.runtime.settings.api_server import Oidc
 from raftmesh_api.transport.urls import is_confidential
-
-T = TypeVar("T")
 
 DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
 TIMEOUT_S = 10.0
@@ -175,7 +173,7 @@ def _with_user_info(claims: dict[str, Any], info: dict[str, Any]) -> dict[str, A
     return info | claims
 
 
-def _convert(url: str, body: Mapping[str, Any], form: type[T]) -> T:
+def _convert[T](url: str, body: Mapping[str, Any], form: type[T]) -> T:
     """Convert an OIDC provider's JSON response to the type `form`.
 
     Raises:

@@ -102,7 +102,7 @@ class TlsServer:
         for _ in range(ACCEPTED_AT_ONCE):
             try:
                 connection, (address, *_rest) = self._listening.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 self._log.warning(error.errno, f"cannot accept a connection: {error.strerror or error}")

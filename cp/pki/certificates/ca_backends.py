@@ -149,7 +149,7 @@ def _source(reader: Reader, mesh: str, source: Any, field: str, read_file: ReadF
     if text := given.get("inline"):
         try:
             return base64.b64decode(str(text), validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise InvalidCa(f"conf.{field}.inline: must be base64-encoded") from None
     if path := given.get("file"):
         try:

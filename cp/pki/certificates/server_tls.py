@@ -114,7 +114,7 @@ def _replica_files(config: Config) -> tuple[Path, Path] | None:
     cert, key = (Path(config.raft.tls_dir) / f"{config.raft.node_id}.{end}" for end in ("pem", "key"))
     try:
         hosts = host_names(x509.load_pem_x509_certificate(cert.read_bytes()))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None  # the store reports what is wrong with it
     return (cert, key) if hosts and key.exists() else None
 

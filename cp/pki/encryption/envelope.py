@@ -87,5 +87,5 @@ def unseal(secret_key: bytes, sealed: bytes, context: bytes, what: str) -> bytes
     """
     try:
         return AESGCM(secret_key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], context)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise KeyProblem(f"{what} was changed after it was encrypted; restore a backup") from None

@@ -8,7 +8,7 @@ import hmac
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -17,7 +17,6 @@ from cp.pki.external.interface import ExternalError
 from cp.pki.external.vault import Vault
 from cp.runtime.settings.schema import Encryption, VaultTransit
 
-T = TypeVar("T")
 FILE_BYTES_MAX = 16 << 10
 VAULT_TIMEOUT_S = 5.0
 _CONTEXT = b"raftmesh data key"
@@ -78,7 +77,7 @@ class TransitKey:
     async def unwrap(self, wrapped: bytes) -> bytes:
         return (await self._call("decrypt", {"ciphertext": wrapped.decode()}, _Decrypted)).plaintext
 
-    async def _call(self, operation: str, body: dict[str, str], shape: type[T]) -> T:
+    async def _call[T](self, operation: str, body: dict[str, str], shape: type[T]) -> T:
         settings = self._settings
         vault = Vault(settings)
         try:

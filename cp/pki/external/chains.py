@@ -6,7 +6,6 @@ A new certificate replaces one that works. So it is only accepted if peers will 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
@@ -17,7 +16,6 @@ from cp.pki.certificates.x509 import Leaf, Pair, is_issued_by
 from cp.pki.external.interface import ExternalError
 from raftstore.net.certificate_parts import PrivateKey, private_pem
 
-Extension = TypeVar("Extension", bound=x509.ExtensionType)
 CHAIN_LENGTH_MAX = 10
 # The CA's clock may be ahead by this much; the caller waits until the certificate is valid.
 AHEAD_S_MAX = 5.0
@@ -147,7 +145,9 @@ def _is_valid(certificate: x509.Certificate, now_s: float) -> bool:
     return begin.timestamp() - AHEAD_S_MAX <= now_s < end.timestamp()
 
 
-def _extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+def _extension[Extension: x509.ExtensionType](
+    certificate: x509.Certificate, kind: type[Extension]
+) -> Extension | None:
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import ssl
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -24,7 +24,6 @@ from cp.runtime.settings.schema import VaultPki, VaultServer
 from mesh.naming import service_id
 from mesh.redaction import HIDDEN
 
-T = TypeVar("T")
 CREDENTIAL_BYTES_MAX = 16 << 10
 TIMEOUT_S = 300.0  # a last resort: callers have shorter limits
 PROBE_LIFETIME_S = 60
@@ -57,7 +56,7 @@ class Vault:
         self._token = ""
         self._logging_in = asyncio.Lock()
 
-    async def call(self, path: str, body: dict[str, str] | None, shape: type[T]) -> T:
+    async def call[T](self, path: str, body: dict[str, str] | None, shape: type[T]) -> T:
         """POST the body to /v1/`path`, or GET without one; returns the response's `data`. Raises ExternalError."""
         token = await self._current_token()
         try:

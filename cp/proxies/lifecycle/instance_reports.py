@@ -71,7 +71,7 @@ def initial_status(node: NodeInfo) -> InstanceStatus | None:
         return None
     try:
         return newer_status(None, msgspec.json.decode(text, type=InstanceReport))
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return None
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -29,9 +29,6 @@ from mesh.resource import Resource
 from raftstore.types import Key, Precondition, Put, VersionIs, Write
 from xds.protocol.status import StreamStatus, TypeStatus
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE
-
-Insight = TypeVar("Insight", DataplaneInsight, ZoneProxyInsight)
-
 
 # Rejected resources in an insight are replicated, so their number and messages are limited. The worker that serves
 # the stream has all of them, with the complete messages of Envoy (`GET /xds/streams`).
@@ -98,7 +95,9 @@ def is_open(subscription: DiscoverySubscription | None) -> bool:
     return subscription is not None and not subscription.disconnect_time
 
 
-def record_connect(insight: Insight, stream: DiscoverySubscription, now: str) -> Insight:
+def record_connect[Insight: (DataplaneInsight, ZoneProxyInsight)](
+    insight: Insight, stream: DiscoverySubscription, now: str
+) -> Insight:
     """Return the insight with `stream` as its newest; the oldest subscriptions are dropped.
 
     Other streams that are still open in the insight are closed: their control plane may have failed, and a
@@ -112,7 +111,7 @@ def record_connect(insight: Insight, stream: DiscoverySubscription, now: str) ->
     return replace(insight, subscriptions=(*ended, stream)[-SUBSCRIPTIONS_KEPT:])
 
 
-def record_disconnect(
+def record_disconnect[Insight: (DataplaneInsight, ZoneProxyInsight)](
     insight: Insight,
     now: str,
     status: DiscoverySubscriptionStatus | None = None,
@@ -132,7 +131,9 @@ def record_disconnect(
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 
-def record_status(insight: Insight, status: DiscoverySubscriptionStatus) -> Insight:
+def record_status[Insight: (DataplaneInsight, ZoneProxyInsight)](
+    insight: Insight, status: DiscoverySubscriptionStatus
+) -> Insight:
     """Return the insight with a new status of its newest stream."""
     last = replace(insight.subscriptions[-1], status=status)
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))

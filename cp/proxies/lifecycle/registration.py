@@ -222,7 +222,7 @@ def is_stored(document: Mapping[str, object], stored: Resource, config: Config, 
     """Return whether the stored resource already has the spec and labels that a proxy sent, so no write is needed."""
     try:
         sent = complete(decode(document), control_plane_of(config, view), stored)
-    except (Invalid, BadRequest):
+    except Invalid, BadRequest:
         return False
     has_labels = sent.labels.items() <= stored.labels.items() and FOR_PROXY not in stored.labels
     return bool(sent.spec == stored.spec) and has_labels

@@ -43,7 +43,6 @@ from cp.proxies.lifecycle.duplicates import (
 from cp.proxies.lifecycle.listening import Listening, continue_subscription, with_listening
 from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import (
-    Insight,
     Slot,
     is_open,
     newest,
@@ -65,6 +64,7 @@ from mesh.kinds.observability.insights import (
     DiscoverySubscriptionStatus,
     DuplicateProxy,
     MtlsInsight,
+    ZoneProxyInsight,
 )
 from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.naming import kri_of
@@ -509,7 +509,9 @@ class ServedProxies:
             return False
         return last.id in streams.open or not self._slot.has_served(last)
 
-    def _connected(self, spec: Insight, registration: Registration, view: View) -> Insight:
+    def _connected[Insight: (DataplaneInsight, ZoneProxyInsight)](
+        self, spec: Insight, registration: Registration, view: View
+    ) -> Insight:
         """Return the insight with this stream as its newest. The stream is new, or was wrongly closed in the log."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
         last = spec.subscriptions[-1] if spec.subscriptions else None
@@ -605,7 +607,7 @@ def _removed_by_control_plane(proxy: ResourceKey, commit: Commit | None) -> bool
     )
 
 
-def _encoded(proxy: ResourceKey, spec: Insight) -> bytes:
+def _encoded[Insight: (DataplaneInsight, ZoneProxyInsight)](proxy: ResourceKey, spec: Insight) -> bytes:
     return encode_value(Resource(*insight_key(proxy), spec=spec))
 
 
@@ -615,7 +617,9 @@ def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Precondition:
     )
 
 
-def _with_listening(spec: Insight, registration: Registration, now: float) -> Insight:
+def _with_listening[Insight: (DataplaneInsight, ZoneProxyInsight)](
+    spec: Insight, registration: Registration, now: float
+) -> Insight:
     """Return the insight with the state of the proxy's listeners, if this is its newest stream.
 
     If nothing changes, the same object is returned.
@@ -629,7 +633,9 @@ def _with_listening(spec: Insight, registration: Registration, now: float) -> In
     return spec if stream == last else replace(spec, subscriptions=(*earlier, stream))
 
 
-def _with_report(spec: Insight, registration: Registration, view: View) -> Insight:
+def _with_report[Insight: (DataplaneInsight, ZoneProxyInsight)](
+    spec: Insight, registration: Registration, view: View
+) -> Insight:
     """Return the insight with the stream's reported status and certificate, if this is its newest stream.
 
     If nothing changes, the same object is returned.

@@ -246,7 +246,7 @@ async def _expect_node(session: aiohttp.ClientSession, target: AdminTarget) -> N
     try:
         node = orjson.loads(body)["node"]
         node_key = key_of(NodeInfo(node["id"], metadata=node.get("metadata", {})))
-    except (ValueError, LookupError, TypeError, AttributeError, StreamRefused):
+    except ValueError, LookupError, TypeError, AttributeError, StreamRefused:
         node_key = None
     if node_key != target.proxy:
         raise _not_its_own(target)

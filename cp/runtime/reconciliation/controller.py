@@ -31,14 +31,14 @@ import enum
 import importlib
 import math
 import pkgutil
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal
+from typing import Any, Literal
 
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.reconciliation.leadership import Leadership
-from cp.runtime.reconciliation.reconciler import K, Reconciler, Result, Writes
+from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from cp.runtime.services import Services
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
@@ -60,7 +60,7 @@ class Placement(enum.Enum):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Controller(Generic[K]):
+class Controller[K: Hashable]:
     """The declaration of a controller with keys of type K. The first argument of each function is its state.
 
     Attributes:

@@ -9,13 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Coroutine
-from typing import Generic
+from collections.abc import Awaitable, Coroutine, Hashable
 
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.background_tasks import BackgroundTasks, failure_of
 from cp.runtime.metrics import ControllerMetrics
-from cp.runtime.reconciliation.reconciler import Attempt, K, Reconciler, Result
+from cp.runtime.reconciliation.reconciler import Attempt, Reconciler, Result
 from cp.runtime.view.live import LiveView
 from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError, UnknownOutcome
@@ -25,7 +24,7 @@ from raftstore.types import Outcome, Txn
 log = logging.getLogger(__name__)
 
 
-class ReconcilerDriver(Generic[K]):
+class ReconcilerDriver[K: Hashable]:
     """Runs a Reconciler on the event loop, and performs its I/O. Call `wake` after each event.
 
     Args:

@@ -28,7 +28,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.reconciliation.work_queue import WorkQueue
@@ -41,7 +41,6 @@ from raftstore.types import Outcome, Precondition, Txn, Write
 
 log = logging.getLogger(__name__)
 
-K = TypeVar("K", bound=Hashable)
 
 # Keys that one step reconciles (some milliseconds of the event loop), and so the most that share a transaction.
 BATCH_MAX = 64
@@ -94,7 +93,7 @@ Result = Writes | float | None
 
 
 @dataclass(eq=False, slots=True)
-class Attempt(Generic[K]):
+class Attempt[K: Hashable]:
     """A transaction that batches the writes of one or more keys.
 
     Attributes:
@@ -124,7 +123,7 @@ class _Recent(NamedTuple):
         return now - self.at >= max(QUIET_S, 2 * self.pause_s)
 
 
-class Reconciler(Generic[K]):
+class Reconciler[K: Hashable]:
     """A controller's core without I/O: it reconciles due keys, batches their writes, and schedules retries.
 
     Args:

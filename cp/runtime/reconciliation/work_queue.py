@@ -17,11 +17,8 @@ import heapq
 import math
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from mesh.tasks.backoff import Backoff
-
-Item = TypeVar("Item", bound=Hashable)
 
 AT_ONCE = -math.inf
 RETRY_S_MIN, RETRY_S_MAX = 0.5, 60.0
@@ -45,7 +42,7 @@ class _Entry:
     arrival: int = 0
 
 
-class WorkQueue(Generic[Item]):
+class WorkQueue[Item: Hashable]:
     """A deduplicating work queue with delayed items and exponential back-off for each item.
 
     Args:

@@ -9,12 +9,10 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cp.runtime.view.live import LiveView
 from mesh.work import run_pausable
-
-R = TypeVar("R")
 
 # Enough to send a change to some hundred proxies.
 PAUSE_S: Final = 0.04
@@ -38,7 +36,7 @@ class Pauses:
         return max(0.0, self._began_at + PAUSE_S - now)
 
 
-async def in_background(live: LiveView, function: Callable[..., R], *args: Any) -> R:
+async def in_background[R](live: LiveView, function: Callable[..., R], *args: Any) -> R:
     """Call a function in a thread. After a commit, it pauses briefly at its next `mesh.work.pause_point`."""
     pauses = Pauses()
 

@@ -22,7 +22,7 @@ import heapq
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
-from typing import NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from cp.limits import CATCH_UP_RETRY_S, FEED_RETRY_S_MAX, FEED_RETRY_S_MIN, FOLD_S_MAX, INDEX_WAIT_S
 from cp.runtime.metrics import Metrics
@@ -49,7 +49,6 @@ from raftstore.types import (
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 UNCONFIRMED = "no quorum has confirmed this replica's keys and roles; use another replica, or retry"
 UNREADABLE_LOGGED_MAX = 20
 
@@ -133,7 +132,6 @@ class LiveView:
         self._waits += 1
         heapq.heappush(self._waiting, (index, self._waits, reached))
         with contextlib.suppress(TimeoutError):
-            # Not asyncio.wait_for: until Python 3.12 it loses a cancellation that meets the result.
             async with asyncio.timeout(timeout_s):
                 await reached
         return reached.done() and not reached.cancelled()
@@ -152,7 +150,7 @@ class LiveView:
         if not await self.wait_for(index, INDEX_WAIT_S):
             raise Unavailable("this replica is behind its cluster; use another replica, or retry")
 
-    async def recheck_if_rejected(self, check: Callable[[], T], *rejections: type[Exception]) -> T:
+    async def recheck_if_rejected[T](self, check: Callable[[], T], *rejections: type[Exception]) -> T:
         """Return the result of a credential check. If it raises a rejection, repeat it on a confirmed view.
 
         A stale view may be missing a signing key or a role, and clients take a rejection as final.

@@ -33,7 +33,7 @@ def is_well_formed(reader: Reader, mesh: str, rollout: Rollout) -> bool:
             return False
     try:
         list(_issuer_resources(reader, mesh, rollout))
-    except (BadRequest, Invalid):
+    except BadRequest, Invalid:
         return False
     return True
 

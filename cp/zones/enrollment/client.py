@@ -27,7 +27,7 @@ async def request_enrollment(token: JoinToken, request: Request) -> tuple[Respon
     """
     try:
         tls = verifying_context(ca_pem=token.ca_cert)
-    except (ssl.SSLError, TypeError):
+    except ssl.SSLError, TypeError:
         raise CannotEnroll("the CA certificate in the join token is corrupt; copy the token again") from None
     headers = {"Authorization": f"Bearer {token.credential}"}
     data = msgspec.json.encode(request)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
 from cp.http_errors import Problem
-from cp.runtime.queries import Query, RequestT, ResponseT
+from cp.runtime.queries import Query
 from cp.runtime.settings.schema import Config
 from cp.zones.inspection import ProxyRequest, send_to_zone
 from cp.zones.subscriptions import holder
@@ -23,7 +23,6 @@ from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.view import View
 from raftstore.port import Store
 
-T = TypeVar("T")
 # A zone waits up to 4 s for a replica of its own.
 TIMEOUT_S = 5.0
 # A zone that was too slow is not asked about the same topic for so long, so that it does not delay every query.
@@ -34,7 +33,7 @@ OFFLINE = "it is offline"
 RUNS_KUMA = "it runs Kuma"
 
 
-class Responses(NamedTuple, Generic[T]):
+class Responses[T](NamedTuple):
     """The results of a query to several zones.
 
     Attributes:
@@ -61,7 +60,7 @@ class ZoneQueries:
         self._view = view
         self._paused_until: dict[tuple[str, str], float] = {}
 
-    async def ask_all(
+    async def ask_all[RequestT, ResponseT, T](
         self,
         query: Query[RequestT, ResponseT],
         requests: Mapping[str, RequestT],

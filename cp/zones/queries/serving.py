@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from cp.runtime.queries import Query, QueryError, RequestT, ResponseT
+from cp.runtime.queries import Query, QueryError
 from kds.kuma.proxy_requests import CannotInspect
 
 
@@ -15,7 +15,7 @@ class ZoneQueryServer:
     def __init__(self) -> None:
         self._handlers: dict[str, tuple[Query[Any, Any], Callable[[Any], Awaitable[Any]]]] = {}
 
-    def serve(
+    def serve[RequestT, ResponseT](
         self, query: Query[RequestT, ResponseT], handler: Callable[[RequestT], Awaitable[ResponseT]]
     ) -> None:
         """Register the handler of a query. It may raise CannotInspect, whose message is sent to Global."""

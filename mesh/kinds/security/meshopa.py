@@ -87,7 +87,7 @@ class TextSource(Model):
                 return value.decode()
             if self.inline is not None:
                 return base64.b64decode("".join(self.inline.split()), validate=True).decode()
-        except (binascii.Error, UnicodeError):
+        except binascii.Error, UnicodeError:
             raise ValueError("must be text in UTF-8, and in base64 if it is `inline`") from None
         return self.insecure_inline.value if self.insecure_inline else self.inline_string or ""
 

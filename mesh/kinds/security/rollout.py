@@ -92,7 +92,7 @@ def parse_rollout(value: bytes) -> Rollout | None:
     """Decode a rollout from the value of its Secret; return None if the value is not a rollout."""
     try:
         return msgspec.json.decode(value, type=Rollout)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         return None
 
 

@@ -28,7 +28,7 @@ class SecretSpec(Model):
         """Return the decoded data; b"" if it is not base64, which validation refuses."""
         try:
             return base64.b64decode(self.data)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             return b""
 
 

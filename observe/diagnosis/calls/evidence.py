@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -44,7 +44,6 @@ from raftmesh_api.topology import ServiceSummary
 CALLS_EXPLAINED_MAX, CHANGES_READ_MAX = 200, 200_000
 
 Suspects = Callable[[Noted], bool]
-_T = TypeVar("_T")
 
 
 def nothing(noted: Noted) -> bool:
@@ -257,11 +256,11 @@ class Evidence:
             )
             self.usual = self.profiles.reclassify(self.usual)
 
-    def once(self, key: object, compute: Callable[[], _T]) -> _T:
+    def once[T](self, key: object, compute: Callable[[], T]) -> T:
         """Return the result of `compute()`, cached under `key` for the rest of this diagnosis."""
         if key not in self._known:
             self._known[key] = compute()
-        known: _T = self._known[key]
+        known: T = self._known[key]
         return known
 
     def newest_changes(self, after: float = 0.0) -> Iterator[Noted]:

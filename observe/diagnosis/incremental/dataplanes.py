@@ -9,7 +9,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Hashable
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.runner import DataplaneResults, Findings, analyze_dataplane
@@ -24,7 +24,6 @@ from xds.engine.incremental import Engine
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 _NO_RESOURCES = View.empty()
 
 
@@ -39,7 +38,7 @@ class _TrackedContext(AnalysisContext):
 
     derive_shared: Callable[..., Any]
 
-    def shared(self, compute: Callable[..., T], *arguments: Hashable) -> T:
+    def shared[T](self, compute: Callable[..., T], *arguments: Hashable) -> T:
         return cast(T, self.derive_shared(self.view, compute, arguments))
 
 

@@ -57,7 +57,7 @@ def encode_problems(problems: Problems) -> bytes:
 def _decode(response: bytes) -> Problems | None:
     try:
         return _DECODER.decode(zlib.decompress(response))
-    except (zlib.error, msgspec.DecodeError):  # it is from another release
+    except zlib.error, msgspec.DecodeError:  # it is from another release
         return None
 
 

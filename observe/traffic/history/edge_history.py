@@ -6,7 +6,6 @@ import copy
 from bisect import bisect_left
 from collections.abc import Sequence
 from http import HTTPStatus
-from typing import TypeVar
 
 from observe.traffic import limits
 from observe.traffic.comparison import Margin, Proportion, compare_proportions
@@ -17,8 +16,6 @@ from observe.traffic.failures import DESTINATION, Failure
 from observe.traffic.history.baseline import ROUTED, Baseline
 from observe.traffic.history.episodes import EMPTY, SLOW, Episode, Signal
 
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 Counted = Sequence[tuple[Series, int]]
 """The counts of one edge in one report."""
 
@@ -313,7 +310,7 @@ class EdgeHistory:
             _put_last(self.last_failures, outcome.failure, self.last_call)
 
 
-def _put_last(entries: dict[_K, _V], key: _K, value: _V) -> None:
+def _put_last[K, V](entries: dict[K, V], key: K, value: V) -> None:
     """Make an entry the newest, and drop the oldest if there are too many."""
     entries.pop(key, None)
     entries[key] = value

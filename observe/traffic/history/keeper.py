@@ -44,7 +44,7 @@ class HistoryKeeper:
         try:
             for line in zlib.decompress(self._file.read_bytes()).splitlines():
                 self._table.restore(_LINE.decode(line))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             pass
         except (OSError, zlib.error, msgspec.DecodeError) as error:
             log.warning("traffic: %s cannot be read, so baselines are learned again: %s", self._file, error)

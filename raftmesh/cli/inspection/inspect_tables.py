@@ -164,7 +164,7 @@ def _backend(config: str) -> str:
     """The type of the store of a zone's control plane, from the configuration that it reported."""
     try:
         return str(_at(json.loads(config or "{}"), "store", "type") or "")
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return ""
 
 

@@ -72,5 +72,5 @@ def _is_one_stream() -> bool:
     """Return whether standard output and standard error are the same terminal, pipe or file."""
     try:
         return os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

@@ -195,7 +195,7 @@ def _decoded(document: Mapping[str, Any]) -> Resource | None:
     """Decode a document; None if raftmesh rejects it, in which case it was never copied and cannot have changed."""
     try:
         return decode(document)
-    except (Invalid, BadRequest):
+    except Invalid, BadRequest:
         return None
 
 

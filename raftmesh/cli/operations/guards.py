@@ -69,7 +69,7 @@ def wait_for_guard(client: Client, started: Guard, output: str, *, no_wait: bool
                         progress.show("")
                         print(f"{share}% to {guard.canary.to}", flush=True)
                     progress.show(f"{_progress(guard)}: {guard.message}")
-        except (KeyboardInterrupt, CommandError):
+        except KeyboardInterrupt, CommandError:
             print(f"The guard continues. Follow it with: raftmesh guard wait {guard.id}", file=sys.stderr)
             raise
         if guard.state != "watching":

@@ -195,7 +195,7 @@ def _with_token_from_api(
             fallback = former
     try:
         issued = _ask_api(connected_to, 0.0 if fallback else min(API_WAIT_S, options.bootstrap_timeout_s))
-    except (NoControlPlane, BootstrapRefused):
+    except NoControlPlane, BootstrapRefused:
         if fallback is None:
             raise
         return fallback

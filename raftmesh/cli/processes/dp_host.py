@@ -387,7 +387,7 @@ def _check_services(credential: str, service: str, flags: InstallFlags) -> None:
 
     try:
         admitted = unverified_claims(credential)["Join"]["claims"]["Tags"]["kuma.io/service"]
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return
     ports = parse_ports(service, flags.ports, flags.protocol)
     services = dict.fromkeys([service, *(port.service for port in ports)])
@@ -458,7 +458,7 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
         is_first_attempt = not path.exists()
         try:
             token = asyncio.run(Credential(options, file).obtain())
-        except (BadInput, BootstrapRefused):
+        except BadInput, BootstrapRefused:
             # The file only matters if the join token may have been used. A mistake must leave nothing behind.
             if is_first_attempt:
                 path.unlink(missing_ok=True)

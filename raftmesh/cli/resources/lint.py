@@ -154,7 +154,7 @@ def _assumed_meshes(documents: Iterable[Mapping[str, Any]]) -> View:
 def _decoded(document: Mapping[str, Any]) -> Resource | None:
     try:
         return decode(document)
-    except (Invalid, BadRequest):
+    except Invalid, BadRequest:
         return None
 
 

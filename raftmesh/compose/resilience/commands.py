@@ -92,7 +92,6 @@ class Shell:
         deadline_s = time.monotonic() + command.timeout_s
         try:
             while (left_s := deadline_s - time.monotonic()) > 0:
-                # In Python 3.11, `wait_for` would lose a cancellation that arrives just when the process ends.
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(left_s, POLL_S)):
                         await process.wait()

@@ -348,7 +348,7 @@ class Deployment(Cluster):
             return True
         try:
             return await asyncio.wait_for(self.engine.succeeds(container.id, container.probe), PROBE_S)
-        except (EngineError, TimeoutError):
+        except EngineError, TimeoutError:
             return False
 
     def guests(self, owner: Container) -> list[Container]:

@@ -40,7 +40,7 @@ class Hooks:
         ]
         try:
             self._services = Project(files, flags).config()["services"]
-        except (ComposeError, json.JSONDecodeError):
+        except ComposeError, json.JSONDecodeError:
             if any(name in text for text in texts for name in _NAMES):
                 self.warnings.append(
                     "the post_start and pre_stop hooks cannot be read, so restarted services run without them; "

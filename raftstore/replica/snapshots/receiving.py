@@ -15,7 +15,6 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 import google_crc32c
 
@@ -34,7 +33,6 @@ from raftstore.state.storage import Storage
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _SLICE_BYTES = 32 * limits.KIB
 # The share of the event loop's time for decoding. It is high because the replica is stale until the end.
@@ -264,7 +262,7 @@ class Receiver:
 
     # --- private ----------------------------------------------------------------------------------
 
-    def _blocking(self, work: Callable[[], T]) -> Promise[T]:
+    def _blocking[T](self, work: Callable[[], T]) -> Promise[T]:
         """Queue disk work on the snapshot receiver's thread, behind any pending write of an interrupted transfer."""
         return self._procedures.blocking(Lane.RECEIVING, work)
 

@@ -66,4 +66,4 @@ async def test_a_denial_takes_effect_while_the_runner_hangs_or_is_dead(harness: 
             signal = SIGNAL_BY_SERVICE[server.name]
             await server.shell(f"systemctl kill --kill-whom=main --signal={signal} raftmesh-dp")
         await cluster.raftmesh("delete", "meshtrafficpermission", "allow-all", "--yes")
-        await asyncio.gather(*map(until_denied, servers, addresses, connections))
+        await asyncio.gather(*map(until_denied, servers, addresses, connections, strict=True))

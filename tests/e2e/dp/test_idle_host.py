@@ -66,6 +66,6 @@ async def test_an_idle_host_seldom_starts_a_program_and_restores_lost_rules(harn
     # The rules go to the iptables that the host already uses.
     hosts = await install_idle_hosts(harness, setups=[f"{each} -A INPUT -j ACCEPT" for each in IPTABLES])
     await asyncio.sleep(SETTLE_S)
-    await asyncio.gather(*map(assert_seldom_starts_a_program, hosts, IPTABLES))
+    await asyncio.gather(*map(assert_seldom_starts_a_program, hosts, IPTABLES, strict=False))
     for host, iptables in zip(hosts, IPTABLES, strict=True):
         await assert_restores_lost_rules(host, iptables)

@@ -15,6 +15,7 @@ import shutil
 import signal
 import sys
 import time
+import tomllib
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
@@ -474,5 +475,9 @@ async def test_with_an_upgrade_from_the_newest_release(tmp_path: Path, wheel: Pa
     # Between releases, the checkout still has the version of the last one.
     if version_of(wheel) == version_of(former_wheel):
         wheel = next_release(wheel, tmp_path)
-    await asyncio.gather(install_wheel(former_wheel, tmp_path), install_tarball(wheel, tmp_path))
+    # The oldest Python of that release, so that the upgrade also changes the interpreter if the requirement has.
+    project = tomllib.loads((former_tree / "pyproject.toml").read_text())["project"]
+    oldest_python = project["requires-python"].removeprefix(">=")
+    await install_wheel(former_wheel, tmp_path, oldest_python)
+    await install_tarball(wheel, tmp_path)
     await take_all_steps(tmp_path, former_tree, former_wheel, wheel)

@@ -256,7 +256,7 @@ async def handshake(mesh: Services, directory: Path, highest: ssl.TLSVersion) ->
     try:
         async with asyncio.timeout(DEADLINE_S):
             _, writer = await asyncio.open_connection(HOST, mesh.inbounds["v1"], ssl=context)
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return None
     version = str(writer.get_extra_info("ssl_object").version())
     writer.close()

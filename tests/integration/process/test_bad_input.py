@@ -52,7 +52,7 @@ async def throw(port: int, data: bytes, tls: ssl.SSLContext | None) -> None:
             await writer.drain()
             writer.close()
             await writer.wait_closed()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return
 
 

@@ -66,7 +66,7 @@ class Writers:
                     if response.status in (200, 201):
                         return int(response.headers["X-Raftmesh-Index"])
                     assert response.status in (503, 504), await response.text()
-            except (aiohttp.ClientError, TimeoutError):
+            except aiohttp.ClientError, TimeoutError:
                 pass  # the outcome is unknown: the same request again, through the next replica
             await asyncio.sleep(0.02)
 

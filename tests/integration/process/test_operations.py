@@ -245,7 +245,7 @@ async def test_a_dead_replica_is_replaced_by_one_command(
     async def listens() -> bool:
         try:
             return bool(await api.get(joined.api, "/"))
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             return False
 
     await eventually(listens, "the new one answers")

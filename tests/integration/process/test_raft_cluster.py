@@ -336,7 +336,7 @@ def knock(port: int, first: bytes, cluster: Cluster, certificate_of: str | None,
             wire.sendall(first)
             while wire.recv(65536):
                 pass
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return
 
 

@@ -11,13 +11,12 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from cp.pki.certificates.x509 import new_ca
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE
 from tests.support.zones.documents import IDENTITY, TRANSPARENT, Json, of
 
-T = TypeVar("T")
 GLOBAL, KUBERNETES = "", "kube"
 """Places at which documents are written, beside the zones of raftmesh. The second is a Kubernetes zone of Kuma."""
 OTHER_MESH = "partner"
@@ -64,10 +63,10 @@ class World:
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
 
-    def one_of(self, *values: T) -> T:
+    def one_of[T](self, *values: T) -> T:
         return self.random.choice(values)
 
-    def some_of(self, values: Sequence[T], probability: float = 0.5) -> list[T]:
+    def some_of[T](self, values: Sequence[T], probability: float = 0.5) -> list[T]:
         return [each for each in values if self.chance(probability)]
 
 

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from raftmesh.cli import PROGRAM, root
 from raftmesh.cli.kuma.arguments import translate
-
-T = TypeVar("T")
 
 
 def parse(*arguments: str) -> dict[str, Any]:
@@ -26,7 +24,7 @@ def parse(*arguments: str) -> dict[str, Any]:
         context = click.Context(command, context, name)
 
 
-def parse_flags(flags_type: type[T], *arguments: str) -> T:
+def parse_flags[T](flags_type: type[T], *arguments: str) -> T:
     """Return one dataclass of flags, as the command would get it."""
     params = parse(*arguments)
     return flags_type(**{field.name: params[field.name] for field in dataclasses.fields(flags_type)})

@@ -28,7 +28,7 @@ def fault(command: str) -> str:
         return f"unknown command {given[:1]}"
     try:
         parse(*arguments(command))
-    except (click.exceptions.Exit, click.exceptions.NoArgsIsHelpError):
+    except click.exceptions.Exit, click.exceptions.NoArgsIsHelpError:
         return ""
     except click.UsageError as error:
         return "" if error.message == "unexpected argument: …" else error.format_message()

@@ -24,6 +24,7 @@ OUTPUT_S = 180
 POLL_S = 3
 BUILD_S = 900
 INSTALLATION = "start/installation.md"
+PYTHON_HOME = "/opt/python"
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 # /tmp is the last one, because mounting it hides the directories of all hosts.
 PRIVATE_DIRECTORIES = ("root", "var/lib", "usr/local/bin", "run", "tmp")
@@ -60,19 +61,25 @@ def next_release(wheel: Path, directory: Path) -> Path:
     return path
 
 
-async def install_wheel(wheel: Path, directory: Path) -> None:
-    """Install a wheel as documented, once for all hosts of `directory`, which cannot reach a package index."""
+async def install_wheel(wheel: Path, directory: Path, python_version: str) -> None:
+    """Install a wheel as documented, once for all hosts of `directory`, which cannot reach a package index.
+
+    Args:
+        python_version: That of `python3`, such as "3.14". It comes from conda-forge, because Debian has only one.
+    """
     download = directory / wheel.stem
     download.mkdir()
     shutil.copy(wheel, download)
-    (directory / "opt").mkdir(exist_ok=True)
+    prefixes = (f"--prefix={directory}{PYTHON_HOME}", f"--relocate-prefix={PYTHON_HOME}")
+    create = ("micromamba", "create", "--quiet", "--yes", "--always-copy", "--channel=conda-forge")
+    await run(*create, *prefixes, f"python={python_version}", timeout_s=BUILD_S)
     lines = [
         f"cd {download}",
         command_in(INSTALLATION, "python3 -m venv"),
         command_in(INSTALLATION, "pip install"),
     ]
     script = with_version("\n".join(lines), version_of(wheel))
-    environ = {"PATH": SYSTEM_PATH, "PYTHONPATH": ""}
+    environ = {"PATH": f"{PYTHON_HOME}/bin:{SYSTEM_PATH}", "PYTHONPATH": ""}
     command = with_mounts({"/opt": directory / "opt"}, ["sh", "-ec", script])
     await run(*command, timeout_s=BLOCK_S, environ=environ)
 

@@ -52,7 +52,7 @@ class Migrating(Services):
         try:
             async with self.session.get(f"https://{HOST}:{self.inbounds['v1']}", ssl=context) as response:
                 return response.status == 200
-        except (aiohttp.ClientError, ssl.SSLError):
+        except aiohttp.ClientError, ssl.SSLError:
             return False
 
     async def run(self, *arguments: str) -> None:

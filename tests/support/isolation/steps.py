@@ -8,7 +8,7 @@ from __future__ import annotations
 import cProfile
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
@@ -34,7 +34,6 @@ from xds.config_source import NodeInfo
 from xds.engine.turns import Breakers
 from xds.envoy.proxies.mesh_sources import MeshSources
 
-T = TypeVar("T")
 Json = dict[str, Any]
 
 
@@ -45,7 +44,7 @@ class Loop:
         self.calls: dict[str, int] = {}
         self.ready: list[Callable[[], object]] = []
 
-    def step(self, stage: str, function: Callable[[], T]) -> T:
+    def step[T](self, stage: str, function: Callable[[], T]) -> T:
         # Only the number of calls matters, and recording their callers costs time.
         profile = cProfile.Profile(subcalls=False)
         try:
@@ -110,7 +109,7 @@ def _refusable(inspection: Callable[[], object]) -> None:
     """The API may refuse to inspect what is too costly, as long as it finds that out within its budget."""
     try:
         run_metered(Meter("inspection"), inspection)
-    except (Overrun, TooManySubsets):
+    except Overrun, TooManySubsets:
         return
 
 

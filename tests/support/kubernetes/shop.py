@@ -170,7 +170,6 @@ async def _keep_connection(client: Pod, address: str, failures: list[str]) -> No
             connection = socket.socket()
         connection.setblocking(False)
         try:
-            # Not `wait_for`, which in Python 3.11 loses a cancellation that coincides with the result.
             async with asyncio.timeout(REQUEST_S):
                 await loop.sock_connect(connection, (address, ECHO_PORT))
             line = b"ping\n"

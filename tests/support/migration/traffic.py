@@ -10,7 +10,7 @@ import uuid
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 from aiohttp import web
@@ -26,7 +26,6 @@ from tests.support.migration.documents import (
     outbound_port,
 )
 
-T = TypeVar("T")
 SLOW_S = 2.0
 REQUEST_S = 20.0
 _NAMES = {port: name for name, port in INSTANCES.items()}
@@ -41,7 +40,7 @@ class Traffic:
         self.traced: set[str] = set()
         self._attempts: Counter[str] = Counter()
 
-    def here(self, value: T) -> T:
+    def here[T](self, value: T) -> T:
         """Documents with the address of this run."""
         return json.loads(json.dumps(value).replace(HOST, self.host))  # type: ignore[no-any-return]
 
@@ -79,7 +78,7 @@ class Traffic:
                     await response.text() if response.status == 200 else response.headers.get("location", "")
                 )
                 return f"{response.status} {text}".strip()
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return "no response"
 
 

@@ -104,7 +104,7 @@ class StoreProcess:
         try:
             async with asyncio.timeout(1.0):
                 return await self.store.status()
-        except (StoreError, TimeoutError):
+        except StoreError, TimeoutError:
             return None
 
 

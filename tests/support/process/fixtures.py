@@ -43,7 +43,7 @@ async def views_are_right(mesh: LocalMesh) -> None:
                     found.append(await client.differences(replica.api))
                 except ApiError:
                     return False  # its store restarts, say
-                except (aiohttp.ClientError, TimeoutError):
+                except aiohttp.ClientError, TimeoutError:
                     pass  # the test left it in a state in which it serves nothing
                 return True
 

@@ -71,8 +71,7 @@ async def send(
     try:
         async with asyncio.timeout(PATIENCE_S):
             with await connect() as connection:
-                # grpclib cancels the task whose stream is reset. Before Python 3.11.3, each later timeout of that task
-                # would then raise CancelledError, so every call has its own.
+                # grpclib cancels the task whose stream is reset. So every call has a task of its own.
                 response = await asyncio.ensure_future(_CLIENTS[protocol](host, connection, named))
     except TimeoutError:
         response = Response(SILENT)

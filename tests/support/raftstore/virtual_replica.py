@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from chaos.sim.world.driver import VirtualDriver
-from raftstore.driver.procedures import Procedures, Steps, T
+from raftstore.driver.procedures import Procedures, Steps
 
 
 class Clock:
@@ -21,7 +21,7 @@ class Clock:
             self.now += step_s
             self.driver.step()
 
-    def result(self, steps: Steps[T], seconds: float = 60.0) -> T:
+    def result[T](self, steps: Steps[T], seconds: float = 60.0) -> T:
         """What a procedure returns within so many virtual seconds, or has raised."""
         results: list[object] = []
         self.procedures.start(steps, results.append)

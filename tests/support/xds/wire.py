@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Collection, Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc.aio
 
@@ -29,7 +29,6 @@ from xds.types import RUNTIME, Delta, Snapshot
 
 DEADLINE_S = 60.0
 PROBES = 100
-T = TypeVar("T")
 
 
 class Loop:
@@ -40,7 +39,7 @@ class Loop:
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(DEADLINE_S)
 
     def close(self) -> None:

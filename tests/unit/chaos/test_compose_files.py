@@ -44,7 +44,7 @@ def test_one_service_builds_the_image_and_all_others_come_after_it(topology: str
 @pytest.mark.parametrize("topology", TOPOLOGIES)
 def test_the_base_image_can_be_named_and_each_replica_has_a_health_check(topology: str) -> None:
     found = services(topology)
-    assert found["certificates"]["build"]["args"] == {"BASE": "${RAFTMESH_BASE:-python:3.11-slim}"}
+    assert found["certificates"]["build"]["args"] == {"BASE": "${RAFTMESH_BASE:-python:3.14-slim}"}
     replicas = [service for name, service in found.items() if name.startswith("cp-")]
     assert len(replicas) == (3 if topology == "cluster-3" else 5)
     assert all(service["healthcheck"]["test"][0] == "CMD" for service in replicas)
@@ -53,4 +53,4 @@ def test_the_base_image_can_be_named_and_each_replica_has_a_health_check(topolog
 
 def test_dockerfile_takes_the_base_image_as_a_build_argument() -> None:
     lines = (COMPOSE.parent / "Dockerfile").read_text().splitlines()
-    assert lines.index("ARG BASE=python:3.11-slim") + 1 == lines.index("FROM ${BASE} AS build")
+    assert lines.index("ARG BASE=python:3.14-slim") + 1 == lines.index("FROM ${BASE} AS build")

@@ -23,7 +23,6 @@ from mesh.formats import regexes
 from mesh.kinds.policy_structs import HeaderMatch, Match, SpiffeIDMatch
 from mesh.kinds.traffic.meshfaultinjection import RequestMatch
 from mesh.registry import PolicyKind
-from mesh.resource import ConfigT
 from mesh.work import spend
 from xds.envoy.draft import Draft, named_extension
 from xds.envoy.limits import CONDITIONS_PER_EXPRESSION
@@ -60,7 +59,7 @@ class Rule(NamedTuple):
     earlier: tuple[Match, ...]
     config: Mapping[str, Any]
 
-    def typed(self, kind: PolicyKind[Any, ConfigT]) -> ConfigT:
+    def typed[ConfigT](self, kind: PolicyKind[Any, ConfigT]) -> ConfigT:
         """Convert the rule's config to the policy kind's config class."""
         config: ConfigT = msgspec.convert(self.config, kind.config_type)
         return config

@@ -15,7 +15,6 @@ from __future__ import annotations
 from bisect import insort
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Generic, ParamSpec
 
 import msgspec
 
@@ -31,10 +30,8 @@ from xds.model.routes import Route
 from xds.model.transparent_proxy import Passthrough
 from xds.model.zone_proxy import Chain, ZoneListener
 
-P = ParamSpec("P")
 
-
-class Hook(Generic[P]):
+class Hook[**P]:
     """An extension point at which policy kinds edit one type of Envoy resource while it is being built.
 
     Attributes:

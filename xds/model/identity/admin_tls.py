@@ -87,7 +87,7 @@ def _authority_key_id(
     """Return the issuer's own key identifier if it has one: other tools compute it in other ways."""
     try:
         key_id = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         key_id = x509.SubjectKeyIdentifier.from_public_key(signer.public_key())
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id)
 
@@ -96,6 +96,6 @@ def _authority_key_id(
 def _load_ca(certificate: bytes, key: bytes) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey] | None:
     try:
         issuer, signer = x509.load_pem_x509_certificate(certificate), load_pem_private_key(key, None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         return None
     return (issuer, signer) if isinstance(signer, ec.EllipticCurvePrivateKey) else None

@@ -154,7 +154,7 @@ def _source(ctx: Reader, mesh: str, given: Mapping[str, Any]) -> bytes:
         return str(text).encode()
     try:
         return base64.b64decode(str(given.get("inline") or ""), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return b""
 
 

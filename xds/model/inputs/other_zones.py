@@ -13,7 +13,7 @@ import math
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.kinds.base import required
@@ -50,8 +50,6 @@ from xds.model.inputs.slots import (
     with_slot_tags,
 )
 from xds.model.inputs.versions import global_split, in_subsets, tagged_split, version_split
-
-T = TypeVar("T")
 
 # Envoy adds the weights of a locality up in 32 bits.
 WEIGHT_FACTOR_MAX = 5040
@@ -165,7 +163,7 @@ def unreachable_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[
     return _all_unreachable(unreachable)
 
 
-def _all_unreachable(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
+def _all_unreachable[T](proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
     """Return the keys whose entries are all unreachable, given (key, is unreachable) pairs."""
     remaining = set(proxies)
     return frozenset(at for at, _ in remaining if (at, False) not in remaining)

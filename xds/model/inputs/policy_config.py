@@ -33,7 +33,7 @@ from mesh.policy.precedence import sort_outbound
 from mesh.policy.values import Entry, Item, target_of
 from mesh.proxies.host_addresses import at_ips
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS, PolicyKind
-from mesh.resource import GATEWAY_API_ROUTE, SERVICE_TAG, ConfigT
+from mesh.resource import GATEWAY_API_ROUTE, SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.model.inputs.otel_backends import resolve_backends
 
@@ -61,7 +61,7 @@ def text_of(config: Any) -> str:
     return _encode(config).decode()
 
 
-def config_of(kind: PolicyKind[Any, ConfigT], configs: KindConfigs) -> ConfigT | None:
+def config_of[ConfigT](kind: PolicyKind[Any, ConfigT], configs: KindConfigs) -> ConfigT | None:
     """Return the config of a kind among `configs`, or None."""
     for name, text in configs:
         if name == kind.name:
@@ -69,7 +69,7 @@ def config_of(kind: PolicyKind[Any, ConfigT], configs: KindConfigs) -> ConfigT |
     return None
 
 
-def decode_config(kind: PolicyKind[Any, ConfigT], text: str) -> ConfigT:
+def decode_config[ConfigT](kind: PolicyKind[Any, ConfigT], text: str) -> ConfigT:
     """Return a config of a kind from its JSON. Equal texts share one value.
 
     Raises:

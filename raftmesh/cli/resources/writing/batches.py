@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
 
 import msgspec
 
 from raftmesh_api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
-T = TypeVar("T")
 _BYTES_MAX = TRANSACTION_BYTES_MAX // 2  # the store's limit includes preconditions and keys
 
 
-def batches(
+def batches[T](
     operations: Iterable[T], *, count_max: int = TRANSACTION_DOCUMENTS_MAX, bytes_max: int = _BYTES_MAX
 ) -> Iterator[list[T]]:
     """Yield the operations in order, as many at once as fit into a transaction."""

@@ -302,5 +302,5 @@ def test_a_tampered_token_never_yields_another_identity(served: Served, at: int,
 def encoded(value: Any) -> str:
     try:
         return base64.urlsafe_b64encode(json.dumps(value).encode()).decode().rstrip("=")
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return "e30"

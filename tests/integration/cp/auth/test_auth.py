@@ -236,7 +236,7 @@ async def throw(port: int, data: bytes, tls: ssl.SSLContext | None) -> bytes:
             answer = await reader.read(65_536)
             writer.close()
             return answer
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return b""
 
 

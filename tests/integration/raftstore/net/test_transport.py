@@ -159,7 +159,7 @@ async def stranger(net: Net, tls_of: str | None, first: bytes, root: Path | None
                 return await reader.read()
             finally:
                 writer.close()
-    except (OSError, ssl.SSLError):
+    except OSError, ssl.SSLError:
         return b""
 
 

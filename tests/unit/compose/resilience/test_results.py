@@ -10,7 +10,7 @@ from raftmesh.compose.resilience.results import Effect, Run, classify
 
 
 def runs(*durations_s: float) -> list[Run]:
-    return list(map(Run, accumulate(durations_s, initial=0.0), durations_s))
+    return list(map(Run, accumulate(durations_s, initial=0.0), durations_s, strict=False))
 
 
 @pytest.mark.parametrize(

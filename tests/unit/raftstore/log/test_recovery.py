@@ -262,6 +262,6 @@ def test_a_randomly_damaged_log_is_rejected_or_recovers_a_prefix_of_its_entries(
             disk.flip(name, byte, rng.randrange(8))
     try:
         found = open_wal(disk, 400)[:]
-    except (Corrupt, WrongDataDir):
+    except Corrupt, WrongDataDir:
         return
     assert found == written[: len(found)]

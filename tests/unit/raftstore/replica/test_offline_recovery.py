@@ -81,7 +81,7 @@ def test_verify_reports_any_flipped_log_byte_as_corruption_or_a_torn_tail(data: 
         flip(segment(data), offset)
         try:
             found = verify(data)
-        except (Corrupt, WrongDataDir):
+        except Corrupt, WrongDataDir:
             pass
         else:
             assert found.log.torn, f"the flip at {offset} of {size} passed as whole"

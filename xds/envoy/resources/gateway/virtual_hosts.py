@@ -10,15 +10,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from mesh.work import spend
 from xds.envoy.resources.gateway.hostnames import covers, intersection, specificity
 
-Routes = TypeVar("Routes")
 
-
-class ListenerRoutes(NamedTuple, Generic[Routes]):
+class ListenerRoutes[Routes](NamedTuple):
     """The routes that are attached to a gateway listener.
 
     Attributes:
@@ -29,7 +27,7 @@ class ListenerRoutes(NamedTuple, Generic[Routes]):
     routes: Sequence[tuple[str, Routes]]
 
 
-class VirtualHost(NamedTuple, Generic[Routes]):
+class VirtualHost[Routes](NamedTuple):
     """The routes that serve one host name, in match order.
 
     Attributes:
@@ -41,7 +39,7 @@ class VirtualHost(NamedTuple, Generic[Routes]):
     routes: tuple[Routes, ...]
 
 
-def virtual_hosts(listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHost[Routes]]:
+def virtual_hosts[Routes](listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHost[Routes]]:
     """Return the virtual hosts of a port that several listeners share, sorted by host name.
 
     Envoy uses the most specific virtual host for a request, and answers 404 if none of its routes matches.
@@ -58,7 +56,7 @@ def virtual_hosts(listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHo
     return sorted(hosts, key=lambda host: host.hostname)
 
 
-def _hosts_of(listener: ListenerRoutes[Routes]) -> Iterator[VirtualHost[Routes]]:
+def _hosts_of[Routes](listener: ListenerRoutes[Routes]) -> Iterator[VirtualHost[Routes]]:
     """Yield a listener's virtual hosts, ignoring the port's other listeners."""
     routes = sorted(listener.routes, key=lambda pair: specificity(pair[0]))
     spend(len(routes))
@@ -69,7 +67,7 @@ def _hosts_of(listener: ListenerRoutes[Routes]) -> Iterator[VirtualHost[Routes]]
         yield VirtualHost(host, listener.hostname, fitting)
 
 
-def unrouted_hosts(
+def unrouted_hosts[Routes](
     own: str, listeners: Sequence[str], hosts: Sequence[VirtualHost[Routes]]
 ) -> Iterator[VirtualHost[Routes]]:
     """Yield the virtual hosts without routes for a filter chain that serves only one of a port's listeners.
@@ -88,7 +86,7 @@ def unrouted_hosts(
         yield VirtualHost(own, own, ())
 
 
-def foreign_hosts(
+def foreign_hosts[Routes](
     listeners: Sequence[str], hosts: Sequence[VirtualHost[Routes]]
 ) -> Iterator[VirtualHost[Routes]]:
     """Yield an empty virtual host for each listener whose requests would otherwise reach a less specific listener."""

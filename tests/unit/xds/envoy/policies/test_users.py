@@ -161,8 +161,8 @@ def test_resource_versions_distinguish_a_new_rate_limit_share_from_a_new_limit(i
     shared = versions(rules(LIMIT, RATE), instance("a"))
     doubled = versions(rules(LIMIT, {"http": {"requestRate": {"num": 20, "interval": "1s"}}}), instance("a"))
     assert len(alone) > 1 and alone != shared
-    assert set(map(change_of, alone, shared)) == {"switched"}
-    assert list(map(change_of, shared, doubled)).count("replaced") > 1
+    assert set(map(change_of, alone, shared, strict=False)) == {"switched"}
+    assert list(map(change_of, shared, doubled, strict=False)).count("replaced") > 1
 
 
 def test_a_global_rate_limit_is_divided_among_the_ready_instances_that_have_it() -> None:

@@ -1,4 +1,4 @@
-"""The map for Python 3.14 behaves like a dict that is copied for each change."""
+"""The persistent map behaves like a dict that is copied for each change."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftstore.rpds_map import Map
+from raftstore.persistent_map import Map
 
 
 def test_changes_leave_all_earlier_versions_as_they_were() -> None:
