@@ -117,6 +117,7 @@ async function serve(request, response) {
 
 function http1Server() {
   const server = http.createServer({ maxHeaderSize: 1 << 20, keepAlive: true, keepAliveInitialDelay: 5000 }, serve);
+  server.maxHeadersCount = 0; // by default, Node rejects a request with over 1,000 headers
   server.on("checkContinue", (request, response) => {
     if (request.url.startsWith("/moved")) return response.writeHead(307, { Location: "/ok" }).end();
     response.writeContinue();

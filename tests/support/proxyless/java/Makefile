@@ -1,6 +1,6 @@
 # Maven only downloads the libraries. Several applications start at once, so nothing is built twice.
 target/classes/Workload.class: Workload.java target/.downloaded
-	javac -proc:none -cp 'target/dependency/*' -d target/classes $<
+	javac --release 25 -proc:none -cp 'target/dependency/*' -d target/classes $<
 
 target/.downloaded: pom.xml
 	rm -rf target
