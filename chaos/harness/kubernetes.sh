@@ -406,6 +406,7 @@ make_layer() { # ROOT [PATH[=TARGET]]...
         mkdir "$root"/{etc,run,var} && mkdir -m 1777 "$root/tmp"
         ln -s ../run "$root/var/run"
         printf 'root:x:0:0::/:/bin/sh\n' >"$root/etc/passwd"
+        cp /etc/ld.so.cache "$root/etc" # libraries keep their paths, which need not be among the default ones
         set -- "$(command -v busybox)=/usr/bin/busybox" "$@"
     fi
     for item in "$@"; do
