@@ -15,6 +15,17 @@ from tests.generated_outages.clients import HOST
 
 YEAR_S = 365 * 86_400.0
 _Key = ec.EllipticCurvePrivateKey
+_SIGNS_CERTIFICATES = x509.KeyUsage(
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=True,
+    encipher_only=False,
+    decipher_only=False,
+)
 
 
 class Authority:
@@ -63,6 +74,12 @@ def _sign(subject: str, key: _Key, issuer: str, issuer_key: _Key, lifetime_s: fl
         not_valid_after=now + timedelta(seconds=lifetime_s),
     )
     builder = builder.add_extension(x509.BasicConstraints(is_authority, None), critical=True)
-    if not is_authority:
+    # As in the certificates of public CAs. Python's clients insist on them.
+    own_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    issuer_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key())
+    builder = builder.add_extension(own_id, critical=False).add_extension(issuer_id, critical=False)
+    if is_authority:
+        builder = builder.add_extension(_SIGNS_CERTIFICATES, critical=True)
+    else:
         builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(subject)]), critical=False)
     return builder.sign(issuer_key, hashes.SHA256()).public_bytes(Encoding.PEM)
