@@ -10,7 +10,6 @@ Libraries hide how a socket was closed, so both use blocking sockets.
 import contextlib
 import fcntl
 import json
-import select
 import socket
 import struct
 import subprocess
@@ -219,7 +218,10 @@ def resets(channel):
 
 
 def leaves_input_unread(channel):
-    select.select([channel.socket], [], [], PATIENCE_S)
+    # Any other HTTP/2 frame makes the socket readable, too. The peer would then find its stream reset before it sends.
+    deadline = time.monotonic() + PATIENCE_S
+    while b"ready" not in channel.socket.recv(1 << 16, socket.MSG_PEEK) and time.monotonic() < deadline:
+        time.sleep(0.001)
     close_once_delivered(channel)
 
 
