@@ -10,6 +10,7 @@ from typing import Final
 from dp.http.client import Address, Failed, request_async
 from dp.otel.targets import Target
 from dp.rpc import UNAVAILABLE, Channel, RpcError, tcp, tls
+from raftmesh_api.transport.tls import verifying_context
 
 METHODS: Final = {
     "traces": "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
@@ -79,7 +80,7 @@ def _channel(target: Target) -> Channel:
 
 def _tls_context(target: Target) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context(cafile=target.ca or None)
+        context = verifying_context(ca_file=target.ca or None)
         if target.certificate or target.key:
             context.load_cert_chain(target.certificate, target.key or None, password="")
     except OSError as error:

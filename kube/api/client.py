@@ -22,6 +22,7 @@ from lightkube.config.models import User
 
 from cp.runtime.reconciliation.reconciler import RetryLater
 from kube.api.objects import ApiKind, Json
+from raftmesh_api.transport.tls import accept_private_cas
 
 FIELD_MANAGER = "raftmesh"
 REQUEST_TIMEOUT_S = 10.0
@@ -113,6 +114,7 @@ class Api:
         self.server = config.cluster.server
         user = config.user or User()
         tls = client_adapter.verify_cluster(config.cluster, user, config.abs_file)
+        accept_private_cas(tls)
         auth = client_adapter.user_auth(user)
 
         def client(idle_max: int) -> httpx.AsyncClient:

@@ -1,4 +1,4 @@
-"""Verifies a control plane's certificate by the same rules on every version of Python."""
+"""Verifies a server's certificate against a private CA by the same rules as Envoy."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ def verifying_context(*, ca_pem: str | None = None, ca_file: str | None = None) 
         TypeError: `ca_pem` is not ASCII.
     """
     context = ssl.create_default_context(cadata=ca_pem, cafile=ca_file)
-    # With an operator's own certificate, a join token may have the server's chain without its root.
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if ca_pem or ca_file:
-        # Unlike Envoy, Python refuses a CA without key usage, as `openssl req` creates it.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        accept_private_cas(context)
     return context
+
+
+def accept_private_cas(context: ssl.SSLContext) -> None:
+    """Accept a CA without key usage, as `openssl req` creates it. Envoy and Go do, but Python by default does not."""
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT

@@ -20,6 +20,7 @@ from cp.auth.login.identity import LoginRefused, is_complete, mapped_user, verif
 from cp.auth.users import User
 from cp.net.fetch import FetchError, fetch_json, open_session
 from cp.runtime.settings.api_server import Oidc
+from raftmesh_api.transport.tls import verifying_context
 from raftmesh_api.transport.urls import is_confidential
 
 DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
@@ -156,7 +157,7 @@ class Provider:
     @cached_property
     def _tls(self) -> ssl.SSLContext:
         try:
-            return ssl.create_default_context(cafile=self._settings.ca_cert_file or None)
+            return verifying_context(ca_file=self._settings.ca_cert_file or None)
         except OSError as error:
             raise ProviderFailed(
                 f"apiServer.authn.oidc.caCertFile: must hold PEM certificates: {error}"

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ssl
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +22,7 @@ from cp.pki.external.interface import RESPONSE_BYTES_MAX, ExternalError
 from cp.runtime.settings.schema import VaultPki, VaultServer
 from mesh.naming import service_id
 from mesh.redaction import HIDDEN
+from raftmesh_api.transport.tls import verifying_context
 
 CREDENTIAL_BYTES_MAX = 16 << 10
 TIMEOUT_S = 300.0  # a last resort: callers have shorter limits
@@ -115,7 +115,7 @@ class Vault:
         if self._session is None:
             ca_file = self._settings.ca_file
             try:
-                tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+                tls = verifying_context(ca_file=ca_file) if ca_file else None
             except OSError as error:
                 raise ExternalError(f"vault.caFile: {ca_file}: {error.strerror or error}") from None
             self._session = open_session(timeout_s=TIMEOUT_S, tls=tls or True)
