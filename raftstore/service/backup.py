@@ -54,7 +54,8 @@ async def stream(replica: Replica) -> AsyncIterator[bytes]:
         pass
     header = header_of(state, term=term, voters=voters, cluster_id=replica.cluster_id, index=index)
     async for chunk in paced(encode(header, state), SHARE):
-        yield chunk
+        if chunk:
+            yield chunk
 
 
 def backup(path: Path | str, header: Header, state: State) -> int:

@@ -4,7 +4,7 @@
     frame = u32 length | u32 CRC32C(type, payload) | u8 type | payload (msgpack)
 
     HEADER    index, term, voters, cluster id, log time, counts, digest
-    RECORDS   about 500 records
+    RECORDS   about 500 records, in the order of their keys; older files have any order
     REQUESTS  about 500 outcomes of requests, oldest first
     TRAILER   CRC32C of every byte before the trailer
 
@@ -18,12 +18,14 @@ the last intact chunk. A snapshot is used only after trailer, counts and digest 
 
 from __future__ import annotations
 
+import heapq
 import re
 import struct
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import islice
+from operator import attrgetter
 from typing import Any
 
 import google_crc32c
@@ -44,6 +46,7 @@ SUFFIX = ".snap"
 # For a snapshot that is being received (replica/snapshots/receiving.py); the name also starts with the index.
 PART_SUFFIX = ".part"
 READ_BYTES = limits.MIB
+_KEY = attrgetter("key")
 _FRAME = struct.Struct("<IIB")
 _NAME = re.compile(r"\d{20}\.snap")
 
@@ -103,7 +106,7 @@ def header_of(
 
 
 def encode(header: Header, state: State) -> Iterator[bytes]:
-    """Yield the file's bytes, one chunk per step; a step takes about a millisecond."""
+    """Yield the file's bytes, at most one chunk per step; a step takes about a millisecond."""
     crc = 0
     for data in _body(header, state):
         crc = google_crc32c.extend(crc, data)
@@ -114,7 +117,13 @@ def encode(header: Header, state: State) -> Iterator[bytes]:
 def _body(header: Header, state: State) -> Iterator[bytes]:
     yield MAGIC + bytes([version_of(state)])
     yield _frame(_Type.HEADER, tuple(getattr(header, name) for name in Header.__slots__))
+    # In the order of keys, all replicas write the same bytes, so a new leader can resume a transfer.
+    # Sorting all records in one step would stall the replica.
+    runs = []
     for chunk in chunks(state.scan()):
+        runs.append(sorted(chunk, key=_KEY))
+        yield b""
+    for chunk in chunks(heapq.merge(*runs, key=_KEY)):
         yield _frame(_Type.RECORDS, tuple(codec.record_to_wire(record) for record in chunk))
     requests = (
         (request_id, codec.outcome_to_wire(entry.outcome), entry.time_ms)

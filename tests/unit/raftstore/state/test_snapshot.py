@@ -77,6 +77,11 @@ def test_any_state_round_trips_through_a_snapshot(batch: list[Txn]) -> None:
     assert reader.finish().state.digest() == machine.state.digest()
 
 
+def test_replicas_with_the_same_state_write_the_same_bytes() -> None:
+    rebuilt = a_state()
+    assert b"".join(encode(header(rebuilt), rebuilt)) == DATA
+
+
 def test_snapshot_index_cannot_be_below_the_applied_index() -> None:
     assert header(STATE, 1300).index == 1300
     with pytest.raises(ValueError, match="index 1200"):
