@@ -101,5 +101,8 @@ def _other_machine() -> Iterator[list[str]]:
         call([*inside, ip, "link", "set", peer, "up"])
         yield inside
     finally:
+        # The kernel would delete it only some time after the namespace, and the next attempt needs its name.
+        with contextlib.suppress(CannotInstall):
+            call([ip, "link", "delete", link])
         with contextlib.suppress(CannotInstall):
             call([ip, "netns", "delete", name])
