@@ -51,6 +51,7 @@ from dp.workdir import work_dir
 from mesh.conditions import Condition
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
+from mesh.tasks.memory import share_one_arena
 
 if TYPE_CHECKING:
     from dp.cache.store import Cache
@@ -101,6 +102,7 @@ async def run(options: Options) -> None:
     SIGTERM, from a supervisor, drains first; SIGINT, from a user at a terminal, only if a drain time was set.
     A second signal ends a drain. SIGUSR2 drains what comes in, and the proxy goes on; a later signal ends it at once.
     """
+    share_one_arena()  # before requests and gRPC start their threads
     signals = Signals(options)
     await until_address_changes(race(_serve(options, signals), signals.ending.wait()), options, signals)
 

@@ -35,7 +35,6 @@ from dp.launcher import Launcher
 from dp.options import Options
 from dp.rpc import UNAVAILABLE, Channel, Method, RpcError, Stream, serve_grpc, tcp, tls
 from mesh.tasks.concurrency import race
-from mesh.tasks.memory import share_one_arena
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -224,7 +223,6 @@ async def run_relay(
     cache: Cache, bootstrap: Bootstrap, options: Options, launcher: Launcher
 ) -> AsyncIterator[Mapping[str, Any]]:
     """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
-    share_one_arena()  # before gRPC starts its threads
     config, socket = parse_bootstrap(bootstrap.config), str(options.work_dir / SOCKET)
     upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
     cache.bootstrap = bootstrap

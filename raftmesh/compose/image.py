@@ -106,7 +106,8 @@ def _own_files() -> dict[str, Path]:
     """Return our files by their location, because the record of an editable installation does not list them."""
     root = Path(__file__).parents[2]
     recorded = _files_of(metadata.distribution("raftmesh"))
-    files = {name: path for name, path in recorded.items() if path.name in ("METADATA", "PKG-INFO")}
+    description = next(path for path in recorded.values() if path.name in ("METADATA", "PKG-INFO"))
+    files = {f"raftmesh-{version()}.dist-info/METADATA": description}
     for package in PACKAGES:
         for path in (root / package).rglob("*"):
             if path.is_file() and "__pycache__" not in path.parts:
