@@ -18,6 +18,7 @@ from observe.traffic.history.episodes import EMPTY, SLOW, Episode, Signal
 
 Counted = Sequence[tuple[Series, int]]
 """The counts of one edge in one report."""
+_Report = tuple[int, float, Counted]
 
 # By `Signal.is_error`: the rise of a share that begins an episode, and the rise from which it is severe.
 _MARGINS = {True: Margin(0.005, 0.02), False: Margin(0.02, 0.15)}
@@ -72,7 +73,7 @@ class EdgeHistory:
         self.episodes: dict[Signal, Episode] = {}
         self.ended: dict[Signal, Episode] = {}
         self.is_copy = False
-        self.last_reports: Sequence[tuple[int, float, Counted]] = ()
+        self.last_reports: Sequence[_Report] = ()
         self.last_failures: dict[Failure, float] = {}
         self._burst: tuple[float, int, Counted] | None = None
         self._undecided: Baseline | None = None
@@ -296,13 +297,7 @@ class EdgeHistory:
                 break
             kept.append(report)
             calls += report[0]
-        *later, (first_calls, first_elapsed_s, first) = kept
-        # The first report of an outage also has the successes from before its onset. If calls are rare, these would
-        # outnumber the bad ones for minutes, although no call has succeeded since.
-        if len(later) >= _NEARLY_ALL_CALLS - 1 and not any(_successes(report[2]) for report in later):
-            bad = [(series, count) for series, count in first if series.key.outcome.signal() is not None]
-            kept[-1] = (first_calls - _successes(first), first_elapsed_s, bad)
-        self.last_reports = kept
+        self.last_reports = _since_total_outage(kept) or kept
 
     def _note_failure(self, series: Series) -> None:
         outcome = series.key.outcome
@@ -316,6 +311,25 @@ def _put_last[K, V](entries: dict[K, V], key: K, value: V) -> None:
     entries[key] = value
     if len(entries) > _ENTRIES_MAX:
         del entries[next(iter(entries))]
+
+
+def _since_total_outage(reports: list[_Report]) -> list[_Report]:
+    """Return the calls since the onset of an outage in which none has succeeded; nothing if there is no such outage.
+
+    If calls are rare, the successes from before the onset would outnumber the bad calls for minutes. They are in the
+    outage's first report, and in the reports that were kept before it because they were slow.
+
+    Args:
+        reports: Newest first.
+    """
+    with_bad_calls = [at for at, (calls, _, counted) in enumerate(reports) if _successes(counted) < calls]
+    onset = max(with_bad_calls, default=0)
+    later = reports[:onset]
+    if len(later) < _NEARLY_ALL_CALLS - 1 or any(_successes(counted) for _, _, counted in later):
+        return []
+    calls, elapsed_s, counted = reports[onset]
+    bad = [(series, count) for series, count in counted if series.key.outcome.signal() is not None]
+    return [*later, (calls - _successes(counted), elapsed_s, bad)]
 
 
 def _successes(counted: Counted) -> int:

@@ -243,6 +243,20 @@ def test_successes_just_before_an_outage_do_not_hide_it_from_a_rare_caller(
     assert cluster.brief() == []
 
 
+@pytest.mark.parametrize(("status", "code"), [(302, "endless-redirects"), (404, "client-errors")])
+def test_slow_successes_before_an_outage_do_not_hide_it_from_a_rare_caller(
+    cluster: Cluster, status: int, code: str
+) -> None:
+    cluster.run(60, answered(8))
+    cluster.run(30, answered(6), answered(2, ms=900))
+    for _ in range(2):
+        cluster.minute(answered(1, status))
+    for problems in cluster.minute(answered(1, status)):
+        assert [problem[:2] for problem in problems] == [("error", code)]
+    cluster.run(60, answered(2))
+    assert cluster.brief() == []
+
+
 def test_a_short_success_streak_does_not_clear_the_error_of_a_low_traffic_service(cluster: Cluster) -> None:
     cluster.run(60, answered(3))
     cluster.run(45, answered(1), answered(1, 500))
