@@ -8,6 +8,7 @@ import importlib
 import inspect
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import cache
 from itertools import pairwise
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -58,6 +59,7 @@ def _nested(code: CodeType) -> Iterator[CodeType]:
             yield from _nested(constant)
 
 
+@cache  # most commands refer to the same helpers
 def _reads(code: CodeType, holders: tuple[tuple[str], ...]) -> set[str]:
     steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
     reads = {
@@ -75,16 +77,24 @@ def _reads(code: CodeType, holders: tuple[tuple[str], ...]) -> set[str]:
 
 def _referred_to(code: CodeType, namespace: Mapping[str, Any]) -> list[Any]:
     values = [namespace[name] for name in code.co_names if name in namespace]
-    for name in code.co_names:
-        if name.startswith("raftmesh.cli"):  # imported when the function runs
-            values.append(importlib.import_module(name))
-            for member in code.co_names:
-                with suppress(ImportError):
-                    values.append(importlib.import_module(f"{name}.{member}"))
+    values += _imported_by(code)
     modules = [value for value in values if isinstance(value, ModuleType)]
     return values + [
         vars(module)[name] for module in modules for name in code.co_names if name in vars(module)
     ]
+
+
+@cache
+def _imported_by(code: CodeType) -> list[ModuleType]:
+    """Return the modules of the command line that a function imports when it runs."""
+    modules = []
+    for name in code.co_names:
+        if name.startswith("raftmesh.cli"):
+            modules.append(importlib.import_module(name))
+            for member in code.co_names:
+                with suppress(ImportError):
+                    modules.append(importlib.import_module(f"{name}.{member}"))
+    return modules
 
 
 def unread(command: click.Command) -> list[str]:
