@@ -61,16 +61,22 @@ demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffi
 
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
-STAGES := check unit test-smoke test-demo test-sim
+STAGES := check unit test-smoke test-demo
 REST := test-tiers test-deployments test-side-by-side test-kubernetes
 
-# $(call run_stages,stages)
+# Run stages in turn. The background stage has no deadline in real time, so it runs on the CPU time that they leave
+# (ADR 134), and its output follows theirs. $(call run_stages,stages,background stage)
 define run_stages
-@took=; for stage in $(1); do \
+@log=$$(mktemp); set -m; nice -n 19 $(MAKE) --no-print-directory $(2) >$$log 2>&1 </dev/null & \
+background=$$!; set +m; trap 'kill -- -$$background 2>/dev/null; rm -f $$log' EXIT; \
+took=; for stage in $(1); do \
     began=$$SECONDS; \
     $(MAKE) --no-print-directory $$stage || { echo "make $@: $$stage failed"; exit 1; }; \
     took+=" $$stage $$((SECONDS - began)) s,"; \
-done; echo "make $@: all stages passed;$${took%,}"
+done; \
+began=$$SECONDS; wait $$background; status=$$?; cat $$log; \
+((status == 0)) || { echo "make $@: $(2) failed"; exit 1; }; \
+echo "make $@: all stages passed;$$took $(2) $$((SECONDS - began)) s more"
 endef
 
 .PHONY: unit
@@ -78,24 +84,20 @@ unit: setup ## run the unit tests, in under a minute; or all of one package, als
 	$(BIN)/python -m pytest tests/unit/$(PKG) $(if $(PKG),,-m unit -n 2 --dist loadfile) $(ARGS)
 
 .PHONY: test
-test: ## run checks, unit tests, smoke tests with real replicas and Envoys, the demo and a short simulation; needs no root
-	$(call run_stages,$(STAGES))
+test: setup ## run checks, unit tests, smoke tests with real replicas and Envoys, the demo and a short simulation; needs no root
+	$(call run_stages,$(STAGES),test-sim)
 
 .PHONY: test-all
 test-all: test ## also run what takes long, or needs root, Docker or a browser
 	@$(MAKE) --no-print-directory test-rest test-long
 
-# The simulation has no deadline in real time, so it can run on the CPU time that the other stages leave (ADR 134).
-.PHONY: test-rest test-stages test-more-sim
+.PHONY: test-rest test-cpu-bound
 test-rest: setup
-	@log=$$(mktemp); set -m; nice -n 19 $(MAKE) --no-print-directory test-more-sim >$$log 2>&1 </dev/null & \
-	behind=$$!; set +m; trap 'kill -- -$$behind 2>/dev/null; rm -f $$log' EXIT; \
-	$(MAKE) --no-print-directory test-stages || exit; began=$$SECONDS; wait $$behind; status=$$?; cat $$log; \
-	echo "make $@: test-more-sim ended $$((SECONDS - began)) s after the other stages, with status $$status"; exit $$status
-test-stages:
-	$(call run_stages,$(REST))
-test-more-sim:
-	@$(MAKE) --no-print-directory sim SEEDS=60 LINK_SEEDS=6 PROXY_SEEDS=4
+	$(call run_stages,$(REST),test-cpu-bound)
+# The seeds follow those of `test-sim`.
+test-cpu-bound: setup
+	$(call pytest,0,cpu_bound and not long,tests/unit)
+	@$(MAKE) --no-print-directory sim FIRST_SEED=21 SEEDS=40 LINK_SEEDS=4 PROXY_SEEDS=3
 
 # The first two keep about one core busy each. The conformance cases mostly wait, and follow the one that ends first.
 .PHONY: test-side-by-side test-faults test-conformance
@@ -170,10 +172,10 @@ test-vault: setup $(if $(VAULT_BINARY),,$(VAULT_TOOLS)/bin/vault)
 test-java: needs-javac needs-mvn setup
 	$(BIN)/python -m pytest tests/integration/proxyless -rs -k java $(ARGS)
 
-# The tests of `make integration` and the slow ones. In one run, each file is collected and set up only once.
+# The tests of `make integration`, and the slow ones that need real time. In one run, each file is collected and set up only once.
 .PHONY: test-tiers
 test-tiers: setup opa
-	$(call pytest,3,not (unit or compose or long),$(TIERS) $(WITHOUT_SMOKE_TESTS))
+	$(call pytest,3,not (unit or cpu_bound or compose or long),$(TIERS) $(WITHOUT_SMOKE_TESTS))
 
 .PHONY: test-demo
 test-demo: setup

@@ -8,6 +8,7 @@ what it finds becomes an `@example`.
 from __future__ import annotations
 
 import gc
+import inspect
 import os
 import sys
 from collections import Counter
@@ -44,7 +45,7 @@ if "MUTANT_UNDER_TEST" in os.environ:
     settings.load_profile("mutants")
 
 
-_NOT_UNIT = {"slow", "process", "envoy", "compose"}
+_STARTS_PROCESSES = {"process", "envoy", "compose", "isolated"}
 _IO_EVENTS = {"socket.bind", "socket.connect", "subprocess.Popen"}
 _io_seen: set[str] = set()
 _DATA_DIR = Config().raft.data_dir
@@ -75,7 +76,13 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("slow")
     elif item.path.is_relative_to(ROOT / "tests/unit"):
         markers = {marker.name for marker in item.iter_markers()}
-        item.add_marker("slow" if markers & _NOT_UNIT else "unit")
+        if markers & _STARTS_PROCESSES:
+            item.add_marker("slow")
+        elif "slow" not in markers:
+            item.add_marker("unit")
+        elif not inspect.iscoroutinefunction(getattr(item, "function", None)):
+            # An async test runs on a real event loop, and would miss its deadlines at a low priority.
+            item.add_marker("cpu_bound")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -93,6 +100,8 @@ def _unit_tests_do_no_io(request: pytest.FixtureRequest) -> Iterator[None]:
     yield
     if request.node.get_closest_marker("unit"):
         assert not _io_seen, "a test with sockets or processes belongs in tests/integration"
+    elif request.node.get_closest_marker("cpu_bound"):
+        assert not _io_seen, "a slow test with sockets or processes needs the marker `process` or `envoy`"
 
 
 @pytest.fixture(scope="module", autouse=True)

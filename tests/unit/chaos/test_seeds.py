@@ -9,7 +9,7 @@ import pytest
 
 from chaos.seeds import run_seeds
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.process
 
 
 def test_results_are_in_the_order_of_seeds() -> None:

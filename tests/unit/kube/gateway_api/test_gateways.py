@@ -101,7 +101,7 @@ def served_ports(made: Translated) -> list[int]:
 # --- traffic -------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.envoy
 @pytest.mark.parametrize("mode", ["Disabled", "Everywhere", "Exclusive"])
 def test_each_listener_serves_the_routes_that_attach_to_it(mode: str, tmp_path: Path) -> None:
     shared = listener("shared", 8080, hostname="*.example.com", allowedRoutes=FROM_ALL)
@@ -124,7 +124,7 @@ def test_each_listener_serves_the_routes_that_attach_to_it(mode: str, tmp_path: 
     validate(config, tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.envoy
 def test_an_sni_is_routed_by_the_most_specific_listener_and_then_the_oldest_route(tmp_path: Path) -> None:
     wide = listener("wide", 443, "TLS", hostname="*.example.com", tls=PASSTHROUGH, allowedRoutes=FROM_ALL)
     private = listener("private", 443, "TLS", hostname="admin.example.com", tls=PASSTHROUGH)
@@ -202,7 +202,7 @@ MANUAL = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.envoy
 def test_a_backend_outside_the_mesh_has_the_ready_endpoints_of_its_slices(tmp_path: Path) -> None:
     config = envoy(*MANUAL, to("manual"))
     (cluster,) = (each for name, each in config[CLUSTER].items() if "manual" in name)

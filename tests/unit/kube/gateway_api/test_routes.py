@@ -162,7 +162,7 @@ EVERYTHING = route(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.envoy
 def test_httproute_matches_and_filters_become_valid_envoy_routes(tmp_path: Path) -> None:
     redirect, _, _, _, _, changed, matched = routes(EVERYTHING)
     assert redirect["redirect"] == {"schemeRedirect": "https", "portRedirect": 443, "responseCode": "FOUND"}
