@@ -55,4 +55,5 @@ def forgeries(genuine: str, pems: Iterable[bytes]) -> Iterator[str]:
     for pem in pems:
         key = serialization.load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
         if isinstance(key, rsa.RSAPrivateKey):
-            yield from (jwt.encode(claims, key, "RS256", {"kid": each}) for each in ids)
+            signer = jwt.Key.load(key, "RS256")
+            yield from (jwt.encode(claims, signer, headers={"kid": each}) for each in ids)

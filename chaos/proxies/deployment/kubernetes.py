@@ -24,7 +24,7 @@ from raftstore.types import Delete, Key, Put, Txn
 
 NAMESPACE = "shop"
 _ACCOUNT = "default"
-_SIGNING_KEY = "the key of the simulated API server"
+_SIGNING_KEY = jwt.Key.load("the key of the simulated API server", "HS256")
 _COPY_INTERVAL_S = 0.25
 
 

@@ -130,7 +130,7 @@ is_admin if io.jwt.decode_verify(input.attributes.request.http.headers.token, ke
         {"rego": {"type": "InsecureInline", "insecureInline": {"value": new}}},
     ]
     admin, user, forged = (
-        jwt.encode({"role": role}, key)
+        jwt.encode({"role": role}, jwt.Key.load(key, "HS256"))
         for role, key in (("admin", KEY), ("user", KEY), ("admin", KEY.upper()))
     )
 

@@ -39,4 +39,4 @@ class Issuer:
         """Return a token that is valid for a day. A claim that is None is left out."""
         usual = {"iss": self.name, "aud": AUDIENCE, "sub": "jane", "exp": int(time.time()) + 86_400}
         given = {name: value for name, value in (usual | claims).items() if value is not None}
-        return jwt.encode(given, self.key, self.algorithm)
+        return jwt.encode(given, jwt.Key.load(self.key, self.algorithm))

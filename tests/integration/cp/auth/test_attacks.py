@@ -48,7 +48,7 @@ def attacks(client: str, valid: str) -> Iterator[tuple[str, str, str]]:
     yield "without signature", f"{header}.{payload}.", SIGNATURE
     yield "expired", sign(pem, "1", claims, now - 120, 60), "expired"
     yield "not yet valid", sign(pem, "1", claims, now + 3600, 60), "not valid yet"
-    yield "without expiry", jwt.encode(claims, pem, "RS256", {"kid": "1"}), "no expiry"
+    yield "without expiry", jwt.encode(claims, jwt.Key.load(pem, "RS256"), headers={"kid": "1"}), "no expiry"
     yield "algorithm none", f"{part({'alg': 'none', 'kid': '1'})}.{payload}.", ALGORITHM
     signed = f"{part({'alg': 'HS256', 'kid': '1'})}.{payload}"
     mac = hmac.digest(public_pem(pem).encode(), signed.encode(), "sha256")

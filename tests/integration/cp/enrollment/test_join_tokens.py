@@ -107,7 +107,7 @@ async def test_enrollment_issues_a_renewable_token_valid_only_for_the_enrolled_d
 
 
 async def test_renewing_a_user_token_returns_401_saying_that_proxies_cannot_use_it(plane: Plane) -> None:
-    token = jwt.encode({"Name": "alice", "Groups": ["team"]}, "k" * 32)
+    token = jwt.encode({"Name": "alice", "Groups": ["team"]}, jwt.Key.load("k" * 32, "HS256"))
     assert await plane.post("/tokens/renewal", token) == (401, "this is a user token, which no proxy can use")
 
 

@@ -88,7 +88,9 @@ def test_an_already_joined_replica_logs_that_it_ignores_a_new_join_token(
 ) -> None:
     grant = ReplicaGrant(cluster_id(Path(member.raft.tls_dir, "ca.pem")), uses=1, is_voter=True)
     claims = grant.claims() | {"iat": int(time.time()) + (3600 if is_new else -3600)}
-    token = JoinToken("replica", ("https://cp.test:5682",), "the CA", jwt.encode(claims, "k" * 32))
+    token = JoinToken(
+        "replica", ("https://cp.test:5682",), "the CA", jwt.encode(claims, jwt.Key.load("k" * 32, "HS256"))
+    )
     check_same_cluster(member, token.text())
     assert ("has already joined as cp-1" in caplog.text) == is_new
 

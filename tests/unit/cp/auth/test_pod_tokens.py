@@ -45,7 +45,7 @@ def of_pod(
     bound = {"namespace": "shop", "serviceaccount": {"name": "default"}}
     bound |= {"pod": {"name": name, "uid": uid or f"uid-of-{name}"}} if name else {}
     own = {"aud": ["raftmesh"], "exp": time.time() + 600, "kubernetes.io": bound, **claims}
-    return {"authorization": jwt.encode(own, key, "ES256", headers={"kid": kid})}
+    return {"authorization": jwt.encode(own, jwt.Key.load(key, "ES256"), headers={"kid": kid})}
 
 
 class World:
@@ -65,7 +65,9 @@ class World:
         await asyncio.sleep(3600 if self.is_away else 0.01)
         try:
             wanted = audiences or ["https://kubernetes"]
-            bound = jwt.decode(text, KEY.public_key(), ["ES256"], audience=wanted)["kubernetes.io"]
+            bound = jwt.decode(text, jwt.Key.load(KEY.public_key(), "ES256"), audience=wanted)[
+                "kubernetes.io"
+            ]
         except jwt.PyJWTError as error:
             return {"error": str(error)}
         extra = {

@@ -102,7 +102,7 @@ def test_a_renewal_moves_a_token_to_the_newest_key() -> None:
 def test_a_non_renewable_token_is_rejected_with_the_reason() -> None:
     offline = Verifier(True, {"": {"ci": public_pem(PEMS[2]).encode()}})
     of_global = key_document(KEYS, public_pem(PEMS[1]).encode()) | {"name": f"{KEYS.public_prefix}-1"}
-    without_id = jwt.encode({"exp": NOW + 60}, PEMS[1], algorithm="RS256", headers={"kid": "1"})
+    without_id = jwt.encode({"exp": NOW + 60}, jwt.Key.load(PEMS[1], "RS256"), headers={"kid": "1"})
     of_users = view_of([key_document(USER, PEMS[1])])
     for reason, at, keys, token, is_issuer in (
         ("enableIssuer", view(), KEYS, FIRST, False),

@@ -30,7 +30,7 @@ PUBLIC = (
 
 def signed(kid: str) -> str:
     now = int(time.time())
-    return jwt.encode({"Name": "a", "exp": now + 60}, PEM, algorithm="RS256", headers={"kid": kid})
+    return jwt.encode({"Name": "a", "exp": now + 60}, jwt.Key.load(PEM, "RS256"), headers={"kid": kid})
 
 
 def test_a_configured_public_key_verifies_an_externally_signed_token() -> None:
@@ -71,7 +71,7 @@ def is_valid(
 ) -> bool:
     """Verify a token with settings that let an open stream outlive its token."""
     lenient = Verifier(use_secrets=False, public={"": {"1": PUBLIC}}, closes_on_expiry=False)
-    token = jwt.encode(claims, load_private_key(PEM), "RS256", headers={"kid": "1"})
+    token = jwt.encode(claims, jwt.Key.load(load_private_key(PEM), "RS256"), headers={"kid": "1"})
     try:
         lenient.verify(View.of(records), keys, token, now_s, **options)
     except InvalidToken:

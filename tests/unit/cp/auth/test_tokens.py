@@ -83,7 +83,9 @@ def test_invalid_and_revoked_tokens_fail_verification() -> None:
         key_document(USER_KEYS, PEM),
         secret("GlobalSecret", "user-token-revocations", f"x,{jti}".encode()),
     )
-    forged = jwt.encode({"Name": "root", "exp": NOW + 60}, "k" * 64, algorithm="HS256", headers={"kid": "1"})
+    forged = jwt.encode(
+        {"Name": "root", "exp": NOW + 60}, jwt.Key.load("k" * 64, "HS256"), headers={"kid": "1"}
+    )
     unsigned = jwt.encode({"Name": "root", "exp": NOW + 60}, None, algorithm="none", headers={"kid": "1"})
     other = issue(view(key_document(USER_KEYS, OTHER_PEM)), USER_KEYS, user_claims("a", []), NOW, 60)
     for bad in (forged, unsigned, other, token[:-4] + "AAAA", "", "a.b.c", "x" * 20_000):

@@ -22,14 +22,14 @@ JANE = {"email": "jane@example.com", "email_verified": True, "groups": ["ops", "
 
 
 def signed(**changed: Any) -> str:
-    return jwt.encode(CLAIMS | changed, KEY, "ES256")
+    return jwt.encode(CLAIMS | changed, jwt.Key.load(KEY, "ES256"))
 
 
 INVALID = {
     "forged": (signed(sub="2").rpartition(".")[0] + "." + signed().rpartition(".")[2], "keys"),
-    "wrong key": (jwt.encode(CLAIMS, OTHER, "ES256"), "keys"),
+    "wrong key": (jwt.encode(CLAIMS, jwt.Key.load(OTHER, "ES256")), "keys"),
     "algorithm none": (jwt.encode(CLAIMS, None, "none"), "algorithm"),
-    "symmetric algorithm": (jwt.encode(CLAIMS, "s" * 32, "HS256"), "algorithm"),
+    "symmetric algorithm": (jwt.encode(CLAIMS, jwt.Key.load("s" * 32, "HS256")), "algorithm"),
     "expired": (signed(exp=NOW - 61), "expired"),
     "not yet valid": (signed(nbf=NOW + 61), "not valid yet"),
     "without expiry": (signed(exp=None), "exp"),

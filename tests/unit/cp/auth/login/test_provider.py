@@ -28,7 +28,7 @@ def responses(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, Any]]:
     endpoints = ("device_authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint")
     bodies: dict[str, dict[str, Any]] = {
         "openid-configuration": {"issuer": ISSUER} | {name: f"{ISSUER}/{name}" for name in endpoints},
-        "token_endpoint": {"id_token": jwt.encode(claims, KEY, "ES256")},
+        "token_endpoint": {"id_token": jwt.encode(claims, jwt.Key.load(KEY, "ES256"))},
         "jwks_uri": {"keys": [jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True)]},
         "userinfo_endpoint": JANE | {"email_verified": True, "groups": ["ops"]},
     }

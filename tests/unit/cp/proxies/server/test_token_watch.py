@@ -209,7 +209,7 @@ def test_a_token_that_expired_during_host_suspend_closes_its_stream() -> None:
 def test_token_expiry_is_ignored_when_authentication_is_off(expires: float) -> None:
     async def work() -> None:
         world = World(RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE="none")
-        wire = await world.connect(jwt.encode({"exp": expires}, PEM, algorithm="RS256"))
+        wire = await world.connect(jwt.encode({"exp": expires}, jwt.Key.load(PEM, "RS256")))
         await asyncio.sleep(CLOCK_CHECK_S)
         assert (len(wire.sent), wire.ends) == (1, [])
         assert all(each < 1e12 for each in world.tokens._expiries.values())
