@@ -297,7 +297,13 @@ class EdgeHistory:
                 break
             kept.append(report)
             calls += report[0]
-        self.last_reports = _since_total_outage(kept) or kept
+        outage = _since_total_outage(kept)
+        self.last_reports = outage or kept
+        bad_calls = sum(report[0] for report in outage)
+        for episode in self.episodes.values():
+            # With the successes from before its onset, the outage would count as partial, and outlast its repair.
+            if episode.signal != SLOW and episode.affected == bad_calls:
+                episode.calls = bad_calls
 
     def _note_failure(self, series: Series) -> None:
         outcome = series.key.outcome

@@ -257,6 +257,20 @@ def test_slow_successes_before_an_outage_do_not_hide_it_from_a_rare_caller(
     assert cluster.brief() == []
 
 
+@pytest.mark.parametrize("status", [302, 404, 500])
+@pytest.mark.parametrize("successes", [0, 7])
+def test_one_success_ends_a_total_outage_of_rare_calls_whenever_it_began(
+    cluster: Cluster, status: int, successes: int
+) -> None:
+    cluster.run(75, answered(8))
+    cluster.run(15, *[answered(1)] * successes, answered(1, status))
+    cluster.run(45)
+    for _ in range(3):
+        cluster.minute(answered(1, status))
+    assert [problem[0] for problem in cluster.brief()] == ["error"]
+    assert cluster.minute(answered(1)) == [[]] * 4
+
+
 def test_a_short_success_streak_does_not_clear_the_error_of_a_low_traffic_service(cluster: Cluster) -> None:
     cluster.run(60, answered(3))
     cluster.run(45, answered(1), answered(1, 500))
