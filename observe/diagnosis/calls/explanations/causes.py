@@ -207,7 +207,7 @@ def _all_ejected(symptom: Symptom) -> ProbableCause | None:
 def _connection_failed(symptom: Symptom) -> ProbableCause | None:
     if symptom.failure.via == "ZoneEgress" or symptom.is_external:
         return _egress_down(symptom) or _unreachable_outside(symptom)
-    if symptom.is_remote:
+    if symptom.crosses_zones:
         return _zone_unreachable(symptom)
     if not symptom.servers:
         return None

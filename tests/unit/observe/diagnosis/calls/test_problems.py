@@ -746,6 +746,15 @@ def test_a_frozen_zone_ingress_is_reported_as_ingress_down_not_as_a_slow_applica
     assert [each.severity for each in on_global({}, frozen="door")] == ["unknown"]
 
 
+def test_global_blames_the_way_to_a_zone_for_failed_connections_without_an_address() -> None:
+    abandoned = call("ab", Failure(Reason.CANCELLED))
+    (values,) = abandoned.values()
+    values.retried = [(Failure(Reason.CONNECTION_FAILED), 12)]
+    values.retried_rate = 12
+    (problem,) = on_global(abandoned)
+    assert (problem.severity, problem.code, problem.zone) == ("error", "zone-unreachable", "west")
+
+
 def test_a_service_that_fails_is_one_problem_by_whichever_name_it_is_called() -> None:
     spec = {"selector": {"meshService": {"matchLabels": {DISPLAY_NAME: "b"}}}, "ports": [{"port": 80}]}
     whole = {"type": "MeshMultiZoneService", "mesh": "default", "name": "m", "spec": spec}
