@@ -7,7 +7,7 @@ from raftstore.errors import WrongDataDir
 # The same as `version` in pyproject.toml.
 RELEASE = "0.6.0"
 # The newest and the oldest cluster version that this build supports (ADR 272).
-VERSION = 6
+VERSION = 7
 OLDEST_VERSION = 5
 # How an older cluster gets to that version.
 UPGRADE_PATH = (
