@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -37,10 +38,25 @@ def config() -> None:
 
 @config.command()
 @_file_option
+@click.option("--raw", is_flag=True, help="also print the tokens and the values of headers")
 @output_option(("yaml", "json"))
-def view(config_file: str, output: str) -> None:
-    """Print the contexts."""
-    show(output, open_contexts(config_file).document)
+def view(config_file: str, raw: bool, output: str) -> None:
+    """Print the contexts, without their credentials."""
+    document = open_contexts(config_file).document
+    if not raw:
+        _hide_credentials(document)
+    show(output, document)
+
+
+def _hide_credentials(document: dict[str, Any]) -> None:
+    from mesh.redaction import HIDDEN  # slow to import, and no other subcommand needs it
+
+    for plane in document["controlPlanes"] or ():
+        server = (plane.get("coordinates") or {}).get("apiServer") or {}
+        for header in server.get("headers") or ():
+            header["value"] = HIDDEN
+        if server.get("authConf"):
+            server["authConf"] = dict.fromkeys(server["authConf"], HIDDEN)
 
 
 @config.group("control-planes")

@@ -87,8 +87,20 @@ async def test_cli_fails_over_to_the_second_context_address_if_the_first_is_unre
     ran = await cli(*file, "get", "meshes")
     assert "there" in ran.out, ran.err
     assert "\033" not in ran.out + ran.err
-    view = await cli("config", *file, "view")
+    view = await cli("config", *file, "view", "--raw")
     assert "value: x=y" in view.out
+
+
+async def test_config_view_prints_credentials_only_on_request(cli: Cli, tmp_path: Path) -> None:
+    config = ("config", "--config-file", str(tmp_path / "config"))
+    await cli(
+        *(*config, "control-planes", "add", "--name=prod", "--address=https://127.0.0.1:1", "--skip-check"),
+        *("--auth-type=tokens", "--auth-conf=token=marker-1", "--headers=x-api-key=marker-2"),
+    )
+    for output in ("yaml", "json"):
+        shown = (await cli(*config, "view", "-o", output)).out
+        assert "x-api-key" in shown and "https://127.0.0.1:1" in shown and "marker" not in shown
+    assert (await cli(*config, "view", "--raw")).out.count("marker") == 2
 
 
 async def test_log_level_info_logs_each_api_request(
