@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from functools import partial
 
@@ -11,7 +12,7 @@ import pytest
 from chaos.commands import CommandFailed, run
 from chaos.harness.clusters import Cluster
 from chaos.harness.mesh import MeshHarness
-from chaos.harness.proxies import APPLICATION_PORT, Proxy
+from chaos.harness.proxies import APPLICATION_PORT, STREAM_PATH, Proxy, get
 from chaos.waiting import eventually
 
 pytestmark = [pytest.mark.isolated, pytest.mark.long]
@@ -52,6 +53,31 @@ async def test_a_rolling_restart_moves_http_and_tcp_calls_to_the_running_instanc
             f"{backend.name}: avoided after {avoided_s:.1f} s, back after {time.monotonic() - started_at:.1f} s"
         )
     assert not traffic.failures(), traffic.summary()
+
+
+async def test_a_drain_fails_while_a_call_is_still_open(harness: MeshHarness) -> None:
+    cluster, web, (backend,) = await start_mesh(harness, 1)
+    port = web.ports_of("backend")[0]
+
+    async def is_served() -> bool:
+        with contextlib.suppress(OSError):
+            return await get(web, port) == (200, backend.name)
+        return False
+
+    async def is_streaming() -> bool:
+        return "upstream_rq_active: 1" in await cluster.raftmesh(
+            "inspect", "dataplane", backend.name, "--type=stats"
+        )
+
+    await eventually(is_served, "the backend serves", poll_s=0.2)
+    stream = asyncio.create_task(get(web, port, STREAM_PATH))
+    await eventually(is_streaming, "the stream has arrived", poll_s=0.2)
+    drain = ("dp", "drain", backend.name, "--force")
+    with pytest.raises(CommandFailed, match="1 requests or connections are still open"):
+        await cluster.raftmesh(*drain, "--wait=1s")
+    assert '"idle": false' in await cluster.raftmesh(*drain, "--wait=0s", "-ojson")
+    stream.cancel()
+    assert '"idle": true' in await cluster.raftmesh(*drain, "--wait=2s", "-ojson")
 
 
 async def test_a_drained_instance_stays_drained_after_reregistration_and_no_request_fails(

@@ -26,9 +26,9 @@ from dp.transparent_proxy.connections import describe_links
 from dp.workdir import BOOTSTRAP, runner_process
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.errors import HarmfulWrite
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import mesh_option
-from raftmesh.cli.output import Progress, show, warn
+from raftmesh.cli.output import Progress, show
 from raftmesh.cli.parameters import DURATION, FILE, exclusive, output_option
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError
@@ -135,12 +135,15 @@ def drain(
             f"{name} is not drained; it gets calls while it is ready",
         )
         return
-    is_idle = _wait_until_idle(read_stats, wait_s)
+    why_busy = _wait_until_idle(read_stats, wait_s)
     show(
         output,
-        {"name": name, "drained": True, "idle": is_idle},
+        {"name": name, "drained": True, "idle": not why_busy},
         f"{name} is drained; to end that, run `{ending}`",
     )
+    # A script goes on to stop the application, which would cut the open calls.
+    if why_busy and wait_s:
+        raise CommandError(f"{why_busy}; repeat the command to wait longer, or use --wait 0s not to wait")
 
 
 def _stop_old_envoys(directory: Path, *, yes: bool) -> int:
@@ -201,30 +204,29 @@ def _remote_stats(client: Client, mesh: str, name: str) -> str:
     return str(client.call("GET", f"/meshes/{mesh}/dataplanes/{name}/stats").body)
 
 
-def _wait_until_idle(read_stats: Callable[[], str], wait_s: float) -> bool:
-    """Wait until the application has no open call, and got none for QUIET_S. Otherwise warn, and return False."""
+def _wait_until_idle(read_stats: Callable[[], str], wait_s: float) -> str:
+    """Wait until the application has no open call, and got none for QUIET_S. Return why that failed, or ""."""
     began = quiet_since = time.monotonic()
-    total = 0
+    total = None
     with Progress() as progress:
         while True:
             try:
                 counters = _CALLS.findall(read_stats())
             except (ApiError, Failed, OSError, RunnerError) as error:
                 time.sleep(min(QUIET_S, wait_s))
-                warn(f"calls may still be open, because the proxy's statistics cannot be read: {error}")
-                return False
+                return f"calls may still be open, because the proxy's statistics cannot be read: {error}"
             now = time.monotonic()
             active = sum(int(value) for kind, value in counters if kind == "active")
             before = total
             total = sum(int(value) for kind, value in counters if kind == "total")
-            if total != before:
+            has_new_calls = before not in (None, total)
+            if has_new_calls:
                 quiet_since = now
             if not active and now >= quiet_since + QUIET_S:
-                return True
-            if now >= began + wait_s:
+                return ""
+            # A wait that ends in a quiet moment lasts until QUIET_S has passed, or a call has come.
+            if now >= began + wait_s and (active or has_new_calls or not wait_s):
                 break
             progress.show(f"waiting for open calls to finish: {active} requests or connections are open")
             time.sleep(POLL_S)
-    still_open = f"{active} requests or connections are still open, and " if active else ""
-    warn(f"{still_open}calls may still arrive; repeat the command to wait longer")
-    return False
+    return f"{active} requests or connections are still open" if active else "calls still arrive"
