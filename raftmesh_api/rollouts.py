@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import Literal
+
+import msgspec
 
 from raftmesh_api.endpoint import NO_BODY, Document, Endpoint, Model
 
@@ -55,6 +58,14 @@ class StartRollout(Model, frozen=True, forbid_unknown_fields=True, omit_defaults
     pause_after: PauseAfter | None = None
     ignore_proxies: IgnoreProxies = "none"
     drain: bool = False
+
+    def target_digest(self) -> str:
+        """Return a hash of the new issuer and of `drain`, without the key; "" if the request chooses neither."""
+        ca = self.ca or NewCA()
+        target = (ca.type, ca.certificate, ca.authority, self.to_identity, self.drain)
+        if not any(target):
+            return ""
+        return hashlib.sha256(msgspec.json.encode(target, order="sorted")).hexdigest()
 
 
 class RolloutOptions(Model, frozen=True, forbid_unknown_fields=True):
@@ -130,6 +141,7 @@ class RolloutStatus(Model, frozen=True, kw_only=True):
         message: Why it is paused, blocked or superseded.
         author: The user who started it, or last resumed or aborted it. The steps are written with their rights.
         issuer: The issuer that certificates come from at the end.
+        target_digest: A hash of the issuer and of `drain` in the request that started it; "" if that chose neither.
         step: The name of the current one of `steps`.
         aborting: Whether the steps lead back to the former issuer.
         run_by_global: Whether this is a zone's view of a rollout of Global. Only Global knows its state.
@@ -150,6 +162,7 @@ class RolloutStatus(Model, frozen=True, kw_only=True):
     author: str = ""
     summary: str
     issuer: str
+    target_digest: str = ""
     steps: tuple[RolloutStep, ...]
     step: str
     aborting: bool = False

@@ -123,6 +123,7 @@ def describe_run(state: MeshState, run: RolloutRun, now_s: float, sees_mesh: See
         author=run.author.name,
         summary=outline.summary,
         issuer=outline.issuer,
+        target_digest=run.target_digest,
         steps=_steps(outline),
         step=outline.step,
         aborting=outline.aborted,

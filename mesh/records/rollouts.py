@@ -44,6 +44,7 @@ class RolloutRun(msgspec.Struct, frozen=True, rename="camel"):
         due_step: A step that is decided but not yet written, for example because it needs changes in Kubernetes.
         skipped: The proxies that no step waits for, as MESH/NAME.
         held_zones: After a restore of Global, the zones that must release their CA before the step "issue".
+        target_digest: A hash of what the starting request chose, by which a repeated command is recognized.
     """
 
     id: str
@@ -59,6 +60,7 @@ class RolloutRun(msgspec.Struct, frozen=True, rename="camel"):
     ignore_proxies: Literal["none", "offline", "all"] = "none"
     skipped: tuple[str, ...] = ()
     held_zones: tuple[str, ...] = ()
+    target_digest: str = ""
 
     @property
     def has_ended(self) -> bool:

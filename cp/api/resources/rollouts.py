@@ -98,6 +98,7 @@ async def start_rollout(request: web.Request, context: Context, mesh: str) -> ap
         raise Problem(409, START_TITLE, describe_blockers(effects.blockers))
     options = api.RolloutOptions(body.pause_after, body.ignore_proxies)
     run = actions.start(state, rollout, run_id, author_of(request, context), options)
+    run = msgspec.structs.replace(run, target_digest=body.target_digest())
 
     def add_run(planned: Plan) -> None:
         actions.check_inputs_unchanged(planned, state, rollout)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -18,7 +17,7 @@ from raftmesh.cli.output import confirm_write, narration, render, show
 from raftmesh.cli.parameters import DURATION, flag, output_option, pass_flags
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError, Conflict
-from raftmesh_api.rollouts import IgnoreProxies, NewCA, PauseAfter, RolloutPlan, RolloutStatus, StartRollout
+from raftmesh_api.rollouts import IgnoreProxies, PauseAfter, RolloutPlan, RolloutStatus, StartRollout
 
 SHOWN_MAX = 50
 _TIMEOUT_HELP = "how long to wait for one step; the rollout continues afterwards (default: 5m)"
@@ -143,17 +142,11 @@ def start_or_continue(client: Client, mesh: str, request: StartRollout, flags: S
             raise CommandError(
                 f"a rollout {unfinished.summary} is under way; finish it first: {resume_hint(unfinished)}"
             )
-        if not flags.abort and (request.to_identity or request.ca not in (None, NewCA())):
-            # Not an error, because repeating a command is the usual way to continue.
-            print(
-                "Warning: the unfinished rollout keeps the issuer with which it was started, and the given one is "
-                "not used; if they differ, run `raftmesh mesh rollout abort` first",
-                file=sys.stderr,
-            )
-        if request.drain:
-            print(
-                "Warning: --drain does not change an unfinished rollout; if it was started without, rotate once more",
-                file=sys.stderr,
+        # Repeating a command is the usual way to continue, but it must not seem to choose another issuer.
+        if not flags.abort and request.target_digest() not in ("", unfinished.target_digest):
+            raise CommandError(
+                f"a rollout {unfinished.summary} is under way, and cannot take the given issuer or --drain; "
+                f"finish it first: {resume_hint(unfinished)}"
             )
         return _continue(client, unfinished, flags, aborts=flags.abort)
     if flags.abort:

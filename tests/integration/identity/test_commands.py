@@ -71,14 +71,16 @@ async def test_a_manually_reverted_ca_rotation_step_is_repeated(world: World) ->
         await apply(world, mesh(**MTLS, **SERVICES))
 
 
-async def test_rotate_ca_warns_that_a_ca_supplied_in_mid_rotation_is_not_used(
+async def test_rotate_ca_continues_an_unfinished_rotation_only_with_the_same_ca(
     world: World, capsys: Output
 ) -> None:
-    await carry_out(world.api, "rotate-ca", "--until=trust")
-    await command(world.api, "rotate-ca")
-    assert "not used" not in capsys.readouterr().err
-    await command(world.api, "rotate-ca", *as_flags(root(), world.directory))
-    assert "not used" in capsys.readouterr().err
+    provided = as_flags(root(), world.directory)
+    await carry_out(world.api, "rotate-ca", "--until=trust", *provided)
+    await carry_out(world.api, "rotate-ca", "--until=issue", *provided)
+    for other in (["--drain"], ["--type=builtin"], as_flags(root(), world.directory)):
+        assert await command(world.api, "rotate-ca", "--yes", *other) == 1
+        assert "cannot take the given issuer" in capsys.readouterr().err
+    await carry_out(world.api, "rotate-ca")
 
 
 async def test_migrate_identity_moves_a_mesh_to_another_trust_domain(world: World, capsys: Output) -> None:
