@@ -84,7 +84,7 @@ async def check_mistakes(site: Site) -> None:
         (
             "db",
             "--service db --service cache",
-            "--port 5432 --port cache=6380/tcp",
+            "--port 5432/http --port cache=6380/tcp",
             "(?s)lock out.*--port 5432/tcp",
         ),
     ]

@@ -13,6 +13,9 @@ from mesh.proxies.well_known_ports import NOT_HTTP
 
 LOOPBACK = "127.0.0.1"
 EGRESS_PORT = 10002
+PROTOCOL_HELP = (
+    "the protocol of the ports: http, http2, grpc, tcp or kafka (default: http; tcp for 5432 and the like)"
+)
 PORT_SYNTAX = "[SERVICE=]PORT[:APP_PORT][/PROTOCOL]"
 OUTBOUND_SYNTAX = "LOCAL_PORT=[KIND/]NAME[@ZONE]:PORT"
 # The default inbound ports need no root, and are below the range that Linux uses for outgoing connections.
@@ -51,7 +54,10 @@ class ServicePort(NamedTuple):
 
 
 def parse_ports(service: str, texts: Sequence[str], protocol: str) -> list[ServicePort]:
-    """Parse the values of `--port`; `service` and `protocol` are their defaults. Raises BadInput."""
+    """Parse the values of `--port`; `service` and `protocol` are their defaults. Raises BadInput.
+
+    A port without any protocol carries HTTP, unless it is the usual port of another protocol, such as 5432.
+    """
     ports: list[ServicePort] = []
     for text in texts:
         match = _PORT.fullmatch(text)
@@ -61,7 +67,9 @@ def parse_ports(service: str, texts: Sequence[str], protocol: str) -> list[Servi
         if any(known.port == port for known in ports):
             raise BadInput(f"--port {port}: is specified twice; remove one of them")
         app_port = _port_number("--port", match["app_port"] or port)
-        ports.append(ServicePort(match["service"] or service, port, app_port, match["protocol"] or protocol))
+        usual = "tcp" if port in NOT_HTTP or app_port in NOT_HTTP else "http"
+        port_protocol = match["protocol"] or protocol or usual
+        ports.append(ServicePort(match["service"] or service, port, app_port, port_protocol))
     # A proxy calls others as the service of its first inbound.
     if ports and ports[0].service != service:
         raise BadInput(f"--port {texts[0]}: the first port must belong to {service}; specify that one first")

@@ -32,6 +32,7 @@ from raftmesh.cli.processes.dp_access import read_join_token
 from raftmesh.cli.processes.dp_dataplane import (
     EGRESS_PORT,
     PORT_SYNTAX,
+    PROTOCOL_HELP,
     egress_dataplane,
     name_on_host,
     parse_labels,
@@ -80,7 +81,7 @@ class InstallFlags:
         help="a port on which the service listens, such as 8080 or etcd-peer=2380/tcp; can be repeated, or "
         "omitted on a host that only calls",
     )
-    protocol: str = flag("--protocol", default="http", help="http (default), http2, grpc, tcp, kafka")
+    protocol: str = flag("--protocol", default="", help=PROTOCOL_HELP)
     cp_addresses: Sequence[str] = flag(
         "--cp-address",
         multiple=True,

@@ -23,6 +23,7 @@ from raftmesh.cli.processes.dp_dataplane import (
     LOOPBACK,
     OUTBOUND_SYNTAX,
     PORT_SYNTAX,
+    PROTOCOL_HELP,
     egress_dataplane,
     inbounds_beside,
     name_on_host,
@@ -50,9 +51,7 @@ class ServiceFlags:
         help="a port of SERVICE, such as 8080 or 5432/tcp; 8080:8081 if this instance listens on 127.0.0.1:8081; "
         "can be repeated",
     )
-    protocol: str = flag(
-        "--protocol", default="", help="the protocol of these ports: http (default), http2, grpc, tcp, kafka"
-    )
+    protocol: str = flag("--protocol", default="", help=PROTOCOL_HELP)
     outbounds: Sequence[str] = flag(
         "--outbound",
         multiple=True,
@@ -125,7 +124,7 @@ def _has_own_ports(flags: RunFlags) -> bool:
 
 def dataplane_of(service: str, described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:
     """Return the Dataplane; its address is "" until `with_address` has detected one. Raises BadInput."""
-    ports = parse_ports(service, described.ports, described.protocol or "http")
+    ports = parse_ports(service, described.ports, described.protocol)
     for warning in protocol_warnings(ports):
         log.warning("%s", warning)
     outbounds = [parse_outbound(text) for text in described.outbounds]

@@ -291,7 +291,7 @@ async def test_an_installation_that_failed_can_be_repeated_with_its_join_token(s
         f"raftmesh dp install db --ca-cert-file /root/ca.pem --join-token-file /root/join --port {PORT}/tcp"
     )
     with pytest.raises(CommandFailed, match=r"(?s)--port 25/tcp.*not an address of this host"):
-        await database.shell(f"{install} --port 25 --address 192.0.2.1")
+        await database.shell(f"{install} --port 25/http --address 192.0.2.1")
 
     database.write("/etc/nsswitch.conf", "hosts: files\n")
     with pytest.raises(CommandFailed, match="mesh DNS names do not resolve"):

@@ -77,12 +77,12 @@ def test_wrong_flags_are_named(flags: str, message: str) -> None:
 
 
 @pytest.mark.parametrize("port", ["9092", "5672", "80:5432"])
-def test_a_well_known_tcp_port_without_a_protocol_causes_a_warning(
+def test_a_well_known_tcp_port_carries_http_only_on_request(
     port: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    described(f"--port {port}/tcp")
+    assert described(f"--port {port}") == described(f"--port {port}/tcp")
     assert not caplog.text
-    described(f"--port {port}")
+    assert described(f"--port {port} --protocol http") == described(f"--port {port}/http")
     assert f"specify --port {port}/tcp" in caplog.text
 
 
