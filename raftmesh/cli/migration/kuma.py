@@ -8,7 +8,7 @@ rest useless raises CommandError.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -108,7 +108,23 @@ def take_inventory(
     else:
         counts = Counter(str(old["type"]) for old in legacy)
         inventory.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
+    inventory.differences += _widened_permissions(inventory.documents)
     return inventory
+
+
+def _widened_permissions(documents: Sequence[Document]) -> Iterator[Difference]:
+    """Yield the permissions that allow more than in Kuma, which ignores `from` at proxies with a MeshIdentity."""
+    meshes = {document.get("mesh") for document in documents if document["type"] == "MeshIdentity"}
+    for document in documents:
+        if document["type"] != "MeshTrafficPermission" or document.get("mesh") not in meshes:
+            continue
+        elements = at(document, "spec").get("from") or ()
+        if any(at(element, "default").get("action") != "Deny" for element in elements):
+            text = (
+                "allows clients with `from`, which Kuma ignores at proxies with a MeshIdentity, but which is in "
+                "force here; replace it with `rules`"
+            )
+            yield Difference("breaks", f"MeshTrafficPermission {document['mesh']}/{document['name']}", text)
 
 
 def _self_registered(client: Client, kind: str, path: str) -> set[ResourceKey]:

@@ -191,21 +191,6 @@ def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str
 # --- the plan ---------------------------------------------------------------------------
 
 
-def _opened(inventory: Inventory) -> Iterator[str]:
-    """Yield a warning for each permission that allows more than in Kuma, which ignores `from` with a MeshIdentity."""
-    meshes = {item.get("mesh") for item in inventory.documents if item["type"] == "MeshIdentity"}
-    for document in inventory.documents:
-        if document["type"] != "MeshTrafficPermission" or document.get("mesh") not in meshes:
-            continue
-        elements = document.get("spec", {}).get("from") or ()
-        if any(element.get("default", {}).get("action") != "Deny" for element in elements):
-            yield (
-                f"warning: MeshTrafficPermission {document['mesh']}/{document['name']} allows clients with `from`. "
-                "Kuma ignores that at proxies with a MeshIdentity, but here it is in force; "
-                "delete it unless you want that"
-            )
-
-
 def plan_lines(inventory: Inventory, migration: Migration, *, verbose: bool) -> Iterator[str]:
     """Yield the plan as text: the counts, the changes, and the resources that are not copied, with reasons."""
     yield from _counts(migration)
@@ -217,7 +202,6 @@ def plan_lines(inventory: Inventory, migration: Migration, *, verbose: bool) -> 
     if inventory.mode == "global" and not inventory.is_taken_over:
         yield "the zones of the source cannot move here after this; add --global to take them over"
     yield from _left(inventory, migration)
-    yield from _opened(inventory)
     if migration.only_here:
         yield (
             "only in the target, kept and in force: "
