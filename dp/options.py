@@ -71,6 +71,7 @@ class Options:
         refusals_s: How long the runner retries with a rejected token.
         keep_envoy: Whether Envoy keeps running if the runner is killed, so that the next runner adopts it.
         cache_dir: The directory for the last configuration (dp/cache); None to keep none.
+        has_default_cache: Whether the runner chose `cache_dir`. It then holds no token, and need not be usable.
         cache_key_file: The cache's key file; None for one in the cache directory.
         redirection: The host's transparent proxy settings; None if it does not redirect its traffic.
         dns_port: The DNS server's port; 0 for no server.
@@ -120,6 +121,7 @@ class Options:
     refusals_s: float = 3.0
     keep_envoy: bool = False
     cache_dir: Path | None = None
+    has_default_cache: bool = False
     cache_key_file: Path | None = None
     redirection: Settings | None = None
     dns_port: int = DNS_PORT

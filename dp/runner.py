@@ -133,6 +133,9 @@ async def _serve(options: Options, signals: Signals) -> None:
         probed = probed_socket(options)
         port = 0 if probed is None else probed.getsockname()[1]
         options = stack.enter_context(with_admin_port(replace(options, readiness_port=port)))
+        cache = await _open_cache(options, stack)
+        if cache is None:
+            options = replace(options, cache_dir=None)
         log_path = directory / log_file.NAME
         launcher = Launcher(options, directory, stack.enter_context(forward_output(directory)))
         await stack.enter_async_context(launcher)
@@ -141,11 +144,6 @@ async def _serve(options: Options, signals: Signals) -> None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
             hooks = Hooks(readiness, signals.departure, options.drain_time_s)
             stack.enter_context(serve_http(probed, hooks.respond if options.in_pod else readiness.respond))
-        cache = None
-        if options.cache_dir is not None:
-            from dp.cache import relay, store
-
-            cache = await stack.enter_async_context(store.open_cache(options))
         credential = Credential(options, state_file(options, cache.key if cache else None))
 
         async def fetch() -> Bootstrap:
@@ -160,6 +158,8 @@ async def _serve(options: Options, signals: Signals) -> None:
         await redirection.confirm()
         address, config = admin_address(bootstrap.config), parse_bootstrap(bootstrap.config)
         if cache is not None:
+            from dp.cache import relay
+
             config = await stack.enter_async_context(relay.run_relay(cache, bootstrap, options, launcher))
         elif options.ca_file:
             trusted = TrustedCa(options)
@@ -190,6 +190,16 @@ async def _serve(options: Options, signals: Signals) -> None:
             start = partial(launcher.start, config)
             await _run_envoy(options, start, admin, refusal, signals, reports.deregister, host)
             await launcher.handovers.wait(stopping.result())
+
+
+async def _open_cache(options: Options, stack: contextlib.AsyncExitStack) -> Cache | None:
+    if options.cache_dir is None:
+        return None
+    from dp.cache import store
+
+    if options.has_default_cache:
+        return await store.open_default_cache(options, stack)
+    return await stack.enter_async_context(store.open_cache(options))
 
 
 async def _serve_requests(

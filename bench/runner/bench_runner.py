@@ -58,8 +58,9 @@ def _runners(build: Checkout, cp: ControlPlane) -> dict[str, Runner]:
     """Return a build's runner for each case."""
     compiled = build.home / "compiled"
     environment = build.environment() | {"PYTHONPYCACHEPREFIX": str(compiled)}
-    plain = Runner(cp, [*build.program, "dp", "run"], environment)
-    caching = plain._replace(command=[*plain.command, "--cache-dir=cache"])
+    command = [*build.program, "dp", "run"]
+    plain = Runner(cp, [*command, "--no-cache"], environment)
+    caching = Runner(cp, [*command, "--cache-dir=cache"], environment)
     with sidecar(caching, build.home):  # compiles the modules, as an installation does
         pass
     of_image = shutil.copytree(compiled, build.home / "image")

@@ -51,7 +51,11 @@ class Machine:
         self.directory = directory / name
         self.directory.mkdir()
         self.program: Sequence[str] = THIS_BUILD
-        self.environ = {**environ, "TMPDIR": str(self.directory)}
+        self.environ = {
+            **environ,
+            "TMPDIR": str(self.directory),
+            "XDG_STATE_HOME": str(self.directory / "state"),
+        }
         self.process = Process(name, [], directory / f"{name}.log")
         self.virtual_ips: dict[int, str] = {}  # by port, if its requests are redirected
         self.applications: dict[str, Process] = {}

@@ -30,6 +30,7 @@ from dp.envoy.activity import XdsActivity
 from dp.envoy.admin import parse_bootstrap
 from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.run_id import RUN_ID
+from dp.errors import BadInput
 from dp.http.client import Failed
 from dp.launcher import Launcher
 from dp.options import Options
@@ -224,7 +225,14 @@ async def run_relay(
 ) -> AsyncIterator[Mapping[str, Any]]:
     """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
     config, socket = parse_bootstrap(bootstrap.config), str(options.work_dir / SOCKET)
-    upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
+    try:
+        upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
+    except BadInput:
+        if not options.has_default_cache:
+            raise
+        log.warning("cache: is not used, because it needs delta xDS over TLS; --no-cache ends this warning")
+        yield config
+        return
     cache.bootstrap = bootstrap
     relay = Relay(cache, upstream.stream, launcher.is_initialized, launcher.activity)
     methods: dict[str, Method] = {ADS: partial(relay.dispatch, launcher.is_outgoing)}

@@ -12,6 +12,7 @@ import logging
 import threading
 import time
 from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,7 @@ from dp.cache import encrypted_file
 from dp.cache.mirror import Mirror, Resources, Response, name_of
 from dp.control_plane import redirection_of
 from dp.envoy.bootstrap import Bootstrap
+from dp.errors import BadInput, BootstrapRefused, Busy
 from dp.options import Options
 from dp.workdir import locked_dir
 from mesh.tasks.memory import release_free_memory
@@ -148,6 +150,12 @@ class Cache:
                 log.error("cache: %s is outdated until it can be written: %s", self._path, reason)
             self.error = reason
 
+    def discard(self) -> None:
+        """Delete the file, and save nothing more."""
+        self.bootstrap = None
+        with self._writing, contextlib.suppress(OSError):
+            self._path.unlink()
+
     def _write(self, chunks: Iterator[bytes]) -> None:
         with self._writing:  # the thread of a cancelled save goes on
             encrypted_file.write(self._path, self.key, chunks)
@@ -173,9 +181,28 @@ async def open_cache(options: Options) -> AsyncIterator[Cache]:
         saving = asyncio.create_task(cache.run())
         try:
             yield cache
+        except BootstrapRefused:
+            # Otherwise a revoked proxy would start again during the next outage.
+            cache.discard()
+            raise
         finally:
             saving.cancel()
             await cache.save()
+
+
+async def open_default_cache(options: Options, stack: contextlib.AsyncExitStack) -> Cache | None:
+    """Open a cache that the user has not asked for, and whose failure must therefore not stop the proxy.
+
+    Like the token, it falls back to the work directory, where it outlasts at least the runner.
+    """
+    assert options.cache_dir is not None
+    for directory in (options.cache_dir, options.work_dir / "cache"):
+        try:
+            directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            return await stack.enter_async_context(open_cache(replace(options, cache_dir=directory)))
+        except (BadInput, Busy, OSError) as error:
+            log.warning("cache: cannot be kept in %s (%s); set --state-dir, or --no-cache", directory, error)
+    return None
 
 
 def _proxy(options: Options) -> str:

@@ -186,7 +186,7 @@ def state_file(options: Options, cache_key: bytes | None = None) -> StateFile:
                 f"--state-dir {options.state_dir}: must be a directory that this user can write to"
             )
         places.append(Place(options.state_dir / name))
-    if options.cache_dir is not None:
+    if options.cache_dir is not None and not options.has_default_cache:
         places.append(Place(options.cache_dir / name, cache_key))
     elif of_systemd := os.environ.get("STATE_DIRECTORY", "").partition(":")[0]:
         places.append(Place(Path(of_systemd, name)))

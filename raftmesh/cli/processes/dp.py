@@ -39,9 +39,10 @@ from raftmesh.cli.command import command
 from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import output_option, pass_flags
-from raftmesh.cli.processes.dp_access import joined_mesh, kept_name, with_control_plane
+from raftmesh.cli.processes.dp_access import joined_mesh, kept_name, with_control_plane, with_default_cache
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
+from raftmesh.cli.processes.dp_reconcile import DATAPLANE_PATH
 from raftmesh.cli.processes.dp_service import (
     ServiceFlags,
     check_flags,
@@ -133,6 +134,10 @@ def _otel_variables() -> Variables:
 
 
 def _cache_dir(flags: RunFlags) -> Path | None:
+    if flags.no_cache and (flags.cache_dir or flags.cache_key_file):
+        raise BadInput(
+            "--no-cache: cannot be combined with --cache-dir or --cache-key-file; omit one of them"
+        )
     if not flags.cache_dir:
         if flags.cache_key_file:
             raise BadInput("--cache-key-file: needs --cache-dir")
@@ -362,6 +367,10 @@ def _with_kept_name(options: Options, service: str, flags: RunFlags) -> Options:
 
 def _run(options: Options, flags: RunFlags) -> None:
     """Run the proxy, and again after each change of the host's address. Raises RunnerError."""
+    # The injector and `dp install` name a cache, unless the user has turned it off.
+    is_configured = flags.pod or flags.dataplane_file == DATAPLANE_PATH
+    if not (flags.cache_dir or flags.no_cache or flags.proxyless or is_configured):
+        options = with_default_cache(options)
     while True:
         try:
             if flags.proxyless or flags.proxyless_dir:

@@ -164,6 +164,11 @@ def _state_path(options: Options, suffix: str) -> Path:
     return Path(directory, file_name(options)).with_suffix(suffix).absolute()
 
 
+def with_default_cache(options: Options) -> Options:
+    """Return the options with a cache of this proxy's own in the state directory."""
+    return replace(options, cache_dir=_state_path(options, ".cache"), has_default_cache=True)
+
+
 def _with_state_dir(options: Options) -> Options:
     issuer_file = _state_path(options, ".issuer")
     state_dir = options.state_dir if _given_state_dir(options) else issuer_file.parent

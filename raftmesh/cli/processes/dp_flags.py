@@ -247,8 +247,10 @@ class RunFlags:
         variables="DATAPLANE_RUNTIME_CACHE_DIR",
         type=FILE,
         metavar="DIR",
-        help="keep the last configuration and certificate there, encrypted, to start without a control plane",
+        help="keep the last configuration and certificate there, encrypted, to start without a control plane "
+        "(default: MESH.NAME.cache in --state-dir, $STATE_DIRECTORY or ~/.local/state/raftmesh/dp)",
     )
+    no_cache: bool = flag("--no-cache", is_flag=True, help="keep no configuration or certificate on disk")
     cache_key_file: str = _flag(
         "--cache-key-file",
         type=FILE,
