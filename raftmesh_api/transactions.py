@@ -155,6 +155,8 @@ class Plan(Model, frozen=True):
         drains: The open connections that would be closed.
         unverified_reason: Set if the transaction takes something away, and the check did not finish or lacks the
             traffic of a replica or zone. A client should then ask its user, as it does for `ended_calls`.
+        losses: A sentence for each signing key that would be lost, and for each deletion that takes other resources
+            with it. A client should ask its user about these, too.
     """
 
     index: int
@@ -169,6 +171,7 @@ class Plan(Model, frozen=True):
     ended_calls_reason: str = ""
     drains: tuple[Drain, ...] = ()
     unverified_reason: str = ""
+    losses: tuple[str, ...] = ()
 
     @property
     def has_changes(self) -> bool:

@@ -51,6 +51,7 @@ def _measure(report: Report, source: Path, name: str) -> float:
         "test",
         "--verify=./count-votes",
         "--optional=ads",
+        "--yes",
     ]
     check = ["--", "curl", "-fsS", f"http://localhost:{port}/"]
     with scratch_directory() as scratch:

@@ -16,7 +16,8 @@ from pathlib import Path
 import click
 
 from raftmesh.cli.command import group, name_of
-from raftmesh.cli.errors import CommandError
+from raftmesh.cli.consent import require_consent
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.output import discard_output, narration, show, warn
 from raftmesh.cli.parameters import PATH, Parsed, exclusive, flag, lifetime, output_option, pass_flags
 from raftmesh.cli.tables import fit_table, table
@@ -265,6 +266,7 @@ class ScenarioFlags:
     dry_run: bool = flag(
         "--dry-run", is_flag=True, help="run the check, and list the scenarios without injecting a fault"
     )
+    yes: bool = flag("-y", "--yes", is_flag=True, help="kill containers with writable volumes without asking")
     duration_s: float | None = flag(
         "--duration",
         type=_LIFETIME,
@@ -378,7 +380,8 @@ def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFla
     """Inject faults into a running project's calls and services, and report its weaknesses.
 
     It needs no overlay. The exit status is 1 if there is a finding that is not accepted. Otherwise, it is 2 if
-    something could not be tested.
+    something could not be tested. It kills containers: if they have writable volumes, it needs a confirmation, or --yes
+    in a script.
     """
     exclusive({"--dry-run": flags.dry_run, "--update-accepted": flags.update_accepted})
     try:
@@ -386,6 +389,8 @@ def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFla
     except (CommandError, ComposeError, OSError) as error:
         report = Report(error=str(error))
         verdict.conclude(report)
+        if isinstance(error, HarmfulWrite):
+            report.exit_status = error.exit_code
     for warning in report.warnings:
         warn(warning)
     if report.error and report.error != verdict.INTERRUPTED:
@@ -406,9 +411,10 @@ def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str)
         accepted = reports.read_accepted(flags.accepted)
     if not flags.dry_run:
         # A killed run must leave no earlier success behind.
-        unfinished = Report(project, error="it is still running, or was killed")
+        unfinished = Report(project, error="it is still running, or has ended without results")
         verdict.conclude(unfinished)
         reports.write_reports(unfinished, flags.report_dir)
+    _confirm_volumes(project, flags)
     with narration(output):
         report = asyncio.run(session.run_test(project, flags.plan(), flags.settings(check)))
     if flags.dry_run:
@@ -435,8 +441,28 @@ def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str)
     return report
 
 
+def _confirm_volumes(project: str, flags: ScenarioFlags) -> None:
+    """Name the volumes that a kill may damage, and require consent. Raises CommandError and ComposeError."""
+    volumes = asyncio.run(session.volumes_at_risk(project, flags.excluded))
+    if not volumes:
+        return
+    lines = [f"  {container}: {', '.join(mounts)}" for container, mounts in volumes.items()]
+    print(
+        "The test may kill these containers, which can damage their volumes:",
+        *lines,
+        sep="\n",
+        file=sys.stderr,
+    )
+    if not (flags.yes or flags.dry_run):
+        require_consent(
+            "Can you afford to lose that data?",
+            "the test can damage the volumes above, so it has not started. If you can afford to lose their data, add "
+            "--yes; or spare a service with --exclude",
+        )
+
+
 def _add_repeat_commands(report: Report, check: Sequence[str]) -> None:
-    command = _command_line("--scenario", "--output", "--report-dir", "--update-accepted")
+    command = _command_line("--yes", "--scenario", "--output", "--report-dir", "--update-accepted")
 
     def repeat(scenarios: Sequence[str]) -> str:
         selection = " ".join(f"--scenario {name}" for name in scenarios)

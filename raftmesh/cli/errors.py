@@ -9,6 +9,6 @@ __all__ = ["CommandError", "HarmfulWrite"]
 
 
 class HarmfulWrite(CommandError):
-    """A write would make calls fail, and no prompt is possible. Scripts recognize this by the exit status."""
+    """A command would do harm, and no prompt is possible. Scripts recognize this by the exit status."""
 
     exit_code = 6

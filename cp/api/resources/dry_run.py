@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from cp.api.context import Context
+from cp.api.resources.losses import losses
 from cp.auth.requester import Requester
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
 from cp.write.impact import Impact, ProxyChange, changes_of
@@ -59,6 +60,8 @@ async def dry_run(context: Context, view: View, asked: DryRun) -> Json:
         "index": view.index,
         "results": list(_results(requester, view, review.results, changes_of(write_plan))),
     }
+    if lost := list(losses(requester, write_plan)):
+        body["losses"] = lost
     if unidentified := [
         {"mesh": proxy.mesh, "name": proxy.name, "plainText": gap.is_plain, "reason": gap.reason}
         for proxy, gap, _ in write_plan.unidentified

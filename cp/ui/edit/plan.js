@@ -6,7 +6,7 @@
 import { call } from "../core/api.js";
 import { local } from "../core/data.js";
 import { h } from "../core/dom.js";
-import { count } from "../core/format.js";
+import { count, sentence } from "../core/format.js";
 import { redraw } from "../core/redraw.js";
 import { href } from "../core/route.js";
 import { typeName } from "../inspection/configuration.js";
@@ -38,6 +38,7 @@ export function planDetails(plan) {
   const { endedCalls = [], endedCallsTotal = 0, endedCallsReason, proxies, proxiesTotal, proxiesReason } = plan;
   const others = proxies.slice(PROXIES_SHOWN);
   return [
+    (plan.losses ?? []).map((loss) => notice("error", sentence(loss))),
     fields,
     plan.withoutIdentityTotal > 0 && withoutIdentity(plan),
     h(

@@ -97,7 +97,10 @@ def delete(
     output: str,
     connection: Connection,
 ) -> int:
-    """Delete resources, by name or from files."""
+    """Delete resources, by name or from files.
+
+    A deletion that takes other resources or a signing key with it needs a confirmation, or --yes in a script.
+    """
     safeguards.refuse_guard_with({"--dry-run": is_dry_run})
     exclusive({"TYPE": kind_name, "-f": files}, required=True)
     if files:

@@ -108,7 +108,8 @@ def results_lines(results: Iterable[Result], sources: Sources | None = None) -> 
 
 
 def effect_lines(planned: Plan) -> Iterator[str]:
-    """Yield the proxies that would change or lose their identity, and the calls of the last days that would fail."""
+    """Yield what would be lost, the proxies that would change or lose their identity, and the calls that would fail."""
+    yield from (f"warning: {loss}" for loss in planned.losses)
     yield from proxy_lines(planned)
     if total := planned.without_identity_total:
         yield f"{pluralize(total, 'proxy', 'proxies')} would have no identity:"

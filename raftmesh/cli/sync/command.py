@@ -27,7 +27,7 @@ from raftmesh.cli.resources.documents import Input, duplicates, read_input, var_
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import CHANGES, checking, print_plan
 from raftmesh.cli.resources.writing.batches import batches
-from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls
+from raftmesh.cli.resources.writing.confirmation import confirm_harm
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
@@ -109,7 +109,7 @@ def sync(
             planned = _plan(client, dict(transaction), declared)
             results += planned.results
             if is_writing:
-                confirm_ended_calls(planned, safeguards.yes)
+                confirm_harm(planned, safeguards.yes)
                 if not known_name:
                     known_name = _save_name(folder, name)
                 operations = [operation for _, operation in transaction]

@@ -57,6 +57,7 @@ class Container(NamedTuple):
         started_at: The time of its last start, as in RFC 3339. `finished_at` is that of its last exit.
         stop_timeout_s: The time between its stop signal and SIGKILL.
         secrets: The values in its environment that must not appear in a report.
+        volumes: Its writable volumes and bind mounts, as SOURCE:PATH.
     """
 
     id: str
@@ -80,6 +81,7 @@ class Container(NamedTuple):
     has_restart_policy: bool
     stop_timeout_s: int
     secrets: list[str]
+    volumes: list[str]
 
 
 def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]:
@@ -124,9 +126,15 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
             has_restart_policy=details["HostConfig"]["RestartPolicy"]["Name"] not in ("", "no"),
             stop_timeout_s=details["Config"].get("StopTimeout", _STOP_TIMEOUT_S),
             secrets=logs.secrets_in(details["Config"].get("Env") or []),
+            volumes=_writable_volumes(details),
         )
         containers.append(container)
     return sorted(containers, key=lambda container: container.name)
+
+
+def _writable_volumes(details: Mapping[str, Any]) -> list[str]:
+    mounts = (mount for mount in details["Mounts"] if mount["RW"] and mount["Type"] != "tmpfs")
+    return sorted(f"{mount.get('Name') or mount['Source']}:{mount['Destination']}" for mount in mounts)
 
 
 def _static_addresses(details: Mapping[str, Any]) -> dict[str, str]:

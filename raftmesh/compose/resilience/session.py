@@ -7,7 +7,7 @@ import contextlib
 import signal
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -36,6 +36,8 @@ from raftmesh.compose.resilience.settings import Settings
 from raftmesh.compose.resilience.testbed import Testbed, showing_progress
 from raftmesh.compose.resilience.verdict import INTERRUPTED
 
+_NO_DOCKER = "Docker does not respond; check that `docker ps` works"
+
 
 @dataclass(frozen=True)
 class Plan:
@@ -45,6 +47,23 @@ class Plan:
     tests_control_plane: bool
     base_image: str
     is_dry_run: bool
+
+
+async def volumes_at_risk(project: str, excluded: Collection[str]) -> dict[str, list[str]]:
+    """Return the writable volumes of each of the application's containers that a test may end. Raises ComposeError.
+
+    The choice of scenarios does not matter, because any of them is followed by restarts if there is no recovery.
+    """
+    try:
+        async with Engine(engine_socket()) as engine:
+            containers = await Deployment(engine, project, image="").inspect_all()
+    except (aiohttp.ClientError, TimeoutError, EngineError) as error:
+        raise ComposeError(f"{_NO_DOCKER} ({error})") from None
+    return {
+        container.name: container.volumes
+        for container in containers
+        if container.volumes and not container.role and container.service not in excluded
+    }
 
 
 async def run_test(project: str, plan: Plan, settings: Settings) -> Report:
@@ -62,7 +81,7 @@ async def run_test(project: str, plan: Plan, settings: Settings) -> Report:
     except Interrupted:
         report.error = INTERRUPTED
     except (aiohttp.ClientError, TimeoutError) as error:
-        report.error = f"Docker does not respond; check that `docker ps` works ({error})"
+        report.error = f"{_NO_DOCKER} ({error})"
     except (ComposeError, EngineError, OSError) as error:
         report.error = str(error)
     report.not_run = report.not_run[len(report.results) :]

@@ -133,7 +133,7 @@ def test_each_kind_of_fault_takes_effect_through_the_mesh() -> None:
     shell(MEND.script)
     scenarios = "--scenario cut:api --scenario slow:web --scenario kill-one --scenario lose:db"
     scenarios += " --scenario start-without:api"
-    results = json.loads(shell(f"raftmesh compose test {scenarios} -o json -- {CHECK}"))["results"]
+    results = json.loads(shell(f"raftmesh compose test --yes {scenarios} -o json -- {CHECK}"))["results"]
     assert {result["scenario"]: result["effect"] for result in results} == {
         "cut:api:db:5432": "fails fast",
         "slow:web:api:8000": "slower",
@@ -151,9 +151,7 @@ def test_a_failing_check_is_reported() -> None:
     # The report would shorten a whole line, whose length depends on the age of the container.
     check = f"{CHECK} && ! docker compose ps --status paused | grep -o .Paused."
     # The pause must outlast a whole check, also on a busy machine.
-    command = (
-        f"raftmesh compose test --control-plane --scenario pause-leader --duration 5s -- sh -c '{check}'"
-    )
+    command = f"raftmesh compose test --yes --control-plane --scenario pause-leader --duration 5s -- sh -c '{check}'"
     output = shell(command, status=1)
     assert "(Paused)" in output and "again, to rule out chance" in output and "without a fault" in output
 
@@ -162,13 +160,15 @@ def test_a_check_that_also_fails_without_a_fault_does_not_blame_the_control_plan
     # Once the scenarios begin, every 30th run fails. So the recovery succeeds, but not the control.
     Path("flaky").write_text("test ! -e runs || { echo >>runs; test $(($(wc -l <runs) % 30)) != 0; }")
     flags = "--control-plane --scenario pause-leader --verify 'touch runs' --duration 5s"
-    output = shell(f"raftmesh compose test {flags} -- flock flaky sh flaky", status=2)
+    output = shell(f"raftmesh compose test --yes {flags} -- flock flaky sh flaky", status=2)
     assert "checks also failed without a fault" in " ".join(output.split()) and "No findings" in output
 
 
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
 def test_the_application_is_restored_after_an_interruption(ending: signal.Signals) -> None:
-    command = "exec env --default-signal raftmesh compose test --control-plane --scenario lose-quorum -- true"
+    command = (
+        "exec env --default-signal raftmesh compose test --yes --control-plane --scenario lose-quorum -- true"
+    )
     count_healthy = "docker compose ps raftmesh-{1,2,3} | grep -c '(healthy)'"
     with subprocess.Popen(["bash", "-c", command]) as process:
         follow(Step(count_healthy, "1"))

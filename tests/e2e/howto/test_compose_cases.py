@@ -44,7 +44,7 @@ def start(project: Project, **services: str | dict[str, Any]) -> None:
 
 
 def run(project: Project, flags: str, check: str = CHECK, *, status: int) -> str:
-    output = project.shell(f"raftmesh compose test {flags} -- {check}", status=status)
+    output = project.shell(f"raftmesh compose test --yes {flags} -- {check}", status=status)
     print(output)
     return output
 
@@ -67,6 +67,19 @@ def a_long_suite_is_measured_and_seldom_run(project: Project) -> None:
     output = run(project, "--scenario cut:web --scenario slow:web --scenario kill:api", suite, status=0)
     assert re.search(r"\n  5 s, checks started: \d\n", output)
     assert len((project.path / "runs").read_text()) <= 60
+
+
+@case
+def writable_volumes_need_consent_before_anything_runs(project: Project) -> None:
+    start(project, web={"volumes": [".:/app:ro"]}, api={"volumes": [".:/app", "/anonymous"]})
+    started = "docker compose ps --quiet | xargs docker inspect --format '{{.State.StartedAt}}'"
+    before = project.shell(started)
+    refused = project.shell("raftmesh compose test -- touch checked", status=6)
+    assert f"{project.path}:/app" in refused and ":/anonymous" in refused and "--yes" in refused
+    assert "-web-1" not in refused
+    assert not (project.path / "checked").exists() and project.shell(started) == before
+    project.shell(f"raftmesh compose test --exclude api --scenario pause:web -- {CHECK}", status=None)
+    assert list(column(project, "effect")) == ["pause:web"]
 
 
 @case

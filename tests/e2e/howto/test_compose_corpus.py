@@ -57,7 +57,7 @@ def reports(
         threads = stack.enter_context(ThreadPoolExecutor(len(applications)))
 
         def run(application: str) -> Any:
-            command = f"raftmesh compose test --verify ./verify {FLAGS.get(application, '')}"
+            command = f"raftmesh compose test --yes --verify ./verify {FLAGS.get(application, '')}"
             project = projects[application]
             print(project.shell(f"{command} -- curl -fsS http://localhost:8080/", status=int(twin == "weak")))
             return project.report()

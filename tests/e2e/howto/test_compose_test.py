@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.compose, pytest.mark.long]
 EXAMPLE = ROOT / "compose/votes"
 UP, TEST = steps((ROOT / "docs/start/compose-test.md").read_text())
 CHECK = "curl -fsS http://localhost:8080/"
-QUICK = "raftmesh compose test --duration 1s --recovery-timeout 8s"
+QUICK = "raftmesh compose test --yes --duration 1s --recovery-timeout 8s"
 LEFTOVERS = "docker ps --all --quiet --filter label=io.raftmesh.test=${PWD##*/}"
 # All results of the example, so that each run of this test must agree with the earlier ones.
 HANGING = {

@@ -42,7 +42,7 @@ async def test_version_prints_the_client_version_and_the_server_version_if_reach
 
 async def test_delete_prints_the_same_messages_as_kumactl(api: Api, cli: Cli) -> None:
     await api.mesh("demo")
-    assert (await cli("delete", "mesh", "demo", api=api)).out == 'deleted Mesh "demo"\n'
+    assert (await cli("delete", "mesh", "demo", "--yes", api=api)).out == 'deleted Mesh "demo"\n'
     gone = await cli("delete", "mesh", "demo", api=api)
     assert (gone.status, gone.err) == (1, 'Error: there is no Mesh with name "demo"\n')
     unknown = await cli("delete", "thing", "x", api=api)

@@ -53,7 +53,7 @@ async def test_a_transaction_whose_response_is_lost_is_retried_with_a_warning_an
 async def test_a_deletion_whose_response_is_lost_is_retried_and_succeeds(open_api: Api, cli: Cli) -> None:
     await open_api.mesh("m")
     async with losing_responses(open_api, b"DELETE ") as lossy:
-        ran = await cli("delete", "mesh", "m", "--cp-address", lossy, api=open_api)
+        ran = await cli("delete", "mesh", "m", "--yes", "--cp-address", lossy, api=open_api)
     assert (await open_api.get("/meshes/m")).status == 404
     assert (ran.status, ran.out) == (0, 'deleted Mesh "m"\n')
     assert ran.err.startswith(f"Warning: {lossy}: ")
@@ -68,7 +68,9 @@ async def test_a_deletion_whose_response_is_lost_reports_an_unknown_outcome_inst
         # It responds to the repeated deletion with 404, as a replica of release 0.4.0 does.
         losing_responses(open_api, b"PUT ") as older,
     ):
-        ran = await cli("delete", "mesh", "m", "--cp-address", lossy, "--cp-address", older, api=open_api)
+        ran = await cli(
+            "delete", "mesh", "m", "--yes", "--cp-address", lossy, "--cp-address", older, api=open_api
+        )
     assert (await open_api.get("/meshes/m")).status == 404
     assert ran.status == 1 and "Error: the write may or may not have been applied" in ran.err
     assert ran.err.startswith(f"Warning: {lossy}: ")

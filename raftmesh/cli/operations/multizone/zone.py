@@ -22,9 +22,12 @@ from raftmesh.cli.operations.multizone import zone_permissions
 from raftmesh.cli.operations.multizone.zone_name import name_command
 from raftmesh.cli.operations.multizone.zone_permissions import PermissionFlags
 from raftmesh.cli.output import pluralize, show
-from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags
+from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags, yes_option
+from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.tables import age, table
 from raftmesh.client.client import Client
+from raftmesh.client.errors import NotFound
+from raftmesh_api.transactions import Delete
 from raftmesh_api.zones import (
     CHANGE_PERMISSIONS,
     CREATE_ZONE_JOIN_TOKEN,
@@ -263,13 +266,17 @@ def _switch(client: Client, zone: str, output: str, *, enabled: bool) -> None:
 
 @zone_group.command()
 @zone_argument
+@yes_option
 @output_option(TABLE)
 @connection_options
-def remove(zone: str, output: str, connection: Connection) -> None:
+def remove(zone: str, yes: bool, output: str, connection: Connection) -> None:
     """Forget a zone that has left, with everything that was copied from it."""
     client = _global(connection)
-    if client.call("DELETE", f"/zones/{quote(zone, safe='')}", missing_ok=True).status == 404:
-        raise _unknown(zone, client)
+    try:
+        check_write(client, [Delete("Zone", "", zone)], {}, yes=yes)
+        client.call("DELETE", f"/zones/{quote(zone, safe='')}")
+    except NotFound:
+        raise _unknown(zone, client) from None
     show(output, {"zone": zone, "removed": True}, f"{zone} is removed")
 
 

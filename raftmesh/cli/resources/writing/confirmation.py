@@ -1,13 +1,13 @@
-"""Check a write in advance: print its warnings, and get the user's consent if it would break calls (ADR 98, 214)."""
+"""Check a write in advance: print its warnings, and get the user's consent if it would do harm (ADR 98, 214)."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Iterator, Sequence
 
-from raftmesh.cli.errors import CommandError, HarmfulWrite
+from raftmesh.cli.consent import can_ask, require_consent
+from raftmesh.cli.errors import HarmfulWrite
 from raftmesh.cli.names import describe_key
-from raftmesh.cli.output import confirm_write, is_terminal, warn
+from raftmesh.cli.output import confirm_write, warn
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.plan import Sources, checking, ended_call_warnings
 from raftmesh.cli.sync.ownership import OWNER
@@ -27,61 +27,56 @@ def check_write(
     yes: bool,
     linearizable: bool = False,
 ) -> Plan:
-    """Plan a write, print its warnings to standard error, and prompt if it breaks calls. Raises CommandError."""
+    """Plan a write, print its warnings to standard error, and prompt if it does harm. Raises CommandError."""
     with locate_errors(operations), checking():
         check_s = CHECK_S if yes else DECIDING_CHECK_S
         planned = client.plan(operations, proxies=False, linearizable=linearizable, check_s=check_s)
     for warning in (
         *_located(planned.results, sources),
         *_lost_owners(planned.results),
+        *planned.losses,
         *ended_call_warnings(planned),
     ):
         warn(warning)
     if planned.ended_calls_reason:
         warn(f"not all calls were checked: {planned.ended_calls_reason}")
-    confirm_ended_calls(planned, yes)
+    confirm_harm(planned, yes)
     return planned
 
 
-def confirm_ended_calls(planned: Plan, yes: bool) -> None:
-    """Require the user's consent if a plan would make calls fail, or if its check cannot rule that out.
+def confirm_harm(planned: Plan, yes: bool) -> None:
+    """Require the user's consent if a plan has losses, would make calls fail, or its check cannot rule that out.
 
     Raises:
         HarmfulWrite: There is no terminal, and no --yes.
         CommandError: The user has declined.
     """
-    if yes or not _needs_consent(planned):
-        return
-    _require_terminal(planned)
-    effect = "would make calls fail" if planned.ended_calls_total else "may make calls fail"
-    print(f"This change {effect}. Write it anyway? [y/N] ", end="", file=sys.stderr, flush=True)
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise CommandError("cancelled; this change was not written. To write it without a prompt, use --yes")
+    if not yes and (harm := _harm(planned)):
+        require_consent(f"This change {harm}. Write it anyway?", _refusal(planned))
 
 
 def confirm_plan(planned: Plan, yes: bool) -> bool:
-    """Return whether to write, for a command that always asks. Raises HarmfulWrite as `confirm_ended_calls` does."""
-    if _needs_consent(planned) and not yes:
-        _require_terminal(planned)
+    """Return whether to write, for a command that always asks. Raises HarmfulWrite as `confirm_harm` does."""
+    if not yes and _harm(planned) and not can_ask():
+        raise HarmfulWrite(_refusal(planned))
     return confirm_write(yes)
 
 
-def _needs_consent(planned: Plan) -> bool:
-    return bool(planned.ended_calls_total or planned.unverified_reason)
-
-
-def _require_terminal(planned: Plan) -> None:
-    """Raise HarmfulWrite unless an interactive prompt is possible, which it is not if documents are piped in."""
-    if sys.stdin is not None and is_terminal(sys.stdin) and is_terminal(sys.stderr):
-        return
+def _harm(planned: Plan) -> str:
+    """Return the predicate of a sentence about the harm of a plan; "" if it needs no consent."""
+    effects = []
     if planned.ended_calls_total:
-        raise HarmfulWrite(
-            "this change would make the calls above fail, so it was not written. If that is intended, add --yes"
-        )
-    raise HarmfulWrite(
-        f"this change may make calls fail that could not be checked ({planned.unverified_reason}), so it was not "
-        "written. Retry later, or add --yes"
-    )
+        effects.append("would make the calls above fail")
+    elif planned.unverified_reason:
+        effects.append(f"may make calls fail that could not be checked ({planned.unverified_reason})")
+    if planned.losses:
+        effects.append("would lose the keys or resources above")
+    return " and ".join(effects)
+
+
+def _refusal(planned: Plan) -> str:
+    remedy = "If that is intended," if planned.ended_calls_total or planned.losses else "Retry later, or"
+    return f"this change {_harm(planned)}, so it was not written. {remedy} add --yes"
 
 
 def _located(results: Iterable[Result], sources: Sources) -> Iterator[str]:

@@ -37,7 +37,12 @@ class Safeguards:
         "--undo-security", is_flag=True, help="let the guard also undo a change of security policies or mTLS"
     )
     no_wait: bool = flag("--no-wait", is_flag=True, help="return once the guard has started")
-    yes: bool = flag("-y", "--yes", is_flag=True, help="write without asking, even if calls would fail")
+    yes: bool = flag(
+        "-y",
+        "--yes",
+        is_flag=True,
+        help="write without asking, even if calls would fail or keys be lost",
+    )
 
     def __post_init__(self) -> None:
         for name, is_given in (("--no-wait", self.no_wait), ("--undo-security", self.undo_security)):

@@ -113,7 +113,7 @@ async def test_standalone_clusters_join_global_as_zones_and_trust_each_other_wit
     assert not on_global.worker.live.view.list("Secret")
 
     await leave(west, on_global, "west")
-    assert (await cli("zone", "remove", "west", api=on_global)).status == 0
+    assert (await cli("zone", "remove", "west", "--yes", api=on_global)).status == 0
     await eventually(lambda: len(trusted(east)) == 1, within_s=REACTION_S)
 
 
@@ -134,7 +134,7 @@ async def test_an_interrupted_join_cannot_be_resumed_after_the_zone_is_removed(
 ) -> None:
     token = await invite(cli, on_global)
     await api.call("POST", "/global-link/enrollment", {"token": token, "step": "reserve"})
-    assert (await cli("zone", "remove", "east", api=on_global)).status == 0
+    assert (await cli("zone", "remove", "east", "--yes", api=on_global)).status == 0
     assert "was removed after it used this join token" in await refusal(cli, api, token)
 
 
@@ -150,7 +150,7 @@ async def test_the_name_of_a_disconnected_zone_cannot_be_reused_until_the_zone_i
     as_administrator = await cli("zone", "join", on_global.base, *flags, api=other)
     assert "belongs to another cluster" in as_administrator.err
 
-    assert (await cli("zone", "remove", "east", api=on_global)).status == 0
+    assert (await cli("zone", "remove", "east", "--yes", api=on_global)).status == 0
     await eventually(
         lambda: not on_global.worker.live.view.get("Config", "", "zone-removal.east"), within_s=REACTION_S
     )
@@ -258,7 +258,7 @@ async def test_removing_a_zone_revokes_its_tokens_and_keeps_its_trust_domain_res
     await join(cli, api, used)
     zone_token = link_target(api.worker.config, live.view).token
     await leave(api, on_global)
-    assert (await cli("zone", "remove", "east", api=on_global)).status == 0
+    assert (await cli("zone", "remove", "east", "--yes", api=on_global)).status == 0
     await eventually(lambda: not ZONE_REMOVAL.stored(on_global.worker.live.view, "east"), within_s=REACTION_S)
 
     link = {"addresses": [kds_url(on_global)], "skipVerify": True, "token": zone_token}

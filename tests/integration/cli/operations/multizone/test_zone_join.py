@@ -102,7 +102,7 @@ async def test_zone_join_copies_meshes_and_signing_keys_to_global_and_is_idempot
     assert (await zone.get("/meshes/shop")).status == 200
 
     async def is_removed() -> bool:
-        return (await cli("zone", "remove", "east", api=on_global)).status == 0
+        return (await cli("zone", "remove", "east", "--yes", api=on_global)).status == 0
 
     await eventually(is_removed, "Global forgets the zone that has left")
 

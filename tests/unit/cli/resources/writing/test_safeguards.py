@@ -18,7 +18,7 @@ from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from raftmesh.cli.errors import HarmfulWrite
 from raftmesh.cli.manual.commands import walk
-from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls, confirm_plan
+from raftmesh.cli.resources.writing.confirmation import confirm_harm, confirm_plan
 from raftmesh.client.client import Client
 from raftmesh_api.transactions import Plan
 
@@ -112,7 +112,7 @@ def test_every_client_write_method_accepts_the_auto_rollback_guard_parameters() 
     "harmful", [Plan(1, (), ended_calls_total=1), Plan(1, (), unverified_reason="replica n3 did not respond")]
 )
 def test_a_noninteractive_write_needs_the_yes_flag_only_if_it_may_break_observed_calls(harmful: Plan) -> None:
-    for confirm in (confirm_ended_calls, confirm_plan):
+    for confirm in (confirm_harm, confirm_plan):
         with pytest.raises(HarmfulWrite, match="--yes"):
             confirm(harmful, False)
         confirm(harmful, True)
