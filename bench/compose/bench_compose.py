@@ -51,8 +51,9 @@ def _measure(report: Report, source: Path, name: str) -> float:
         "test",
         "--verify=./count-votes",
         "--optional=ads",
-        "--yes",
     ]
+    if '"--yes"' in (source / "raftmesh/cli/compose.py").read_text():
+        test.append("--yes")
     check = ["--", "curl", "-fsS", f"http://localhost:{port}/"]
     with scratch_directory() as scratch:
         project = shutil.copytree(ROOT / "compose/votes", Path(scratch, f"bench-votes-{os.getpid()}"))

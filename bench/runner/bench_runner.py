@@ -59,7 +59,8 @@ def _runners(build: Checkout, cp: ControlPlane) -> dict[str, Runner]:
     compiled = build.home / "compiled"
     environment = build.environment() | {"PYTHONPYCACHEPREFIX": str(compiled)}
     command = [*build.program, "dp", "run"]
-    plain = Runner(cp, [*command, "--no-cache"], environment)
+    has_flag = "--no-cache" in (build.source / "raftmesh/cli/processes/dp_flags.py").read_text()
+    plain = Runner(cp, [*command, "--no-cache"] if has_flag else command, environment)
     caching = Runner(cp, [*command, "--cache-dir=cache"], environment)
     with sidecar(caching, build.home):  # compiles the modules, as an installation does
         pass

@@ -23,6 +23,7 @@ class Process:
         self.log_path = log_path
         self.command = list(command)
         self.inherited: list[int] = []  # file descriptors
+        self.environ = {"PYTHONUNBUFFERED": "1"}
         self._process: asyncio.subprocess.Process | None = None
 
     async def start(self) -> None:
@@ -34,7 +35,7 @@ class Process:
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
                 pass_fds=self.inherited,
-                env={**os.environ, "PYTHONUNBUFFERED": "1"},
+                env={**os.environ, **self.environ},
             )
 
     @property

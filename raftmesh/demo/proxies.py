@@ -114,10 +114,10 @@ def make_proxy(
     command = python("raftmesh.cli", "dp", "run", "--dataplane-file", str(path), *options)
     command += ["--ca-cert-file", str(control_plane.ca_path), "--dataplane-token-file", str(token_path)]
     command += ["--work-dir", str(directory / f"{name}-proxy"), "--concurrency", "1", "--drain-time", "2s"]
-    command += ["--state-dir", str(directory)]
     for replica in control_plane.replicas:
         command += ["--cp-address", replica.cp]
     process = Process(f"{name}-proxy", command, directory / "logs" / f"{name}-proxy.log")
+    process.environ["XDG_STATE_HOME"] = str(directory / "state")  # for its cache
     return Proxy(name, process, port, token_path)
 
 
