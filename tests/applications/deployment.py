@@ -55,7 +55,7 @@ class Deployment:
         client: The machine on which clients run.
         host: The machine on which all `servers` run.
         kuma_dp: If set before `start`, this program runs the proxies.
-        has_caches: If set before `start`, the runners cache their configuration.
+        has_caches: If cleared before `start`, the runners do not cache their configuration.
         follows_readme: If set before `start`, `raftmesh mesh init` creates the mesh, and proxies have the default
             drain time instead of the short one of the harness. For paths with one zone.
     """
@@ -65,7 +65,7 @@ class Deployment:
     client: Machine
     host: Machine
     kuma_dp = ""
-    has_caches = False
+    has_caches = True
     follows_readme = False
 
     def __init__(self, harness: MeshHarness, path: Path, servers: Sequence[Server], name: str = "") -> None:
@@ -213,8 +213,8 @@ class Deployment:
         proxy.options.append(f"--work-dir={proxy.work_dir}")
         if self.follows_readme:
             proxy.options.append(f"--drain-time={DEFAULT_DRAIN_TIME_S:g}s")
-        if self.has_caches:
-            proxy.options.append(f"--cache-dir={proxy.directory / 'cache'}")
+        if not self.has_caches:
+            proxy.options.append("--no-cache")
         if OPA and not self.kuma_dp:
             proxy.options.append(f"--opa-path={OPA}")
         await self._start_prioritized(proxy)

@@ -234,6 +234,8 @@ class Scene:
         options.append("--proxyless" if self._is_proxyless else "--keep-envoy")
         if CACHE in self.case.features:
             options.append(f"--cache-dir={state_disk(proxy) / 'cache'}")
+        else:
+            options.append("--no-cache")
         if "MeshOPA" in self.case.features:
             options.append(f"--opa-path={OPA}")
         return options

@@ -55,8 +55,7 @@ async def _unit(rig: Rig, cluster: Cluster, name: str, *, cache: bool = True, **
     """Return a proxy with the former Envoy, which has not started yet."""
     proxy = await rig.proxy(cluster, name, start=False, **fields)
     proxy.options.append(f"--binary-path={await kit.former_envoy()}")
-    if cache:
-        proxy.options.append(f"--cache-dir={proxy.directory}/cache")
+    proxy.options.append(f"--cache-dir={proxy.directory}/cache" if cache else "--no-cache")
     return Unit(proxy)
 
 

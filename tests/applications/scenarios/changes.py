@@ -206,7 +206,6 @@ async def control_plane_changes(call: Call) -> str:
     if call.deployment.path is Path.DIRECT:
         return AS_EXPECTED
     deployment = _deployment(call, "replicas")
-    deployment.has_caches = True
     async with _changes(deployment) as changes:
         cluster, host = deployment.cluster, deployment.host
         assert isinstance(host, Proxy)
