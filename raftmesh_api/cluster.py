@@ -221,10 +221,15 @@ class TakenSnapshot(Model, frozen=True):
 
 
 class FinishedUpgrade(Model, frozen=True):
-    """The cluster version, which decides the features that replicas may use, before and after the request."""
+    """The cluster version, which decides the features that replicas may use, before and after the request.
+
+    Attributes:
+        effective_policies: The policies that have begun to count, because initial policies no longer override them.
+    """
 
     previous_version: int
     version: int
+    effective_policies: list[str] = []
 
 
 class DiscardedRecords(Model, frozen=True):

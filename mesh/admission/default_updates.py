@@ -13,13 +13,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.admission.defaults import default_documents, is_default_policy
+from mesh.admission.defaults import RESPONSE_TIMEOUT, default_documents
 from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.documents.codec import decode
 from mesh.documents.json_form import plain
 from mesh.formats.durations import canonical
 from mesh.kinds.mesh import Mesh
 from mesh.policy.fallbacks import FALLBACKS, is_fallback_policy
+from mesh.policy.initial import is_default_policy
 from mesh.resource import Resource
 
 _LISTS = ("to", "from", "rules")
@@ -56,6 +57,14 @@ def _is_fallback(document: Json) -> bool:
 
 _OLD = _configs(kuma_default_policies(""))
 _NEW = _configs(document for document in default_documents("", is_3_0=False) if not _is_fallback(document))
+# The values of our own former defaults that cut slow responses.
+_SILENCE_LIMIT = {"http": {"streamIdleTimeout": "24h"}}
+_RETIRED: dict[_Scope, Json] = {
+    _Scope("MeshRetry", is_gateway=False, is_outbound=True): {"http": {"perTryTimeout": RESPONSE_TIMEOUT}},
+    _Scope("MeshTimeout", is_gateway=False, is_outbound=True): _SILENCE_LIMIT,
+    _Scope("MeshTimeout", is_gateway=True, is_outbound=True): _SILENCE_LIMIT,
+    _Scope("MeshTimeout", is_gateway=True, is_outbound=False): {"idleTimeout": "24h", **_SILENCE_LIMIT},
+}
 KINDS = sorted({scope.kind for scope in _NEW} | FALLBACKS.keys())
 
 
@@ -122,9 +131,8 @@ def updated_defaults(mesh: Resource[Mesh], policies: Sequence[Resource]) -> list
     """
     defaults = [policy for policy in policies if _is_default(policy)]
     updates = []
-    for policy in filter(is_outdated, defaults):
-        updated = _updated(mesh, policy, policies)
-        # Nothing changes if the user's own policies already set all the missing fields.
+    for policy in defaults:
+        updated = without_retired(_updated(mesh, policy, policies) if is_outdated(policy) else policy)
         if updated.spec != policy.spec:
             updates.append(updated)
 
@@ -152,6 +160,27 @@ def _updated(mesh: Resource[Mesh], policy: Resource, policies: Sequence[Resource
     return replace(policy, spec=msgspec.convert(spec, type(policy.spec)))
 
 
+def without_retired(policy: Resource) -> Resource:
+    """Return a default policy with the current values in place of those that were once our defaults."""
+    spec = copy.deepcopy(plain(policy.spec))
+    for scope, entry in _default_entries(policy.kind, spec):
+        _replace_retired(entry["default"], _RETIRED.get(scope, {}), _NEW[scope])
+    return replace(policy, spec=msgspec.convert(spec, type(policy.spec)))
+
+
+def _replace_retired(stored: Json, retired: Json, new: Json) -> None:
+    """Change each value of a stored config that is a retired default to the current one, or remove it."""
+    for name in stored.keys() & retired.keys():
+        if isinstance(retired[name], Mapping):
+            _replace_retired(stored[name], retired[name], new[name])
+        elif _normalized(stored[name]) != _normalized(retired[name]):
+            continue
+        elif name in new:
+            stored[name] = new[name]
+        else:
+            del stored[name]
+
+
 def _created(mesh: Resource[Mesh], policy: Resource, policies: Sequence[Resource]) -> Resource | None:
     """Return a default policy without the fields that users have set elsewhere; None if no field is left."""
     spec = copy.deepcopy(plain(policy.spec))
@@ -167,7 +196,7 @@ def _created(mesh: Resource[Mesh], policy: Resource, policies: Sequence[Resource
 def _outranked(
     mesh: Resource[Mesh], default: Resource, scope: _Scope, policies: Sequence[Resource]
 ) -> Iterator[Json]:
-    """Yield the configs of users over which a default policy takes precedence, because its name sorts first."""
+    """Yield the configs of users that a default policy overrides by name in Kuma zones, and during an upgrade."""
     # For services that are known by tags, even an entry for one service loses by the name of its policy.
     has_tags = mesh.spec.mesh_services_mode != "Exclusive"
     proxy_type = "Gateway" if scope.is_gateway else "Sidecar"

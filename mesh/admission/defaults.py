@@ -15,6 +15,7 @@ from mesh.kinds.mesh import Mesh, MeshServicesMode
 from mesh.kinds.security.accessrole import AccessKind
 from mesh.naming import RETRIABLE_HEADER
 from mesh.policy.fallbacks import CIRCUIT_BREAKER, FALLBACKS, LOAD_BALANCING
+from mesh.policy.initial import is_default_policy
 from mesh.records import ADMINISTRATORS_BOUND
 from mesh.resource import Resource
 
@@ -22,7 +23,7 @@ ALL_POLICIES = "*"
 NO_LIMIT = 1_000_000
 NO_TIMEOUT = "0s"
 RESPONSE_TIMEOUT = "1m"
-"""How long a new mesh waits for response headers, unless a user sets a request timeout."""
+"""The `perTryTimeout` of the default MeshRetry in meshes that have not updated their defaults."""
 
 BY_PORT_NAME = {"protocolSelection": "PortName"}
 """The field that a new mesh gets if it can have pods: on Kubernetes, and on Global (ADR 320)."""
@@ -54,13 +55,8 @@ def default_documents(mesh: str, *, is_3_0: bool) -> list[dict[str, Any]]:
     ]
 
 
-def is_default_policy(kind: str, mesh: str, name: str) -> bool:
-    """Return whether a policy has the name of one that a new mesh starts with."""
-    return any((kind, name) == (own, f"{prefix}-{mesh}") for own, prefix, _ in (*_POLICIES, *_POLICIES_3_0))
-
-
 def is_initial_timeout(kind: str, mesh: str, name: str, value: str) -> bool:
-    """Return whether a MeshTimeout's `requestTimeout` or a MeshRetry's `perTryTimeout` is that of a new mesh.
+    """Return whether a MeshTimeout's `requestTimeout` or a MeshRetry's `perTryTimeout` is an initial one.
 
     A user who edits the value in a default policy has chosen it.
     """
@@ -79,11 +75,11 @@ def for_mesh(config: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 # The reference for these values is the same application without a mesh (ADR 145). Keepalive finds dead peers, so silent
-# connections need no timeout, and a request timeout would also end a response that is flowing.
+# connections need no timeout. No timeout can tell a slow response from one that never comes, so clients decide.
 _OUTBOUND_TIMEOUTS = {
     "connectionTimeout": "5s",
     "idleTimeout": NO_TIMEOUT,
-    "http": {"requestTimeout": NO_TIMEOUT, "streamIdleTimeout": "24h"},
+    "http": {"requestTimeout": NO_TIMEOUT, "streamIdleTimeout": NO_TIMEOUT},
 }
 # The server's end has no limits, which would undercut those that a user raises for its callers.
 _INBOUND_TIMEOUTS = {
@@ -100,7 +96,7 @@ _GATEWAY_TIMEOUTS = {
     "targetRef": all_proxies("Gateway"),
     "to": for_mesh(_OUTBOUND_TIMEOUTS),
     "from": for_mesh(
-        {"idleTimeout": "24h", "http": {"streamIdleTimeout": "24h", "requestHeadersTimeout": "30s"}}
+        {"idleTimeout": NO_TIMEOUT, "http": {"streamIdleTimeout": NO_TIMEOUT, "requestHeadersTimeout": "30s"}}
     ),
 }
 # These limits are named, because the proxies of a Kuma zone would otherwise have Envoy's limit of 1,024.
@@ -121,8 +117,6 @@ _RETRY = {
             "tcp": {"maxConnectAttempt": 5},
             "http": {
                 "numRetries": 2,
-                # This timeout stops when the response headers arrive, and no condition below retries it.
-                "perTryTimeout": RESPONSE_TIMEOUT,
                 "backOff": {"baseInterval": "25ms", "maxInterval": "250ms"},
                 "retryOn": ["ConnectFailure", "RefusedStream"],
                 "retriableResponseHeaders": [{"name": RETRIABLE_HEADER, "type": "Present"}],

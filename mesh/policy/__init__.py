@@ -4,6 +4,7 @@ Each step from the stored policies to a configuration is a module of pure functi
 
     matching/proxy        extracts the labels, tags and endpoints by which policies select a proxy
     matching/targetref    finds the policies of one kind that select a proxy (`matched`)
+    initial               marks the initial policies of a mesh, which yield to all others
     precedence            orders policies so that the one with the highest precedence is merged last
     merging/outbound      merges `to` into one config for each destination (`outbound_rules`, `config_for`)
     merging/inbound       merges `rules` and mesh-wide `from` into the configs for an inbound (`inbound_rules`)

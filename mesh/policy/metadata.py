@@ -71,6 +71,7 @@ class Meta:
         name: The name under which the resource is stored in this cluster.
         not_confined: For a producer policy from another zone, the reason why it must not apply here
             (mesh/policy/producers.py). It is empty if there is none.
+        yields: Whether this is an initial policy over which all others take precedence (mesh/policy/initial.py).
     """
 
     kind: str
@@ -78,6 +79,7 @@ class Meta:
     name: str
     labels: Mapping[str, str] = field(default_factory=dict, hash=False)
     not_confined: str = ""
+    yields: bool = False
 
     @property
     def key(self) -> tuple[str, str, str]:

@@ -2,14 +2,15 @@
 
 The criteria are, from the most to the least significant:
 
-1. how specifically the policy's top-level targetRef selects proxies;
-2. where the policy was written: a zone wins over Global;
-3. the role of its author;
-4. for an element of `to`, the kind of its target, and whether that names a MeshService's port;
-5. the display name: "a" wins over "z".
+1. who supplied the policy: a user's wins over an initial one, except for destinations that a user has added to it;
+2. how specifically the policy's top-level targetRef selects proxies;
+3. where the policy was written: a zone wins over Global;
+4. the role of its author;
+5. for an element of `to`, the kind of its target, and whether that names a MeshService's port;
+6. the display name: "a" wins over "z".
 
 Whole policies, outbound elements and inbound elements have different fields, so each has its own sort key. Elements for
-services that are defined by tags are not sorted: they keep the order of their policies, and then that of their lists.
+services that are defined by tags ignore the fifth criterion: they keep the order of their lists.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from collections.abc import Iterable, Mapping
 from functools import total_ordering
 from typing import Any
 
+from mesh.policy.metadata import Meta
 from mesh.policy.values import Entry, Item, TargetRef, target_of
 
 KIND_RANK: Mapping[str, int] = {
@@ -64,11 +66,22 @@ def selection_rank(ref: TargetRef) -> tuple[int, int, bool]:
 
 
 def policy_key(policy: Item) -> tuple[Any, ...]:
-    """Return the key that sorts whole policies by ascending precedence.
+    """Return the key that sorts whole policies by ascending precedence."""
+    return (not policy.meta.yields, *_policy_rank(target_of(policy), policy.meta))
 
-    Among otherwise equal policies for a MeshGateway, the one that selects listeners by more tags wins.
-    """
-    ref, meta = target_of(policy), policy.meta
+
+def listed_key(entry: Entry) -> tuple[Any, ...]:
+    """Return the key that sorts the elements of `to` lists by ascending precedence, for services defined by tags."""
+    return (_is_chosen(entry), *_policy_rank(entry.top, entry.source.meta))
+
+
+def _is_chosen(entry: Entry) -> bool:
+    """Return whether a user has written an element of `to`. An initial policy only comes with one for the mesh."""
+    return not entry.source.meta.yields or entry.target.get("kind", "Mesh") != "Mesh"
+
+
+def _policy_rank(ref: TargetRef, meta: Meta) -> tuple[Any, ...]:
+    # Among otherwise equal policies for a MeshGateway, the one that selects listeners by more tags wins.
     tags = len(ref.get("tags") or ()) if ref["kind"] == "MeshGateway" else 0
     return (*selection_rank(ref), meta.origin, meta.role, tags, Descending(meta.display_name))
 
@@ -78,6 +91,7 @@ def outbound_key(entry: Entry) -> tuple[Any, ...]:
     meta, target = entry.source.meta, entry.target
     sectioned = target["kind"] == "MeshService" and bool(target.get("sectionName"))
     return (
+        _is_chosen(entry),
         *selection_rank(entry.top),
         meta.origin,
         meta.role,
@@ -90,7 +104,13 @@ def outbound_key(entry: Entry) -> tuple[Any, ...]:
 def inbound_key(entry: Entry) -> tuple[Any, ...]:
     """Return the key that sorts the elements of `from` and `rules` lists by ascending precedence."""
     meta = entry.source.meta
-    return (*selection_rank(entry.top), meta.origin, meta.role, Descending(meta.display_name))
+    return (
+        not meta.yields,
+        *selection_rank(entry.top),
+        meta.origin,
+        meta.role,
+        Descending(meta.display_name),
+    )
 
 
 def sort_policies(policies: Iterable[Item]) -> list[Item]:

@@ -31,19 +31,19 @@ LIMITS = [
     Limit(
         "`per_try_timeout`",
         "none",
-        "60 s until the response headers (MeshRetry `http.perTryTimeout`)",
+        "none (MeshRetry `http.perTryTimeout`)",
         "timeouts.no-response-for-a-minute",
     ),
     Limit(
         "`stream_idle_timeout`, `stream_flush_timeout`",
         "5 min",
-        "24 h of silence (MeshTimeout `http.streamIdleTimeout`)",
+        "none (MeshTimeout `http.streamIdleTimeout`)",
         reason=_TOO_LONG,
     ),
     Limit(
         "`idle_timeout` of TCP and HTTP connections",
         "1 h",
-        "none; 24 h at a gateway (MeshTimeout `idleTimeout`)",
+        "none (MeshTimeout `idleTimeout`)",
         reason=_TOO_LONG,
     ),
     Limit(

@@ -1,6 +1,7 @@
 """Runs the script of the suite `answers` with the declared differences. Arguments: SCRIPT CASES.
 
-A mesh gets Kuma's initial policies instead of ours, as a migrated mesh has them.
+A mesh gets Kuma's initial policies instead of ours, as a migrated mesh has them. In Kuma, they take precedence
+over users' policies by their names, so here they get names that sort alike, but are not those of initial policies.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.admission.kuma_defaults import kuma_default_policies
+from mesh.policy.initial import is_default_policy
 from tests.conformance.transparency import without_declared
 
 Json = dict[str, Any]
@@ -29,6 +31,11 @@ def with_kuma_policies(documents: list[Json]) -> Iterator[Json]:
             )
 
 
+def as_ordinary(document: Json) -> Json:
+    is_initial = is_default_policy(document["type"], document.get("mesh", ""), document["name"])
+    return document | {"name": f"{document['name']}-of-kuma"} if is_initial else document
+
+
 def main(script: Path, cases: str) -> None:
     sys.path.insert(0, str(script.parent))
     replay: Any = importlib.import_module(script.stem)
@@ -36,7 +43,7 @@ def main(script: Path, cases: str) -> None:
 
     class Migrated(replay.Running):
         def apply(self) -> None:
-            self.documents = list(with_kuma_policies(self.documents))
+            self.documents = list(map(as_ordinary, with_kuma_policies(self.documents)))
             super().apply()
 
     def undeclared(wanted: Any, got: Any, path: str) -> Iterator[str]:

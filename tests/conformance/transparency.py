@@ -20,6 +20,10 @@ from xds.envoy.policies.passthrough import ORIGINAL_DST, ORIGINAL_DST_FILTER
 
 _FILTER = r"/filters/\d+/typedConfig"
 _POOL = r"/typedExtensionProtocolOptions/[\w.]+"
+_DOMAIN_CLUSTER = r"Cluster/meshpassthrough_[^/:]*[a-z][^/:]*"
+_ADDED_FILTERS = re.compile(rf"{UPGRADE_POOL_FILTER}|dialed_port|envoy\.filters\..*dynamic_forward_proxy")
+# Listed statuses do not bring retries after 502, 503 and 504 with them.
+_IMPLIED_RETRY = re.compile(r"^gateway-error,(?=connect-failure,refused-stream,retriable-status-codes)")
 _ANY: tuple[Any, ...] = ()
 _ORIGINAL_DST = {"name": ORIGINAL_DST_FILTER, "typedConfig": {"@type": f"type.googleapis.com/{ORIGINAL_DST}"}}
 
@@ -35,6 +39,9 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     # A server may speak first behind a MeshPassthrough.
     r"outbound:passthrough:\w+/listenerFilters/\d+": (_ORIGINAL_DST,),
     r"outbound:passthrough:\w+/(listenerFiltersTimeout|continueOnListenerFiltersTimeout)": ("2s", True),
+    # The proxy resolves an allowed domain, and does not connect to the address that the client has dialed.
+    rf"{_DOMAIN_CLUSTER}/(type|lbPolicy|dnsLookupFamily|(loadAssignment|clusterType)(/.*)?)": _ANY,
+    r"outbound:passthrough:\w+/.*/match/headers": _ANY,
     # The host names of one gateway port have their own MeshJWT and MeshGlobalRateLimit.
     r"/typedPerFilterConfig/[\w.]+:[^/]*": _ANY,
     r"/typedPerFilterConfig": ({},),
@@ -84,13 +91,15 @@ def without_declared(value: Any, path: str = "") -> Any:
     """Return the JSON value at a path without the declared fields; None if it is one itself."""
     if isinstance(value, dict):
         is_service_name = "/resourceAttributes/" in path and value.get("key") == "service.name"
-        if value.get("name") == UPGRADE_POOL_FILTER or is_service_name:
+        if _ADDED_FILTERS.fullmatch(str(value.get("name"))) or is_service_name:
             return None
         fields = {name: without_declared(inner, f"{path}/{name}") for name, inner in value.items()}
         value = {name: inner for name, inner in fields.items() if inner is not None}
     elif isinstance(value, list):
         items = [without_declared(inner, f"{path}/{index}") for index, inner in enumerate(value)]
         value = [inner for inner in items if inner is not None]
+    elif isinstance(value, str) and path.endswith("/retryOn"):
+        value = _IMPLIED_RETRY.sub("", value)
     is_declared = any(
         (values is _ANY or value in values) and pattern.search(path) for pattern, values in _RULES
     )

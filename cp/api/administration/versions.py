@@ -13,6 +13,7 @@ from cp.auth.rights import Right
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
+from mesh.analysis.status.pending_precedence import pending_policies
 from mesh.features import cluster_version
 from raftmesh_api.cluster import DISCARD_UNREADABLE, FINISH_UPGRADE, DiscardedRecords, FinishedUpgrade
 from raftstore.limits import TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX
@@ -28,11 +29,12 @@ async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgr
     actor = user_of(request, context).name
     view, status = context.live.view, await context.store.status()
     before, target = cluster_version(view), target_of(status)
+    pending = pending_policies(view)
     if target > before:
         if blockers := upgrade_blockers(status):
             raise Problem(409, "Could not finish the upgrade", "; ".join(blockers))
         await _commit(context, upgrade_txn(view, target, actor, "the upgrade is finished"))
-    return FinishedUpgrade(previous_version=before, version=max(before, target))
+    return FinishedUpgrade(previous_version=before, version=max(before, target), effective_policies=pending)
 
 
 @route(DISCARD_UNREADABLE, right=Right.OPERATE, tag="cluster")

@@ -10,8 +10,10 @@ from collections.abc import Iterable
 
 from cp.runtime.reconciliation.controller import Controller
 from cp.runtime.reconciliation.reconciler import Writes
-from mesh.admission.defaults import default_documents, is_default_policy
+from mesh.admission.default_updates import without_retired
+from mesh.admission.defaults import default_documents
 from mesh.documents.codec import DEFAULT_MESH
+from mesh.policy.initial import is_default_policy
 from mesh.policy.metadata import Meta
 from mesh.records import GLOBAL_LINK
 from mesh.resource import ResourceKey
@@ -28,7 +30,7 @@ def reconcile(state: object, key: ResourceKey, view: View, now: float) -> Writes
     if copy is None or link is None or stored_link is None or not link.join_token:
         return None
     own = view.get(key.kind, key.mesh, copy.display_name)
-    if own is None or own.origin == "global" or own.spec != copy.spec:
+    if own is None or own.origin == "global" or copy.spec not in (own.spec, without_retired(own).spec):
         return None
     # A policy that was written after the join is meant to override Global.
     if own.modified_ms > stored_link.created_ms:

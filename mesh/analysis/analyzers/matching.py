@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from mesh.admission.defaults import is_default_policy, is_initial_timeout
 from mesh.analysis.analyzers import service_modes
 from mesh.analysis.analyzers.ignored_fields import selecting_by_tags
 from mesh.analysis.codes import CODES
@@ -23,13 +22,14 @@ from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.analysis.status import hazards
 from mesh.analysis.status.binding import Encounter, compare
 from mesh.analysis.status.hazards import HAZARD_CODES, Hazards
-from mesh.analysis.status.overrides import Effect, Element, Rivalry
+from mesh.analysis.status.overrides import Effect, Element, Rivalry, differs
 from mesh.analysis.status.population import Group, Population
 from mesh.analysis.status.references import Missing, References
 from mesh.documents.federation import KEPT_FROM
 from mesh.kinds.base import required
 from mesh.limits import STATUS_FINDINGS_MAX
 from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, TLS, binding_policies, describe
+from mesh.policy.initial import is_default_policy
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
 from mesh.policy.precedence import policy_key, selection_rank
 from mesh.proxies.coverage import count_unmeshed
@@ -321,24 +321,13 @@ def _is_mistake(own: Element, winner: Element, setting: str) -> bool:
     """
     is_fallback = own.term is None and own.is_broad and winner.term is not None
     is_local = winner.policy.meta.origin > own.policy.meta.origin
-    return _differs(own, winner, setting) and not is_fallback and not is_local
+    return differs(own, winner, setting) and not is_fallback and not is_local
 
 
 def _loses_to_zone_default(own: Element, winner: Element, setting: str) -> bool:
     """Return whether a policy of Global is overridden by a default policy that the zone had before it joined."""
     is_local = winner.policy.meta.origin > own.policy.meta.origin
-    return is_local and _is_default(winner) and _differs(own, winner, setting)
-
-
-def _differs(own: Element, winner: Element, setting: str) -> bool:
-    """Return whether a setting of the overridden policy entry `own` would behave differently from that of `winner`."""
-    value = winner.settings[setting]
-    if own.settings[setting] != value:
-        return True
-    # Unlike the default policy's 0s, a user's 0s also lifts the initial per-try timeout (ADR 145).
-    meta = winner.policy.meta
-    is_request_timeout = own.field == "to" and setting == "http.requestTimeout"
-    return is_request_timeout and is_initial_timeout(meta.kind, meta.mesh, meta.display_name, value)
+    return is_local and _is_default(winner) and differs(own, winner, setting)
 
 
 def _is_default(element: Element) -> bool:
@@ -368,12 +357,10 @@ def _precedence_remedy(own: Element, winner: Element) -> str:
     general = CODES["policy-overridden"].remedy
     losing = own.policy.meta
     winning = winner.policy.meta
+    if _is_default(winner) and winner.is_broad and not _is_default(own):
+        return "it begins to count when you run `raftmesh cluster finish-upgrade`"
     if selection_rank(own.entry.top) != selection_rank(winner.entry.top):
         return general
-    if winning.origin > losing.origin and _is_default(winner):
-        return (
-            "a zone's policy takes precedence: apply that default policy on Global, and delete it in the zone"
-        )
     if winning.origin > losing.origin:
         return f"a zone's policy takes precedence over Global's, whatever their names: {general}"
     if winning.role > losing.role:

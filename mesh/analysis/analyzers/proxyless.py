@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from mesh.admission.defaults import is_default_policy
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Needs, analyzer
@@ -14,6 +13,7 @@ from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.proxies.pods import RESERVED_PORT
 from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
+from mesh.policy.initial import is_default_policy
 from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.proxyless import mesh_refusal, unfollowed

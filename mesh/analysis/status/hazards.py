@@ -59,7 +59,7 @@ class Hazard(NamedTuple):
     Attributes:
         code: One of HAZARD_CODES.
         message: The text that follows the name of the policy or mesh, such as "cuts responses after 15s".
-        is_chosen: Whether a user has written the setting. Otherwise, it is one of Kuma's defaults.
+        is_chosen: Whether the setting only deserves advice, as a user's does. Otherwise, it is one of Kuma's defaults.
     """
 
     code: str
@@ -87,7 +87,7 @@ class Hazards:
         check = self._of_retry if policy.kind == "MeshRetry" else self._of_timeout
         hazards = [
             hazard
-            for element in elements_of(policy)
+            for element in elements_of(self._reader, policy)
             if self._has_requests(element)
             for hazard in check(element)
         ]
@@ -102,7 +102,7 @@ class Hazards:
             item = item_of(policy)
             if item.meta.shadow or not selects_all(item, "Sidecar"):
                 continue
-            for element in elements_of(policy):
+            for element in elements_of(self._reader, policy):
                 if element.field == "to" and element.is_broad and _REQUEST_TIMEOUT in element.settings:
                     return None
         if not self._has_implicit_timeout() or not self._has_http_calls():
@@ -121,7 +121,7 @@ class Hazards:
         return any(
             element.field == "to" and _REQUEST_TIMEOUT not in element.settings
             for policy in policies
-            for element in elements_of(policy)
+            for element in elements_of(self._reader, policy)
         )
 
     def _has_http_calls(self) -> bool:
@@ -156,6 +156,13 @@ class Hazards:
                 timeout = self._rivalry("MeshTimeout").merged(element).get(_REQUEST_TIMEOUT)
                 if timeout is not None and not self._is_from_kuma(timeout, _REQUEST_TIMEOUT):
                     yield from self._undercut(timeout, element, field)
+                    yield from self._initial_wait(timeout, element, field)
+
+    def _initial_wait(self, timeout: Element, retry: Element, field: str) -> Iterator[Hazard]:
+        """Advise an update of the defaults where the per-try timeout of a default MeshRetry still cuts responses."""
+        if _is_initial(retry, field) and _is_initial(timeout, _REQUEST_TIMEOUT):
+            message = f"cuts responses that begin after {retry.settings[field]}: {retry.path} sets {field}"
+            yield self._inherited("cuts-streams", message, _REQUEST_TIMEOUT)._replace(is_chosen=True)
 
     def _http_retries(self, element: Element, merged: _Merged) -> Iterator[Hazard]:
         if not _enables_retries(element, merged, "http"):
@@ -253,8 +260,8 @@ class Hazards:
         per_try = retry.settings[field]
         request = timeout.settings[_REQUEST_TIMEOUT]
         meta = retry.policy.meta
-        # The per-try timeout of a new mesh yields to any request timeout (ADR 145).
-        if not parse_s(per_try) or is_initial_timeout(meta.kind, meta.mesh, meta.display_name, per_try):
+        # The initial per-try timeout yields to any request timeout.
+        if not parse_s(per_try) or _is_initial(retry, field):
             return
         message = (
             f'times out each attempt after {per_try}: {field} of MeshRetry "{meta.display_name}" is shorter '
@@ -287,6 +294,11 @@ class Hazards:
 
 def _chosen(code: str, message: str) -> Hazard:
     return Hazard(code, message, CODES[code].remedy, is_chosen=True)
+
+
+def _is_initial(element: Element, field: str) -> bool:
+    meta = element.policy.meta
+    return is_initial_timeout(meta.kind, meta.mesh, meta.display_name, element.settings[field])
 
 
 def _value(merged: _Merged, path: str) -> Any:

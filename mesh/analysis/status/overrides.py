@@ -13,12 +13,14 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from mesh.admission.defaults import is_initial_timeout
 from mesh.analysis.analyzers.protocols import of_destination
 from mesh.analysis.status.binding import conflicts_at, covers
 from mesh.analysis.status.population import Callee, Group, Population
 from mesh.indexes import target_term
 from mesh.kinds.base import required
 from mesh.kinds.policy_structs import REQUESTS
+from mesh.policy.initial import ranked_item
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Endpoint, item_of
 from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules, match_rank
@@ -26,8 +28,9 @@ from mesh.policy.merging.merge import collects, hash_matches
 from mesh.policy.merging.outbound import outbound_entries
 from mesh.policy.merging.subset import subset_of
 from mesh.policy.metadata import Origin, Role
-from mesh.policy.precedence import inbound_key, outbound_key, policy_key
+from mesh.policy.precedence import inbound_key, listed_key, outbound_key
 from mesh.policy.values import MESH, Entry, Item, Source, target_of
+from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource
 from mesh.work import spend
@@ -114,13 +117,15 @@ class Rivalry:
         self._population, self._reader, self._kind = population, population.reader, POLICY_KINDS[kind]
         self._index: dict[tuple[Any, ...], list[Element]] = {}
         for stored in self._reader.list(kind, population.mesh):
-            for element in () if item_of(stored).meta.shadow else elements_of(stored):
+            for element in () if item_of(stored).meta.shadow else elements_of(self._reader, stored):
                 for key in self._keys(element):
                     self._index.setdefault(key, []).append(element)
 
     def contests(self, policy: Resource) -> list[Contest]:
         """Pair each entry of a policy with the entries that can override it, separately for each destination."""
-        return [contest for element in elements_of(policy) for contest in self._contests(element)]
+        return [
+            contest for element in elements_of(self._reader, policy) for contest in self._contests(element)
+        ]
 
     def merged(self, element: Element) -> dict[str, Element]:
         """Merge the policy entries that cover all traffic of `element`, and map each setting to the entry that wins.
@@ -130,13 +135,13 @@ class Rivalry:
                 for the traffic of a MeshTimeout entry.
         """
         keys = list(self._keys(element))
-        order = _inbound_order
+        order = inbound_order
         if element.field == "to":
             resources = [what for _, what, _ in keys if isinstance(what, tuple)]
             is_by_tag = not resources and any(
                 what == "tag" and self._population.is_usual(name) for _, what, name in keys
             )
-            order = _policy_order if is_by_tag else _outbound_order
+            order = listed_order if is_by_tag else outbound_order
             keys += [_ANY, *(("to", resource, "") for resource in resources)]
         else:
             keys.append((element.field,))
@@ -194,7 +199,7 @@ class Rivalry:
         """
         if policy.kind != "MeshCircuitBreaker" or not self._reader.list("ZoneEgress", ""):
             return
-        for element in elements_of(policy):
+        for element in elements_of(self._reader, policy):
             if element.entry.target["kind"] == "MeshExternalService" and selects_all(
                 element.policy, "Sidecar"
             ):
@@ -224,14 +229,14 @@ class Rivalry:
         elif element.field == "from":
             keys = (("from",), *(("from", tag) for tag in element.scope))
             covering = (other for other in self._under(*keys) if set(other.scope) <= set(element.scope))
-            rivals = _above(element, covering, _policy_order)
+            rivals = _above(element, covering, listed_order)
             # If any permission has `rules`, `from` entries can only deny.
             is_allowing = self._kind.name == PERMISSION and element.settings.get("action") != "Deny"
             yield Contest(element, [*self._under(("rules",)), *rivals] if is_allowing else rivals)
         elif self._kind.name == PERMISSION:
             yield from self._of_permission(element)
         else:
-            order = _policy_order if element.field == "default" else _inbound_order
+            order = listed_order if element.field == "default" else inbound_order
             yield Contest(element, _above(element, self._under(*self._keys(element)), order))
 
     def _outbound(self, element: Element) -> Iterator[Contest]:
@@ -243,16 +248,16 @@ class Rivalry:
         for key in self._keys(element):
             _, what, detail = key
             if what == "tag":
-                rivals = _above(element, self._under(key, _ANY), _policy_order)
+                rivals = _above(element, self._under(key, _ANY), listed_order)
                 yield Contest(element, [*self._http_routes(element, key), *rivals], detail)
             elif isinstance(what, tuple):
                 ports = getattr(required(self._reader.get(*what)).spec, "ports", ())
                 for section in [detail] if detail or not ports else [port.section for port in ports]:
                     keys = ("to", what, section), ("to", what, "")
-                    rivals = _above(element, self._under(*keys, _ANY), _outbound_order)
+                    rivals = _above(element, self._under(*keys, _ANY), outbound_order)
                     yield Contest(element, [*self._http_routes(element, *keys), *rivals], what)
             else:
-                yield Contest(element, _above(element, self._under(key), _outbound_order))
+                yield Contest(element, _above(element, self._under(key), outbound_order))
 
     def _http_routes(self, element: Element, *keys: tuple[Any, ...]) -> list[Element]:
         """Return the MeshHTTPRoute entries that replace a MeshTCPRoute entry because its destination speaks HTTP.
@@ -294,9 +299,9 @@ class Rivalry:
         return listed
 
 
-def elements_of(stored: Resource) -> Iterator[Element]:
+def elements_of(reader: Reader, stored: Resource) -> Iterator[Element]:
     """Yield the entries of a policy's `to`, `rules` and `from` lists, or its single top-level `default`."""
-    policy, kind, term = item_of(stored), stored.kind, target_term(stored)
+    policy, kind, term = ranked_item(reader, stored), stored.kind, target_term(stored)
     if POLICY_KINDS[kind].single:
         entry = Entry(Source(policy.meta), target_of(policy), MESH, policy.spec.get("default") or {})
         yield Element(policy, term, "default", entry, _settings(kind, entry))
@@ -335,16 +340,19 @@ def _leaves(value: Any, path: str) -> Iterator[tuple[str, Any]]:
         yield from _leaves(inner, f"{path}.{name}" if path else name)
 
 
-def _policy_order(element: Element) -> tuple[Any, ...]:
-    return policy_key(element.policy), element.policy.meta.name, element.entry.source.rule_index
+def listed_order(element: Element) -> tuple[Any, ...]:
+    """Return the sort key of an entry whose target does not count: by its policy, and then by its place there."""
+    return listed_key(element.entry), element.policy.meta.name, element.entry.source.rule_index
 
 
-def _outbound_order(element: Element) -> tuple[Any, ...]:
-    return outbound_key(element.entry), _policy_order(element)
+def outbound_order(element: Element) -> tuple[Any, ...]:
+    """Return the sort key of a `to` entry for a destination that is a resource."""
+    return outbound_key(element.entry), listed_order(element)
 
 
-def _inbound_order(element: Element) -> tuple[Any, ...]:
-    return inbound_key(element.entry), _policy_order(element)
+def inbound_order(element: Element) -> tuple[Any, ...]:
+    """Return the sort key of a `rules` entry."""
+    return inbound_key(element.entry), listed_order(element)
 
 
 def _above(element: Element, others: Iterable[Element], order: Callable[[Element], Any]) -> list[Element]:
@@ -358,6 +366,17 @@ def _above(element: Element, others: Iterable[Element], order: Callable[[Element
     spend(4 * len(sharing))
     ranked = [(rank, other) for other in sharing if (rank := order(other)) > own]
     return [other for _, other in sorted(ranked, key=lambda pair: pair[0], reverse=True)]
+
+
+def differs(own: Element, winner: Element, setting: str) -> bool:
+    """Return whether a setting of the overridden policy entry `own` would behave differently from that of `winner`."""
+    value = winner.settings[setting]
+    if own.settings[setting] != value:
+        return True
+    # Unlike the default policy's 0s, a user's 0s also lifts the per-try timeout of a default MeshRetry.
+    meta = winner.policy.meta
+    is_request_timeout = own.field == "to" and setting == "http.requestTimeout"
+    return is_request_timeout and is_initial_timeout(meta.kind, meta.mesh, meta.display_name, value)
 
 
 def selects_all(policy: Item, proxy_type: str) -> bool:

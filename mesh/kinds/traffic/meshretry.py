@@ -90,8 +90,9 @@ class Http(Model):
         per_try_timeout: The timeout of each attempt. By default, only the request timeout applies.
         retry_on: The failures to retry: the conditions `5xx`, `GatewayError`, `Reset`, `Retriable4xx`,
             `ConnectFailure`, `EnvoyRatelimited`, `RefusedStream` and `Http3PostConnectFailure`, and statuses such as
-            `"503"`. If no condition is listed, `GatewayError`, `ConnectFailure` and `RefusedStream` apply. Entries such
-            as `HttpMethodGet` limit retries to these methods.
+            `"503"`. If no condition is listed, `ConnectFailure` and `RefusedStream` apply, under which no server has
+            got the request; without a status either, so does `GatewayError`. Entries such as `HttpMethodGet` limit
+            retries to these methods.
         retriable_response_headers: Conditions on response headers. A response that matches any of them is retried.
         retriable_request_headers: Conditions on request headers. Only a request that matches one of them, or one of the
             methods in `retryOn`, is retried.

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from mesh.policy.binding import BINDABLE_KINDS, Conflict, binding_policies, describe, find_conflict
+from mesh.policy.initial import ranked_item
 from mesh.policy.matching.proxy import Endpoint, Proxy, has_tags, item_of, proxy_of, same_zone
 from mesh.policy.metadata import Meta, Role, kri
 from mesh.policy.precedence import sort_policies
@@ -153,7 +154,7 @@ def match_proxy(reader: Reader, proxy: Proxy, kind: str, *, shadow: bool = False
 
 def ordered_policies(reader: Reader, kind: str, mesh: str) -> tuple[Item, ...]:
     """Return all policies of one kind in a mesh, in ascending precedence. The order is the same for every proxy."""
-    return tuple(sort_policies(item_of(resource) for resource in reader.list(kind, mesh)))
+    return tuple(sort_policies(ranked_item(reader, resource) for resource in reader.list(kind, mesh)))
 
 
 def match_policies(

@@ -24,6 +24,7 @@ from mesh.policy.limits import INSPECT_STEPS_MAX
 from mesh.policy.matching.targetref import find_route
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.merging.outbound import Rule, merge_entries, outbound_entries
+from mesh.policy.precedence import listed_key
 from mesh.policy.producers import may_configure_tag
 from mesh.policy.values import Entry, Item, Source, TargetRef, elements, target_of
 from mesh.reader import Reader
@@ -172,7 +173,7 @@ def subset_of(target: TargetRef) -> Subset:
 
 
 def expand_routes(reader: Reader, policies: Sequence[Item]) -> list[Entry]:
-    """Return the `to` elements of policies, as input for tag-based rules.
+    """Return the `to` elements of policies, in ascending precedence, as input for tag-based rules.
 
     If a policy's top-level targetRef is a MeshHTTPRoute, its elements are repeated for each rule of that route. The
     elements of any other producer policy are dropped unless they name a service in its namespace.
@@ -187,7 +188,7 @@ def expand_routes(reader: Reader, policies: Sequence[Item]) -> list[Entry]:
         targets = _route_targets(route) if route is not None else []
         own = list(outbound_entries([policy]))
         entries.extend(Entry(e.source, e.top, target, e.config) for target in targets for e in own)
-    return entries
+    return sorted(entries, key=listed_key)
 
 
 def _route_targets(route: Item) -> list[TargetRef]:

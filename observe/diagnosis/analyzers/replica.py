@@ -19,6 +19,7 @@ from cp.runtime.view.unreadable import REMEDY, describe_unreadable
 from mesh.admission import sizes
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
+from mesh.analysis.status.pending_precedence import pending_policies
 from mesh.features import cluster_version
 from mesh.registry import KINDS
 from mesh.view import View
@@ -112,7 +113,7 @@ def check_keys(replica: Replica) -> Iterator[Diagnostic]:
 
 @analyzer("upgrade", "log", needs=Needs.REPLICA)
 def check_upgrade(replica: Replica) -> Iterator[Diagnostic]:
-    """Report an unfinished upgrade, and the stored records that this release cannot read."""
+    """Report an unfinished upgrade, the policies that wait for it, and the records that this release cannot read."""
     status = replica.status
     unreadable = replica.unreadable
     current, target = cluster_version(replica.view), target_of(status)
@@ -122,6 +123,11 @@ def check_upgrade(replica: Replica) -> Iterator[Diagnostic]:
         yield replica_check(
             "upgrade", "warning", f"{text}to finish it, run `raftmesh cluster finish-upgrade`"
         )
+        for policy in pending_policies(replica.view):
+            text = f"{policy} will begin to count when the upgrade is finished: an initial policy still overrides it"
+            yield replica_check(
+                "upgrade", "warning", f"{text}; if you do not want its settings, delete it first"
+            )
     if unreadable:
         yield replica_check("log", "error", f"cannot read {describe_unreadable(unreadable)}; {REMEDY}")
 

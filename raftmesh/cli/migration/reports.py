@@ -11,9 +11,13 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.analysis.analyzers.service_ports import is_about_service
+from mesh.analysis.status.pending_precedence import pending_policies
+from mesh.documents.codec import decode
 from mesh.documents.field_diff import of_document
 from mesh.kinds.removed import REMOVED
+from mesh.policy.initial import PREFIXES
 from mesh.resource import ResourceKey
+from mesh.view import View
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import what_they_allow
 from raftmesh.cli.migration.kuma import COMPUTED, Inventory
@@ -219,6 +223,16 @@ def _counts(migration: Migration) -> Iterator[str]:
     yield from table(["KIND", *(action.upper() for action in actions)], rows).splitlines()
 
 
+def _beginning_to_count(migration: Migration) -> list[str]:
+    """Return the source's own policies that lose to an initial one there. Translations leave such fields out."""
+    items = (
+        item for item in migration.of("create", "update", "keep") if item.key.kind in ("Mesh", *PREFIXES)
+    )
+    resources = (decode(item.operation["resource"]) for item in items if item.operation)
+    # A view without a cluster version ranks policies as Kuma does.
+    return pending_policies(View.of(each for each in resources if TRANSLATED_FROM not in each.labels))
+
+
 def _left(inventory: Inventory, migration: Migration) -> Iterator[str]:
     for kind, count in sorted(inventory.translated.items()):
         yield f"translated: {count} {kind} into {REMOVED[kind].instead}"
@@ -228,6 +242,8 @@ def _left(inventory: Inventory, migration: Migration) -> Iterator[str]:
             for difference in inventory.differences
             if difference.effect == effect
         )
+    for policy in _beginning_to_count(migration) if not inventory.product.startswith("raftmesh") else ():
+        yield f"differs: {policy}: in Kuma, an initial policy overrides it; here, it counts"
     for item in migration.of("create", "update", "keep"):
         yield from (f"warning: {_name(item)}: {text}" for text in item.warnings if is_about_service(text))
     for reason, items in _by_reason(migration.of("skip")):

@@ -140,11 +140,11 @@ def finish(output: str, connection: Connection) -> None:
     if response.version == response.previous_version:
         show(output, response, f"the cluster is already at version {response.version}")
     else:
-        show(
-            output,
-            response,
-            f"the cluster is now at version {response.version}; older releases are refused from now on",
+        lines = [f"the cluster is now at version {response.version}; older releases are refused from now on"]
+        lines += (
+            f"{name} now takes precedence over the initial policies" for name in response.effective_policies
         )
+        show(output, response, "\n".join(lines))
 
 
 @cluster.command("discard-unreadable")

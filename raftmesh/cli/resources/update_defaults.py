@@ -9,9 +9,9 @@ import click
 import msgspec
 
 from mesh.admission.default_updates import KINDS, updated_defaults
-from mesh.admission.defaults import is_default_policy
 from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
+from mesh.policy.initial import is_default_policy
 from mesh.resource import Resource
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options

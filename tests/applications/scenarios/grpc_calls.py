@@ -6,7 +6,7 @@ import asyncio
 import sys
 
 from tests.applications.call import Call, until_printed
-from tests.applications.model import GATEWAYS, HTTP_AWARE, Difference, Observation, scenario
+from tests.applications.model import HTTP_AWARE, Difference, Observation, scenario
 from tests.applications.scenarios.timeouts import LONG_S
 from tests.applications.servers import ETCD, GRPC, PROGRAMS
 
@@ -59,20 +59,7 @@ async def bidirectional_stream(call: Call) -> str:
     return await _client(call, "chat", count=LONG_S)
 
 
-@scenario(
-    GRPC,
-    saw="1 messages",
-    executed=1,
-    differences=[
-        Difference(
-            GATEWAYS,
-            Observation("UNAVAILABLE: upstream request timeout", 1),
-            "At a gateway, and at a port that is declared as `http2`, the 60 seconds for response headers also apply "
-            "to gRPC.",
-            "Send the initial metadata at once, or set `http.requestTimeout: 0s` in a MeshTimeout for the route.",
-        )
-    ],
-)
+@scenario(GRPC, saw="1 messages", executed=1)
 async def late_first_message(call: Call) -> str:
     """A gRPC subscription has its first message after more than a minute."""
     return await _client(call, "download", count=1, after=70)

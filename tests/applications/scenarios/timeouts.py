@@ -1,15 +1,15 @@
-"""A response that flows is never cut, and a request that hangs ends."""
+"""A response is never cut, however slow it is."""
 
 from __future__ import annotations
 
 import asyncio
 
 from tests.applications.call import Call
-from tests.applications.model import ROUTED, Difference, Observation, scenario
+from tests.applications.model import ROUTED, scenario
 from tests.applications.servers import NODE, NODE_HTTP2, UVICORN
 
 LONG_S = 63
-"""Longer than the default wait for a response."""
+"""Longer than the minute for which many proxies wait."""
 
 
 @scenario(NODE, NODE_HTTP2, UVICORN, saw=f"{LONG_S} events", executed=1)
@@ -32,19 +32,7 @@ async def slow_response(call: Call) -> str:
     return await call.curl("--data", "order", call.url("/ok", after=20))
 
 
-@scenario(
-    NODE,
-    saw="200",
-    executed=1,
-    differences=[
-        Difference(
-            ROUTED,
-            Observation("504", 1),
-            "So that a request that hangs ends, the default MeshRetry waits 60 seconds for the response headers.",
-            "Set `http.requestTimeout` in a MeshTimeout for the service; `0s` waits without a limit.",
-        )
-    ],
-)
+@scenario(NODE, saw="200", executed=1)
 async def no_response_for_a_minute(call: Call) -> str:
     """The server needs more than a minute to begin its response."""
     return await call.curl("--data", "order", call.url("/ok", after=70))

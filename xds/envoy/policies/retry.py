@@ -23,7 +23,8 @@ from xds.model.routes import Route
 
 OMIT_METADATA = "envoy.extensions.retry.host.omit_host_metadata.v3.OmitHostMetadataConfig"
 RATE_LIMITED_MAX_S = 300
-DEFAULT_HTTP = "gateway-error,connect-failure,refused-stream"
+# A request that fails like this has reached no server and has no status, so retrying it repeats nothing.
+_UNDELIVERED = ("connect-failure", "refused-stream")
 DEFAULT_GRPC = "cancelled,connect-failure,gateway-error,refused-stream,reset,resource-exhausted,unavailable"
 _CONDITIONS = {
     "5xx": "5xx",
@@ -162,7 +163,8 @@ def _condition(text: str) -> str:
 def _http(config: Http) -> Draft:
     draft = _common(config)
     conditions, codes, methods = _split_retry_on(config.retry_on or ())
-    conditions = conditions or DEFAULT_HTTP.split(",")
+    if not conditions:
+        conditions = list(_UNDELIVERED) if codes else ["gateway-error", *_UNDELIVERED]
     if codes:
         conditions.append("retriable-status-codes")
         draft["retriable_status_codes"] = codes

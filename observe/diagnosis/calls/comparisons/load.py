@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from mesh.admission.defaults import is_default_policy
 from mesh.kinds.proxies.pods import readable_name
+from mesh.policy.initial import is_default_policy
 from observe.diagnosis.calls.chains import PASSED_ON
 from observe.diagnosis.calls.comparisons.siblings import with_detail
 from observe.diagnosis.calls.effects import are_apart

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import mesh, policy
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
+from mesh.admission.defaults import default_documents
 from raftstore.build import RELEASE
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import ApiFactory
@@ -36,3 +38,17 @@ async def test_status_and_doctor_remind_of_an_upgrade_until_it_is_finished(
         ["cp-1", "leader", RELEASE, str(NEXT)],
     ]
     assert (await cli("cluster", "discard-unreadable", api=api)).out == "all records can be read\n"
+
+
+async def test_doctor_and_finish_upgrade_name_the_policies_that_begin_to_count(
+    make_api: ApiFactory, cli: Cli
+) -> None:
+    store = MemoryStore(node_id="cp-1")
+    entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"numRetries": 0}}}
+    own = policy("MeshRetry", "no-retries", to=[entry])
+    await store.submit(transaction_of(mesh(), *default_documents("default", is_3_0=False), own))
+    api = await make_api(store)
+    name = "MeshRetry default/no-retries"
+    assert f"{name} will begin to count" in (await cli("doctor", api=api)).out
+    assert f"{name} now takes precedence" in (await cli("cluster", "finish-upgrade", api=api)).out
+    assert "no-retries" not in (await cli("doctor", api=api)).out

@@ -13,6 +13,7 @@ from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.admission.removed_forms import find_removed_forms
 from mesh.documents.codec import decode
 from mesh.resource import Resource
+from tests.support.mesh.former_defaults import former_default_policies
 
 KUMA = kuma_default_policies("default")
 FALLBACKS = default_documents("default", is_3_0=False)[-2:]
@@ -32,6 +33,13 @@ def test_updating_default_policies_keeps_user_edits_and_is_idempotent() -> None:
     config = updates[0].spec.to[0].default
     assert (config.http.request_timeout, config.idle_timeout) == ("40s", "0s")
     assert updated_defaults(default_mesh(), updates) == []
+
+
+def test_update_removes_the_timeouts_of_former_defaults_unless_a_user_has_changed_them() -> None:
+    updates = updated_defaults(default_mesh(), edited(former_default_policies()))
+    assert len(updates) == 3 and all(policy in default_policies(default_mesh()) for policy in updates)
+    updates = updated_defaults(default_mesh(), edited(former_default_policies(), '"1m"', '"90s"'))
+    assert {policy.kind for policy in updates} == {"MeshTimeout"}
 
 
 def test_update_keeps_a_user_edit_that_happens_to_equal_a_kuma_default() -> None:

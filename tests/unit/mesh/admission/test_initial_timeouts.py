@@ -1,4 +1,4 @@
-"""The routes of a new mesh: what is retried, and how the initial response timeout yields to a user's."""
+"""The routes of a new mesh: what is retried, and how an older mesh's response timeout yields to a user's."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from mesh.admission.defaults import default_mesh, default_policies
 from mesh.documents.codec import to_document
+from tests.support.mesh.former_defaults import former_default_policies
 from tests.support.xds.envoy.policies.sidecar import (
     GRPC_OUT,
     HTTP_IN,
@@ -30,6 +31,11 @@ def new_mesh(*policies: Json) -> Sidecar:
     return Sidecar(*{(policy["type"], policy["name"]): policy for policy in (*initial, *policies)}.values())
 
 
+def former_mesh(*policies: Json) -> Sidecar:
+    """A mesh that has not updated its defaults."""
+    return new_mesh(*former_default_policies(), *policies)
+
+
 def timeout(value: str, target: Json = API, **fields: Any) -> Json:
     return to("MeshTimeout", {"http": {"requestTimeout": value}}, target, **fields)
 
@@ -38,12 +44,13 @@ def test_default_retries_cover_only_connect_failures_refused_streams_and_retriab
     sidecar = new_mesh()
     http, grpc = (sidecar.routes(name)[0]["route"]["retryPolicy"] for name in (HTTP_OUT, GRPC_OUT))
     assert http["retryOn"] == grpc["retryOn"] == HARMLESS
-    assert "perTryTimeout" not in grpc
+    assert "perTryTimeout" not in http | grpc
 
 
 def test_default_policies_disable_request_and_tcp_idle_timeouts_inbound_and_outbound() -> None:
     sidecar = new_mesh()
-    assert {sidecar.routes(name)[0]["route"]["timeout"] for name in (HTTP_OUT, GRPC_OUT, HTTP_IN)} == {"0s"}
+    actions = [sidecar.routes(name)[0]["route"] for name in (HTTP_OUT, GRPC_OUT, HTTP_IN)]
+    assert {action[field] for action in actions for field in ("timeout", "idleTimeout")} == {"0s"}
     assert {sidecar.manager(name)["idleTimeout"] for name in (TCP_OUT, TCP_IN)} == {"0s"}
 
 
@@ -71,13 +78,13 @@ def test_the_default_per_try_timeout_applies_unless_a_user_policy_sets_a_request
     policies: list[Json], per_try_timeout: str | None
 ) -> None:
     assert (
-        new_mesh(*policies).routes(HTTP_OUT)[0]["route"]["retryPolicy"].get("perTryTimeout")
+        former_mesh(*policies).routes(HTTP_OUT)[0]["route"]["retryPolicy"].get("perTryTimeout")
         == per_try_timeout
     )
 
 
 def test_default_per_try_timeout_is_dropped_only_on_routes_with_a_timeout() -> None:
-    sidecar = new_mesh(
+    sidecar = former_mesh(
         route("reports", prefix("/reports")), timeout("0s", {"kind": "MeshHTTPRoute", "name": "reports"})
     )
     timeouts = [entry["route"]["retryPolicy"].get("perTryTimeout") for entry in sidecar.routes(HTTP_OUT)]

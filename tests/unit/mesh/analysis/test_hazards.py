@@ -20,10 +20,12 @@ from tests.support.mesh.analysis.running import (
     context_of,
     matching_problems,
 )
+from tests.support.mesh.former_defaults import former_default_policies
 from tests.support.xds.envoy.worlds import Json, resource
 
 NEW = default_documents("default", is_3_0=False)
 KUMA = kuma_default_policies("default")
+FORMER = former_default_policies()
 BACKEND = {"kind": "MeshService", "name": "backend"}
 ROUTE = {"kind": "MeshHTTPRoute", "name": "route"}
 REPEATS, CUTS, UNDERCUT = HAZARD_CODES
@@ -68,6 +70,7 @@ def route(method: str) -> Json:
         ([*NEW, route("POST")], retry("5xx", target=ROUTE), [REPEATS], []),
         (NEW, own("MeshRetry", grpc={"numRetries": 1}), [REPEATS], []),
         (NEW, timeout("0s"), [], []),
+        (FORMER[:3], FORMER[3], [CUTS], []),
         (NEW, timeout("5m"), [CUTS], []),
         (KUMA, timeout("1m"), [CUTS], [UNDERCUT]),
         (KUMA, timeout("0s"), [], [UNDERCUT]),

@@ -56,9 +56,9 @@ def test_http_and_grpc_retries_get_default_retry_on_conditions() -> None:
     assert grpc.startswith("cancelled,connect-failure")
 
 
-def test_retry_on_with_only_status_codes_keeps_the_default_conditions_too() -> None:
+def test_retry_on_with_only_status_codes_repeats_no_request_after_another_status() -> None:
     found = Sidecar(to("MeshRetry", {"http": {"retryOn": ["503"]}})).routes(HTTP_OUT)[0]["route"]
-    conditions = "gateway-error,connect-failure,refused-stream,retriable-status-codes"
+    conditions = "connect-failure,refused-stream,retriable-status-codes"
     assert found["retryPolicy"] == {"retryOn": conditions, "retriableStatusCodes": [503]}
 
 

@@ -1,0 +1,67 @@
+"""Finds the policies that will begin to count when an upgrade is finished, because initial ones still override them."""
+
+from collections.abc import Iterator
+
+from mesh.analysis.status.overrides import (
+    Element,
+    differs,
+    elements_of,
+    inbound_order,
+    listed_order,
+    outbound_order,
+)
+from mesh.features import Feature
+from mesh.kinds.mesh import MESH
+from mesh.policy.fallbacks import is_fallback_policy
+from mesh.policy.initial import PREFIXES, is_default_policy
+from mesh.policy.matching.proxy import same_zone
+from mesh.reader import Reader
+
+
+def pending_policies(reader: Reader) -> list[str]:
+    """Return the policies with a setting that loses to an initial policy only until the upgrade is finished.
+
+    Returns:
+        Names such as `MeshTimeout default/request-timeout`.
+    """
+    if Feature.INITIAL_POLICIES_LAST.is_enabled(reader):
+        return []
+    return [
+        f"{kind} {mesh.name}/{name}"
+        for mesh in MESH.list(reader)
+        for kind in PREFIXES
+        for name in _overridden(reader, kind, mesh.name, mesh.spec.mesh_services_mode != "Exclusive")
+    ]
+
+
+def _overridden(reader: Reader, kind: str, mesh: str, has_tags: bool) -> Iterator[str]:
+    initial: list[Element] = []
+    own: dict[str, list[Element]] = {}
+    for policy in reader.list(kind, mesh):
+        elements = [element for element in elements_of(reader, policy) if not element.policy.meta.shadow]
+        if not is_default_policy(kind, mesh, policy.display_name):
+            own[policy.name] = elements
+        elif not is_fallback_policy(kind, mesh, policy.display_name):
+            initial += (element for element in elements if element.is_broad)
+    for name, elements in own.items():
+        if any(_loses(element, rival, has_tags) for element in elements for rival in initial):
+            yield name
+
+
+def _loses(own: Element, initial: Element, has_tags: bool) -> bool:
+    """Return whether an entry of an initial policy overrides a setting of a user's entry with another value."""
+    if own.field != initial.field or own.scope or not _share_proxies(own, initial):
+        return False
+    order = outbound_order if own.field == "to" else inbound_order
+    is_outranked = order(initial) > order(own)
+    target = own.entry.target
+    if has_tags and own.field == "to" and target["kind"] == "MeshService" and not target.get("labels"):
+        is_outranked |= listed_order(initial) > listed_order(own)
+    shared = own.settings.keys() & initial.settings.keys()
+    return is_outranked and any(differs(own, initial, setting) for setting in shared)
+
+
+def _share_proxies(own: Element, initial: Element) -> bool:
+    types = [set(each.entry.top.get("proxyTypes") or ("Sidecar", "Gateway")) for each in (own, initial)]
+    meta = own.policy.meta
+    return bool(types[0] & types[1]) and (not meta.written_in or same_zone(initial.policy.meta, meta))
