@@ -112,7 +112,7 @@ class RevokedTokens(Model, frozen=True, omit_defaults=True):
     Attributes:
         warnings: Descriptions of any access that the revocation does not end.
         issued: The IDs of the revoked tokens that a user had issued; None if the request did not concern them.
-        instances: The revoked instances that had used the tokens, as MESH/NAME.
+        instances: The instances that used the tokens, and whose certificates are now revoked, as MESH/NAME.
     """
 
     warnings: list[str]

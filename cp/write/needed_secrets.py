@@ -17,6 +17,7 @@ from mesh.confinement.conditions import Context
 from mesh.confinement.declarations import effect_of_kind
 from mesh.confinement.uses import Use, uses_of
 from mesh.documents.json_form import plain
+from mesh.kinds.security.revoked_certificates import list_of_global
 from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.redaction import secret_references
 from mesh.resource import ResourceKey
@@ -71,7 +72,11 @@ def _changes_revocation_list(edit: Edit) -> bool:
     ):
         return False
     secrets = (resource for resource in edit if resource is not None and resource.kind == "Secret")
-    return any(revocation_list_name(secret.mesh) in (secret.name, secret.display_name) for secret in secrets)
+    return any(
+        name in (secret.name, secret.display_name)
+        for secret in secrets
+        for name in (revocation_list_name(secret.mesh), list_of_global(secret.mesh).name)
+    )
 
 
 def _uses_of_edit(edit: Edit, context: Context) -> Iterator[Use]:

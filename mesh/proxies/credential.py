@@ -25,6 +25,8 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
         renewed_for: The lifetime in seconds of a token that the runner renews, else 0. Each renewal moves `expires`.
         admits_zone: Whether a zone proxy's token also has the scope `cp`.
         name, issued: The Dataplane or zone that the token was issued for, and when. It can be revoked by these too.
+        issuers: The token's claim `Issuers`, by which it can be revoked as well.
+        revoked: Whether the token is revoked, and the proxy has not returned with another.
         used_by: The proxy's name, if the token has none. Global has no other source for it.
         key_id: The ID of the key that signed the token.
         cas: The fingerprints of the CAs by which the runner verifies the control plane. They are only recorded during a
@@ -41,6 +43,8 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     admits_zone: bool = False
     name: str = ""
     issued: float | None = None
+    issuers: tuple[str, ...] = ()
+    revoked: bool = False
     used_by: str = ""
     key_id: str = ""
     cas: tuple[str, ...] = ()
@@ -48,7 +52,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     @property
     def claims(self) -> dict[str, object]:
         """The claims by which the token can be revoked."""
-        return {"jti": self.id, "iat": self.issued, "Name": self.name}
+        return {"jti": self.id, "iat": self.issued, "Name": self.name, "Issuers": list(self.issuers)}
 
 
 def credential_in(insight: Resource | None) -> Credential:

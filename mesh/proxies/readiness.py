@@ -26,6 +26,7 @@ from mesh.instance_status import StoppedApplication
 from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.proxies.credential import credential_in
 from mesh.resource import SERVING, Resource
 
 LABELLED_KINDS = ("ZoneIngress", "MeshZoneAddress")
@@ -62,6 +63,7 @@ class Unready(NamedTuple):
 
 _STARTING = Unready(Reason.PROXY_STARTING, "the proxy is starting")
 _STOPPING = Unready(Reason.PROXY_STOPPING, "the proxy has deregistered")
+_REVOKED = Unready(Reason.PROXY_STOPPING, "the proxy's token is revoked")
 _REJECTED = Unready(Reason.LISTENER_REJECTED, "Envoy rejected the port's configuration")
 _PROBE_FAILS = Unready(Reason.UNHEALTHY, "its serviceProbe fails")
 _MARKED = Unready(Reason.UNHEALTHY, "the inbound is marked as not ready")
@@ -104,6 +106,8 @@ def closed_ports_in(proxy: Resource | None, insight: Resource | None) -> ClosedP
     if (drain := getattr(insight.spec, "drain", None)) is not None:
         explanation = f" ({drain.reason})" if drain.reason else ""
         return ClosedPorts(Unready(Reason.DRAINED, f"drained by {drain.actor}{explanation}"))
+    if credential_in(insight).revoked:
+        return ClosedPorts(_REVOKED)
     last = insight.spec.subscriptions[-1]
     if last.state == "starting":
         return ClosedPorts(_STARTING)

@@ -21,11 +21,13 @@ from chaos.harness.clusters import START_S, Cluster
 from chaos.harness.mesh import MESH, MeshHarness, Style, permission
 from chaos.harness.proxies import STREAM_PATH, Proxy
 from chaos.harness.supervision import Unit
-from chaos.trials import path_of
+from chaos.harness.traffic import request
+from chaos.trials import RigFailed, path_of
 from chaos.waiting import eventually
 from mesh.proxies import reauthorization
 from mesh.proxies.types import OLD_ENVOYS_MAX
 from raftmesh.demo.launcher import THIS_BUILD
+from raftmesh_api.transport.join_token import unverified_claims
 
 pytestmark = [pytest.mark.isolated(timeout_s=600), pytest.mark.long]
 
@@ -198,6 +200,87 @@ async def test_a_revoked_instance_loses_its_connections(harness: MeshHarness) ->
     await site.cluster.raftmesh("revoke", "dataplane", "jobs-1")
     await site.until_settled(*denied)
     assert are_open(allowed)
+
+
+@pytest.mark.parametrize("style", Style)
+async def test_a_revoked_token_ends_the_access_of_its_holder_only(harness: MeshHarness, style: Style) -> None:
+    site = await start_site(harness, style=style)
+    cluster, web, jobs = site.cluster, site.web, site.jobs
+    allowed, denied = await site.open(web), await site.open(jobs)
+
+    # The control plane has not seen the new token yet.
+    traffic = await harness.traffic(web, "backend", site.backend.proxy)
+    (web.directory / "token").write_text(await harness.token_for(cluster, web.document))
+    assert "web-1" not in await cluster.raftmesh(
+        "revoke", "token", "--id", unverified_claims(web.token)["jti"]
+    )
+
+    async with harness.cut([jobs], cluster.replicas):
+        assert "default/jobs-1" in await cluster.raftmesh("revoke", "dataplane-token", "--name", "jobs-1")
+        await until_served(jobs, expected=False, within_s=5)
+        await site.until_settled(*denied)
+        await eventually(lambda: is_gone(cluster, "jobs-1"), "its Dataplane is deleted", 60, poll_s=0.5)
+
+        # The name returns on another host, which does not revive the certificate of the first.
+        successor = await harness.proxy(cluster, "jobs-2", calls=["backend"], start=False)
+        successor.document["name"] = "jobs-1"
+        successor.token = await harness.token_for(cluster, successor.document)
+        await successor.start()
+        await until_served(successor)
+        await until_served(jobs, expected=False, within_s=5)
+    await traffic.stop()
+    assert not traffic.failures() and are_open(allowed)
+
+    # A proxy that keeps running gives up the connections on which it was denied.
+    await cluster.raftmesh("revoke", "dataplane-token", "--name", "web-1")
+    await site.until_settled(*allowed)
+    await until_served(web, expected=False)
+    (web.directory / "token").write_text(await harness.token_for(cluster, web.document))
+    await until_served(web)
+
+    await cluster.raftmesh("revoke", "dataplane", "jobs-1")
+    await until_served(successor, expected=False)
+
+
+async def test_a_revoked_token_ends_the_access_in_other_zones(harness: MeshHarness) -> None:
+    global_, east, west = await harness.two_zones()
+    web, jobs = [
+        await harness.proxy(west, name, calls=["backend"], start=False) for name in ("web-1", "jobs-1")
+    ]
+    asked = {"mesh": MESH, "dataplane": jobs.document, "validFor": "1h"}
+    jobs.token = await eventually(lambda: token_of_zone(west, asked), "the zone signs a token", poll_s=0.5)
+    await asyncio.gather(
+        web.start(), jobs.start(), harness.proxy(east, "backend-1"), harness.proxy(east, "ingress-east")
+    )
+    for caller in (web, jobs):
+        await until_served(caller)
+    await west.raftmesh("revoke", "token", "--id", unverified_claims(jobs.token)["jti"])
+    await until_served(jobs, expected=False, within_s=10)
+    await until_served(web)
+    assert "default/web-1" in await global_.raftmesh("revoke", "dataplane-token", "--name", "web-1")
+    await until_served(web, expected=False, within_s=5)
+    (web.directory / "token").write_text(await harness.token_for(west, web.document))
+    await until_served(web)
+
+
+async def until_served(caller: Proxy, *, expected: bool = True, within_s: float = START_S) -> None:
+    """Wait until ten requests in a row to each port of `backend` succeed, or fail."""
+
+    async def is_so() -> bool:
+        requests = [await request(caller, port) for port in caller.ports_of("backend") * 10]
+        return all(bool(sent.served_by) == expected for sent in requests)
+
+    await eventually(is_so, f"{caller.name} is {'served' if expected else 'refused'}", within_s, poll_s=0.2)
+
+
+async def is_gone(cluster: Cluster, dataplane: str) -> bool:
+    return dataplane not in await cluster.names(f"/meshes/{MESH}/dataplanes")
+
+
+async def token_of_zone(zone: Cluster, asked: dict[str, object]) -> str:
+    with contextlib.suppress(RigFailed):  # it creates its signing key a moment after it has got the mesh
+        return str(await zone.call("POST", "/tokens/dataplane", asked))
+    return ""
 
 
 async def test_a_client_that_delays_its_handshake_does_not_keep_the_former_rules(

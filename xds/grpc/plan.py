@@ -62,7 +62,7 @@ def proxyless_plan(
     # A gRPC server cannot accept both TLS and plaintext, so it switches mTLS on or off together with its clients.
     in_use = None if settings.sends_plain and spiffe is None else security
     items += _servers(ctx, facts, sets, in_use, client.zone)
-    own = identities(facts, Client(zone=client.zone), security, spiffe)
+    own = identities(ctx, facts, Client(zone=client.zone), security, spiffe)
     if security is not None and security.ca_secret == naming.TRUST_BUNDLE_SECRET:
         # The runner has one file for the certificate and one for the CAs, so each always has the same name.
         domain = (

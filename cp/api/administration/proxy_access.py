@@ -32,6 +32,7 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod, name_in_zone
 from mesh.kinds.security.meshidentity import external_authority_of
+from mesh.kinds.security.revoked_certificates import marks_of, revoked_certificates
 from mesh.kinds.security.revoked_instances import (
     INSTANCE_ID,
     OF_OWNERS_MAX,
@@ -104,7 +105,7 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
     await writer.change_instances(mesh, added_to, f"revoke the instance {instance.name[:200]}")
     audit_request(request, "instance-revoked", mesh=mesh, zone=instance.zone, name=instance.name)
     warnings = [
-        *_token_warnings(token, instance),
+        *_token_warnings(view, token, instance),
         *_join_token_warnings(context, view, instance),
         *enforcement_warnings(view, mesh, dataplane),
     ]
@@ -208,7 +209,7 @@ def _resolve(
     own_zone = context.zone
     if not is_global and asked.zone not in ("", own_zone):
         raise bad_request(f"zone: must be this control plane's zone, {own_zone!r}", TITLE)
-    matches = []
+    matches: list[tuple[Instance, Resource | None]] = []
     for dataplane in DATAPLANE.list(view, mesh):
         name = listed_name = name_in_zone(dataplane) if is_global else dataplane.name
         if is_global:
@@ -220,6 +221,14 @@ def _resolve(
         instance = instance_of(mesh, dataplane.zone if is_global else own_zone, name, dataplane.labels)
         if asked.zone in ("", instance.zone) and asked.pod_uid in ("", instance.pod_uid):
             matches.append((instance, dataplane))
+    # The Dataplane of a revoked token is deleted within seconds.
+    listed = {entry.instance for entry in revoked_certificates(view, mesh)} if not matches else set()
+    matches += [
+        (instance, None)
+        for instance in listed
+        if instance.name == asked.name and asked.zone in ("", instance.zone) and not asked.pod_uid
+        if is_global or instance.zone == own_zone
+    ]
     if len(matches) > 1:
         zones = ", ".join(sorted(instance.zone for instance, _ in matches))
         raise Problem(409, TITLE, f"name: {asked.name!r} exists in the zones {zones}; choose one with --zone")
@@ -241,8 +250,10 @@ def _is_own(token: Credential, instance: Instance) -> bool:
     return not instance.pod_uid and token.name == instance.name and bool(ID.fullmatch(token.id))
 
 
-def _token_warnings(token: Credential, instance: Instance) -> Iterator[str]:
-    if instance.pod_uid or _is_own(token, instance):
+def _token_warnings(view: View, token: Credential, instance: Instance) -> Iterator[str]:
+    if instance.pod_uid or _is_own(token, instance) or token.revoked:
+        return
+    if not token.id and marks_of(revoked_certificates(view, instance.mesh), instance):
         return
     if ID.fullmatch(token.id):
         yield (

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -11,18 +10,20 @@ from functools import partial
 import msgspec
 from aiohttp import web
 
-from cp.api.administration.revocation_lists import TITLE, ListWriter, free_places
+from cp.api.administration.proxy_access import enforcement_warnings
+from cp.api.administration.revocation_lists import TITLE, ListWriter
+from cp.api.administration.token_holders import until_refused
 from cp.api.context import Context
 from cp.api.requests.auditing import audit_request
 from cp.api.requests.auth import claims_of, token_of, user_of
 from cp.api.requests.kinds import may_see
 from cp.api.routing import read_body, route
 from cp.auth.builtin_roles import MESH_OWNER, PREFIX
+from cp.auth.issued.holders import Holder
 from cp.auth.issued.obtained import (
     Commits,
     descendants,
     describe_decisions,
-    instances_with,
     silences_by,
     written_by,
 )
@@ -44,13 +45,8 @@ from cp.limits import WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
 from cp.zones.claims import is_connected
 from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod
-from mesh.kinds.security.revoked_instances import (
-    Instance,
-    RevokedInstance,
-    parse_instances,
-    revoked_instances,
-)
 from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
@@ -60,8 +56,6 @@ from raftmesh_api.tokens import LOG_OUT, LOGIN, REVOKE_TOKENS, RevokedTokens, To
 
 # Every user can log out, and must not be able to fill the list.
 LOGOUTS_MAX = 2_000
-# Entries that a cascading revocation leaves free, so that `revoke dataplane` still works.
-_SPARE_PLACES = 10
 _NAMES_SHOWN = 50
 # Stands for the list that applies to all types of tokens in this cluster.
 _ALL_TYPES = replace(USER, revocations=LOCAL_REVOCATIONS.name)
@@ -71,7 +65,8 @@ _ALL_TYPES = replace(USER, revocations=LOCAL_REVOCATIONS.name)
 async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens:
     """Revoke the token with an id, or all that were issued for a name or by a user so far.
 
-    For a user, or with `withIssued`, this also revokes the tokens and instances that were obtained with them.
+    For a user, or with `withIssued`, this also revokes the tokens that were obtained with them. It responds once the
+    certificates of the proxies that still use any of these are revoked, too, which takes some seconds.
     The warnings list what stays.
     """
     asked = await read_body(request, REVOKE_TOKENS, TITLE)
@@ -121,28 +116,23 @@ async def _cascade_revocation(
     history = context.live.history
     commits = list(history.oldest_first(history.base_index))
     obtained = _obtained(asked, keys, view)
-    tokens = {keys.mesh: _with_revocation(asked, Revocations(), context.live.clock.latest())}
-    for mesh in {token.mesh for token in obtained}:
-        ids = (token.id for token in obtained if token.mesh == mesh)
-        tokens[mesh] = tokens.get(mesh, Revocations()).with_ids(ids)
-    tokens = {mesh: covered for mesh, covered in tokens.items() if MESH.get(view, "", mesh)}
-    zone = "" if context.config.mode == "global" else context.zone
-    instances = await asyncio.to_thread(instances_with, view, commits, tokens, zone)
-    if cascades:
-        await _revoke_instances(request, writer, instances)
+    covered = _with_revocation(asked, Revocations(), context.live.clock.latest())
+    covered = covered.with_ids(token.id for token in obtained)
+    meshes = {keys.mesh, *(token.mesh for token in obtained)}
+    ended = await until_refused(context, commits, covered, meshes)
+    for instance, _ in ended:
+        audit_request(request, "instance-revoked", mesh=instance.mesh, zone=instance.zone, name=instance.name)
 
     view = context.live.view
-    revoked = [instance for instance in instances if instance.id in revoked_instances(view, instance.mesh)]
-    kept = [instance for instance in instances if instance not in revoked]
     warnings = _warnings(request, context, asked, keys)
     warnings += _remaining_tokens(usable(view, obtained, context.live.clock.now()))
-    warnings += _remaining_instances(writer, kept, revoked, cascades=cascades and bool(tokens))
+    warnings += _remaining_instances(writer, ended)
     warnings += _remaining_members(view, [*_named(asked, keys, view), *obtained])
     users = {user, *(token.name for token in obtained if token.type == "user")} - {""}
     warnings += _remaining_silences(context, users)
     # The local token has the administrator's name, too, and may have written nearly everything.
     warnings += await _remaining_resources(request, context, commits, users - {ADMIN.name})
-    return RevokedTokens(warnings, issued, [f"{instance.mesh}/{instance.name}" for instance in revoked])
+    return RevokedTokens(warnings, issued, [f"{instance.mesh}/{instance.name}" for instance, _ in ended])
 
 
 def _named(asked: TokenRevocation, keys: Keys, view: View) -> list[IssuedToken]:
@@ -168,35 +158,6 @@ def _obtained(asked: TokenRevocation, keys: Keys, view: View) -> list[IssuedToke
     parents = [asked.id] if is_unrecorded else [token.id for token in _named(asked, keys, view)]
     # A mesh owner must not reach the tokens of other lists by naming the ID of their issuer.
     return [token for token in descendants(view, parents) if keys in (USER, keys_of(token))]
-
-
-async def _revoke_instances(request: web.Request, writer: ListWriter, instances: Sequence[Instance]) -> None:
-    """Revoke as many of the instances as the lists have room for."""
-
-    def added_to(known: Revocations, mesh: str) -> Revocations:
-        listed = parse_instances(mesh, known.encode())
-        free = free_places(list(listed.values()), is_administrator=writer.is_administrator)
-        own = [instance for instance in instances if instance.mesh == mesh]
-        new = [instance for instance in own if instance.id not in listed][: max(free - _SPARE_PLACES, 0)]
-        # An owner could take its own entry back, so an administrator's is added to it.
-        again = [instance for instance in own if instance.id in listed and listed[instance.id].is_by_owner]
-        entries = (
-            RevokedInstance(instance, is_by_owner=not writer.is_administrator) for instance in new + again
-        )
-        return known.with_ids(entry.encode() for entry in entries)
-
-    for mesh in sorted({instance.mesh for instance in instances}):
-        # The response lists the instances that are not revoked.
-        with contextlib.suppress(Problem):
-            await writer.change_instances(
-                mesh, partial(added_to, mesh=mesh), "revoke the instances of revoked tokens"
-            )
-    view = await writer.context.live.confirmed()
-    for instance in instances:
-        if instance.id in revoked_instances(view, instance.mesh):
-            audit_request(
-                request, "instance-revoked", mesh=instance.mesh, zone=instance.zone, name=instance.name
-            )
 
 
 def _validate(asked: TokenRevocation) -> None:
@@ -340,22 +301,16 @@ def _remaining_tokens(tokens: Sequence[IssuedToken]) -> Iterator[str]:
         yield f"tokens that it issued are not revoked ({len(tokens)}): {names}; to revoke them, add --with-issued"
 
 
-def _remaining_instances(
-    writer: ListWriter, kept: Sequence[Instance], revoked: Sequence[Instance], *, cascades: bool
-) -> Iterator[str]:
-    if kept:
-        names = some_of([f"{instance.mesh}/{instance.name}" for instance in kept], _NAMES_SHOWN)
-        remedy = (
-            "run `raftmesh revoke dataplane` or `raftmesh mesh rotate-ca`"
-            if cascades
-            else "add --with-issued"
-        )
-        yield f"these instances can call until their certificates expire: {names}; to block them now, {remedy}"
-    if revoked and writer.is_federated:
-        yield "other zones still accept the revoked instances; run `raftmesh revoke dataplane` for each on Global"
-    if cascades:
-        yield "an instance that left before the retained history can call until its certificate expires"
+def _remaining_instances(writer: ListWriter, ended: Sequence[Holder]) -> Iterator[str]:
     view = writer.context.live.view
+    for instance, insight in ended:
+        dataplane = DATAPLANE.get(view, insight.mesh, insight.name)
+        yield from (f"{instance.name}: {gap}" for gap in enforcement_warnings(view, instance.mesh, dataplane))
+    if ended and writer.is_federated:
+        yield (
+            "other zones refuse these instances only if Global is connected now, and they still had a Dataplane; "
+            "otherwise run `raftmesh revoke dataplane` for each on Global"
+        )
     zones = view.list("Zone") if writer.context.config.mode == "global" else ()
     if away := [zone.name for zone in zones if not is_connected(view, zone.name)]:
         yield (

@@ -1,17 +1,14 @@
-"""Find the tokens, instances and resources that were obtained with a credential (ADR 258). There is no I/O."""
+"""Find the tokens and resources that were obtained with a credential (ADR 258). There is no I/O."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from cp.auth.revocations import Revocations
 from cp.runtime.view.history import Entry
 from mesh import records
 from mesh.kinds.observability.silences import GLOBAL_SILENCE, MESH_SILENCE, SilenceSpec
-from mesh.kinds.security.revoked_instances import Instance
-from mesh.proxies.credential import credential_in
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
 from mesh.records.record import Record
@@ -19,7 +16,6 @@ from mesh.records.tokens import IssuedToken
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
-_INSIGHT = "DataplaneInsight"
 # The internal records with which an operator grants access or overrides a safeguard. `{}` is the record's suffix.
 _DECISIONS: tuple[tuple[Record[Any], str], ...] = (
     (records.READMITTED_TOKENS, "the readmission of expired tokens"),
@@ -47,34 +43,6 @@ def descendants(reader: Reader, token_ids: Iterable[str]) -> list[IssuedToken]:
         found += generation
         parents += [token.id for token in generation]
     return found
-
-
-def instances_with(
-    view: View, commits: Commits, tokens: Mapping[str, Revocations], zone: str
-) -> list[Instance]:
-    """Return the instances whose last token was one of these, those that still have a Dataplane first.
-
-    Args:
-        tokens: By mesh, a list that covers the tokens.
-        zone: The zone of this control plane; "" on Global.
-    """
-    current = (insight for mesh in tokens for insight in view.list(_INSIGHT, mesh))
-    is_covered: dict[Instance, bool] = {}
-    # A proxy that has deregistered still has its certificate. If another has taken its name, that one decides.
-    for insight in (*current, *_deleted_insights(commits)):
-        token = credential_in(insight)
-        name = token.name or token.used_by
-        if name and insight.mesh in tokens:
-            instance = Instance(insight.mesh, zone or insight.zone, name)
-            is_covered.setdefault(instance, tokens[insight.mesh].covers(token.claims))
-    return [instance for instance, covered in is_covered.items() if covered]
-
-
-def _deleted_insights(commits: Commits) -> Iterator[Resource]:
-    for before, entry in reversed(commits):
-        for event in entry.commit.events:
-            if event.key.kind == _INSIGHT and event.value is None and (insight := before.get(*event.key)):
-                yield insight
 
 
 def written_by(view: View, commits: Commits, users: set[str]) -> list[ResourceKey]:

@@ -35,7 +35,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cp.auth.tokens import ZONE, of_dataplanes, read_revocations
+from cp.auth.issued.holders import has_revoked_token
 from cp.proxies.lifecycle.duplicates import reserved_s
 from cp.proxies.lifecycle.presence import is_open, newest, newest_replaced, reconnect_s, slot_of
 from cp.proxies.lifecycle.served_proxies import disconnect_writes
@@ -43,7 +43,6 @@ from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.admission.zone_naming import current_name
 from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
-from mesh.proxies.credential import credential_in
 from mesh.proxies.insights import PROXIES, belongs_to_proxy, insight_key, proxy_key
 from mesh.proxies.readiness import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -335,11 +334,7 @@ def _is_revoked(proxy: Resource, insight: Resource, view: View) -> bool:
 
     Such a proxy must not be kept as an endpoint of last resort.
     """
-    if not belongs_to_proxy(proxy, insight):
-        return False
-    token = credential_in(insight)
-    claims = {"jti": token.id, "iat": token.issued, "Name": token.name}
-    return read_revocations(view, of_dataplanes(proxy.mesh) if proxy.mesh else ZONE).covers(claims)
+    return belongs_to_proxy(proxy, insight) and has_revoked_token(view, insight)
 
 
 def _removal(

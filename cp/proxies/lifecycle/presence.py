@@ -12,6 +12,7 @@ import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from mesh.documents.codec import encode_value
@@ -24,8 +25,9 @@ from mesh.kinds.observability.insights import (
     RejectedResource,
     ZoneProxyInsight,
 )
+from mesh.proxies.credential import Credential
 from mesh.proxies.insights import THIS_VERSION, belongs_to_proxy, registered_version
-from mesh.resource import Resource
+from mesh.resource import CREDENTIAL, Resource
 from raftstore.types import Key, Precondition, Put, VersionIs, Write
 from xds.protocol.status import StreamStatus, TypeStatus
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE
@@ -143,6 +145,14 @@ def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[W
     """Return the write that replaces an insight's newest stream, and the precondition that the insight is unchanged."""
     streams = (*insight.spec.subscriptions[:-1], stream)
     spec = replace(insight.spec, subscriptions=streams, registered_version=registered_version(insight))
+    key = Key(*insight.key)
+    return Put(key, encode_value(Resource(*insight.key, spec=spec))), VersionIs(key, insight.version)
+
+
+def credential_replaced(insight: Resource, credential: Credential) -> tuple[Write, Precondition]:
+    """Return the write that replaces an insight's token metadata, and the precondition that it is unchanged."""
+    metadata = {**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(credential)}
+    spec = replace(insight.spec, metadata=metadata, registered_version=registered_version(insight))
     key = Key(*insight.key)
     return Put(key, encode_value(Resource(*insight.key, spec=spec))), VersionIs(key, insight.version)
 

@@ -30,7 +30,7 @@ from cp.auth.proxy_claims import (
     with_given_zone,
 )
 from cp.auth.renewal import lifetime_s
-from cp.auth.revocations import name_in
+from cp.auth.revocations import issuers_in, name_in
 from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, Keys, key_id, of_dataplanes, time_for, token_in, unverified_claims
@@ -195,6 +195,7 @@ class TokenAdmission:
             renewed_for=lifetime_s(claims) if self._renews(node, token_in(headers)) else 0,
             admits_zone="cp" in (claims.get("Scope") or ()),
             name=name_in(claims),
+            issuers=tuple(issuers_in(claims)),
             key_id=key_id(token_in(headers))[:64],
             used_by="" if name_in(claims) else proxy.name,
             issued=claims["iat"] if isinstance(claims.get("iat"), int | float) else None,

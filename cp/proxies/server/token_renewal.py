@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Mapping
 from functools import partial
 
-import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -23,18 +22,18 @@ from cp.auth.renewal import NotRenewable, Renewal, refusal_reason, renew
 from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, Keys, of_dataplanes, token_in, unverified_claims
+from cp.proxies.lifecycle.presence import credential_replaced
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from dp.control_plane import RENEWAL_FEATURE
-from mesh.documents.codec import encode_value
 from mesh.proxies.credential import Credential, credential_in
-from mesh.proxies.insights import insight_key, registered_version
+from mesh.proxies.insights import insight_key
 from mesh.proxies.types import KIND_OF_TYPE
-from mesh.resource import CREDENTIAL, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Key, Put, Txn, VersionIs
+from raftstore.types import Txn
 from xds.config_source import NodeInfo
 
 
@@ -164,8 +163,5 @@ async def update_credential(
 
 
 def _with_credential(insight: Resource, credential: Credential) -> Txn:
-    metadata = {**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(credential)}
-    spec = replace(insight.spec, metadata=metadata, registered_version=registered_version(insight))
-    value = encode_value(Resource(*insight.key, spec=spec))
-    key = Key(*insight.key)
-    return Txn((Put(key, value),), (VersionIs(key, insight.version),), ACTOR, request_id(), "token renewed")
+    write, unchanged = credential_replaced(insight, credential)
+    return Txn((write,), (unchanged,), ACTOR, request_id(), "token renewed")

@@ -47,8 +47,12 @@ class Instance(NamedTuple):
         """The instance ID, which all of its certificates contain, whichever replica and CA issued them."""
         # A pod that replaces another under the same name, as in a StatefulSet, is another instance.
         own = f"pod/{self.pod_uid}" if self.pod_uid else self.name
-        digest = hashlib.sha256(f"{self.mesh}\n{self.zone}\n{own}".encode()).hexdigest()
-        return f"instance-{digest[:32]}"
+        return instance_id(self.mesh, self.zone, own)
+
+
+def instance_id(*parts: str) -> str:
+    """Return an ID that matches INSTANCE_ID, as a hash of some lines."""
+    return f"instance-{hashlib.sha256('\n'.join(parts).encode()).hexdigest()[:32]}"
 
 
 class RevokedInstance(NamedTuple):
@@ -58,11 +62,13 @@ class RevokedInstance(NamedTuple):
         keeps_connections: Whether its open connections are kept. Servers then only refuse its new connections and
             requests.
         is_by_owner: Whether its author is not an administrator, so that the mesh owner may remove it.
+        spared_mark: If set, its certificates with this mark stay valid (revoked_certificates.py).
     """
 
     instance: Instance
     keeps_connections: bool = False
     is_by_owner: bool = False
+    spared_mark: str = ""
 
     def encode(self) -> str:
         """Return the entry as it is written in the revocation list."""

@@ -73,7 +73,7 @@ def readmit() -> None:
 def readmit_dataplane(name: str, mesh: str, output: str, connection: Connection) -> None:
     """End the revocation of an instance, by its name or ID.
 
-    Its certificates are accepted again, unless they have expired. Its token stays revoked.
+    If its token was revoked, it needs a new one.
     """
     client = connection.client()
     revoked = client.request(LIST_REVOKED_INSTANCES, mesh=mesh).items

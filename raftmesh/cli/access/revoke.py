@@ -21,9 +21,9 @@ from raftmesh_api.transport.join_token import unverified_claims
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 
 _TYPE_BY_CLAIM: dict[str, TokenType] = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
-_WITH_ISSUED = "also revoke the tokens and instances that were obtained with it (default: for users)"
+_WITH_ISSUED = "also revoke the tokens that were obtained with it (default: for users)"
 _keep_issued_option = click.option(
-    "--keep-issued", is_flag=True, help="do not revoke the tokens and instances that the user obtained"
+    "--keep-issued", is_flag=True, help="do not revoke the tokens that the user obtained"
 )
 
 
@@ -67,7 +67,7 @@ def user_token(flags: TokenFlags, keep_issued: bool, output: str, connection: Co
 @output_option()
 @connection_options
 def dataplane_token(flags: TokenFlags, mesh: str, output: str, connection: Connection) -> None:
-    """Revoke all tokens of a dataplane, or one by its id."""
+    """Revoke all tokens of a dataplane, or one by its id, and stop the calls of the proxies that use them."""
     _revoke(connection, flags.request("dataplane", mesh), output)
 
 
@@ -136,7 +136,7 @@ def _revoke(connection: Connection, body: TokenRevocation, output: str) -> None:
         lines.append(
             f'revoked {pluralize(len(issued), "token")} that "{body.issued_by or body.name or body.id}" issued'
         )
-    lines += [f"revoked the instance {name}" for name in response.instances]
+    lines += [f"revoked the certificates of {name}" for name in response.instances]
     # Unlike the request, the output also has the fields with default values.
     requested = {field.encode_name: getattr(body, field.name) for field in msgspec.structs.fields(body)}
     show(output, requested | msgspec.to_builtins(response), *lines)

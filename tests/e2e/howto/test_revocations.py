@@ -80,7 +80,7 @@ def use_user(hosts: Hosts) -> Obtained:
     return Obtained(
         token,
         requests,
-        ("Secret left-behind", "could read signing keys", "revoked the instance default/gone-1"),
+        ("Secret left-behind", "could read signing keys", "revoked the certificates of default/gone-1"),
     )
 
 
@@ -237,7 +237,7 @@ def test_revocations_end_everything_in_a_zone_that_is_cut_off(hosts: Hosts) -> N
 
     # The lists of Global do not replace those of the zone.
     run(global_, "raftmesh revoke dataplane other-1 --zone east; ip link set eth0 up")
-    run(east, "raftmesh get secrets | grep -c token-revocations", "1")
+    run(east, "raftmesh get secrets | grep -c dataplane-token-revocations", "1")
     assert_ended(hosts, [obtained._replace(command="") for obtained in used])
 
     response = run(global_, f"echo {invitation} | raftmesh revoke token -f - --with-issued")

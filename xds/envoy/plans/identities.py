@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from mesh import naming
 from mesh.formats.durations import parse_ns
@@ -15,7 +16,7 @@ from xds.envoy.messages.secrets import trust_bundle
 from xds.envoy.messages.sockets import SPIRE_CLUSTER
 from xds.envoy.resources.backends import Item
 from xds.model.identity.provider import Identity
-from xds.model.identity.spiffe import Spiffe
+from xds.model.identity.spiffe import Spiffe, certificate_ids
 from xds.model.identity.tls import Security
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts
@@ -26,13 +27,13 @@ SPIRE_SOCKET = "/tmp/spire-agent/public/api.sock"
 
 
 def identities(
-    facts: DataplaneFacts, client: Client, security: Security | None, spiffe: Spiffe | None
+    ctx: Context, facts: DataplaneFacts, client: Client, security: Security | None, spiffe: Spiffe | None
 ) -> tuple[Identity, ...]:
     """Return the identities for which a Dataplane's proxy needs certificates; empty without mTLS."""
     if security is None:
         return ()
     own = facts.mesh, facts.name, security.identity_secret
-    instance = instance_of(facts.mesh, client.zone, facts.name, dict(facts.labels)).id
+    instance = ".".join(_ids(ctx, facts, client))
     if spiffe is not None:
         return (
             Identity(*own, "", (), (), spiffe.name, spiffe.spiffe_id, bool(spiffe.spire_timeout), instance),
@@ -40,6 +41,27 @@ def identities(
     # The CA secret is named even while the trust bundle replaces it, so that the certificate stays the same.
     ca_secret = naming.ca_secret_name(facts.mesh, unified=client.unified)
     return (Identity(*own, ca_secret, facts.services, facts.certificate_tags, instance=instance),)
+
+
+def after_revocations(
+    ctx: Context, facts: DataplaneFacts, client: Client, security: Security | None
+) -> Security | None:
+    """Return a proxy's mTLS settings, with another name for its certificate once its earlier ones are revoked.
+
+    That replaces its clusters. Otherwise Envoy would keep its pooled connections, on which servers deny each request.
+    """
+    if security is None or security.identity_secret.startswith(
+        "spiffe://"
+    ):  # SPIRE's agent knows only this name
+        return security
+    _, *marks = _ids(ctx, facts, client)
+    return (
+        replace(security, identity_secret="_".join([security.identity_secret, *marks])) if marks else security
+    )
+
+
+def _ids(ctx: Context, facts: DataplaneFacts, client: Client) -> tuple[str, ...]:
+    return certificate_ids(ctx, instance_of(facts.mesh, client.zone, facts.name, dict(facts.labels)))
 
 
 def identity_items(

@@ -20,7 +20,7 @@ from mesh.resource import ENVOY_ZONE, WORKLOAD, ResourceKey, is_proxyless, names
 from xds.engine import Context, Query, derivation
 from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetry
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
-from xds.envoy.plans.identities import identities, identity_items
+from xds.envoy.plans.identities import after_revocations, identities, identity_items
 from xds.envoy.plans.inbounds import floating_inbounds, inbound_items
 from xds.envoy.plans.loading import DesiredMode, loaded_of
 from xds.envoy.plans.outbounds import outbound_groups, profile_of, reach_of
@@ -113,6 +113,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     )
     spiffe = spiffe_of(ctx, mesh, name, client.zone)
     security = security_of(ctx, mesh, spiffe, client.unified, client.resumes_sessions, client.prompt_hello)
+    security = after_revocations(ctx, facts, client, security)
     policies = proxy_policies(ctx, sets, client.unified)
     source = source_of(facts, client, policies.log_clusters)
     inbounds = tuple(_inbounds(facts, client, security, policies.of_inbound_listeners, source))
@@ -145,7 +146,9 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
             binds=client.binds_outbounds,
         )
     )
-    plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe), loaded.desired_mode)
+    plan = ProxyPlan(
+        tuple(items), groups, identities(ctx, facts, client, security, spiffe), loaded.desired_mode
+    )
     declared = tuple(zip(inbounds, sets.endpoints[: len(inbounds)], strict=True))
     floating = floating_inbounds(ctx, facts, profile, declared)
     return _Outline(plan, (*declared, *floating), patch_of(policies.proxy))

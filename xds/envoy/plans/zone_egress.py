@@ -15,6 +15,7 @@ from dataclasses import replace
 from mesh import naming
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
+from mesh.kinds.security.revoked_certificates import egress_instance
 from mesh.policy.matching.proxy import any_proxy
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.types import EGRESS_SERVICE
@@ -32,7 +33,7 @@ from xds.model.external_service import External
 from xds.model.identity import tls
 from xds.model.identity.permissions import ALLOW_ALL, DENY_ALL
 from xds.model.identity.provider import Identity
-from xds.model.identity.spiffe import security_of
+from xds.model.identity.spiffe import certificate_ids, security_of
 from xds.model.inputs import policy_config
 from xds.model.inputs.client import Client
 from xds.model.inputs.facts import Pairs, destination, destinations
@@ -73,7 +74,10 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
             security.identity_secret,
             naming.ca_secret_name(mesh_resource.name, unified=client.unified),
         )
-        identities.append(Identity(mesh_resource.name, name, *secrets, (EGRESS_SERVICE,), ()))
+        instance = ".".join(certificate_ids(ctx, egress_instance(mesh_resource.name, client.zone, name)))
+        identities.append(
+            Identity(mesh_resource.name, name, *secrets, (EGRESS_SERVICE,), (), instance=instance)
+        )
         for of_mesh, found_items in (
             external_exits(ctx, mesh_resource.name, zone, client, security),
             remote_exits(ctx, mesh_resource.name, zone, client.unified, client.caps_rto),

@@ -49,14 +49,29 @@ def with_denial(fields: Draft, revoked: tuple[RevokedInstance, ...]) -> Draft:
 
 @lru_cache(maxsize=32)  # all inbounds of a mesh have the same
 def _principal(revoked: tuple[RevokedInstance, ...]) -> Any:
-    names = [{"authenticated": {"principal_name": _name(entry)}} for entry in revoked]
-    return message(_RBAC + "Principal", {"or_ids": {"ids": names}})
+    return message(_RBAC + "Principal", {"or_ids": {"ids": list(map(_principal_of, revoked))}})
+
+
+def _principal_of(entry: RevokedInstance) -> Draft:
+    instance = {"authenticated": {"principal_name": _name(entry)}}
+    if not entry.spared_mark:
+        return instance
+    marked = {"authenticated": {"principal_name": {"contains": entry.spared_mark}}}
+    return {"and_ids": {"ids": [instance, {"not_id": marked}]}}
+
+
+def _predicate_of(entry: RevokedInstance, names: Draft) -> Draft:
+    instance = {"single_predicate": {"input": names, "value_match": _name(entry)}}
+    if not entry.spared_mark:
+        return instance
+    marked = {"single_predicate": {"input": names, "value_match": {"contains": entry.spared_mark}}}
+    return {"and_matcher": {"predicate": [instance, {"not_matcher": marked}]}}
 
 
 @lru_cache(maxsize=32)
 def _denying_matcher(revoked: tuple[RevokedInstance, ...]) -> Any:
     predicates = [
-        {"single_predicate": {"input": named_extension(name, input_type), "value_match": _name(entry)}}
+        _predicate_of(entry, named_extension(name, input_type))
         for entry in revoked
         for name, input_type in _INPUTS.items()
     ]

@@ -166,7 +166,9 @@ def open_to(
     revoked = []
     for mesh in calling_meshes or secured_meshes(ctx):
         # A list from an earlier release or from Kuma can have any length, and must not inflate this listener.
-        for entry in revoked_in(ctx, mesh)[:REVOKED_INSTANCES_MAX]:
+        entries = revoked_in(ctx, mesh)
+        of_instances = [entry for entry in entries if not entry.spared_mark][:REVOKED_INSTANCES_MAX]
+        for entry in (*of_instances, *(entry for entry in entries if entry.spared_mark)):
             # A drain would close the connections of all meshes, which another mesh's owner must not cause.
             is_foreign = entry.is_by_owner and mesh != own_mesh
             revoked.append(entry._replace(keeps_connections=True) if is_foreign else entry)

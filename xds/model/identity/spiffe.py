@@ -13,7 +13,8 @@ from mesh import naming
 from mesh.formats.pem import certificates_in
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST, origin_of
-from mesh.kinds.security.revoked_instances import RevokedInstance, revoked_instances
+from mesh.kinds.security.revoked_certificates import marks_of, revoked_certificates
+from mesh.kinds.security.revoked_instances import Instance, RevokedInstance, revoked_instances
 from mesh.kinds.security.rollout import rollout_of
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.identity import (
@@ -133,15 +134,28 @@ def security_of(
 
 @derivation
 def revoked_in(ctx: Context, mesh: str) -> tuple[RevokedInstance, ...]:
-    """Return the revoked instances of a mesh. Revoking a token changes the same Secret, but not this result."""
-    revoked = dict(revoked_instances(ctx, mesh))
+    """Return the instances of a mesh of which servers refuse all certificates, or those of a revoked token."""
+    # The owner of a mesh can revoke its tokens, so these entries must not drain the gateways of other meshes.
+    of_tokens = (
+        RevokedInstance(entry.instance, is_by_owner=True, spared_mark=entry.mark)
+        for entry in revoked_certificates(ctx, mesh)
+        if entry.until_s
+    )
+    entries = (*revoked_instances(ctx, mesh).values(), *of_tokens)
+    revoked = {(entry.instance.id, entry.spared_mark): entry for entry in entries}
     named = ZONE_NAME.get(ctx) if revoked else None
-    for entry in tuple(revoked.values()):
+    for entry in entries:
         # The instance may have kept a certificate from before the zone was named.
         if named is not None and entry.instance.zone == named.name:
             former = entry.instance._replace(zone=UNNAMED_ZONE)
-            revoked.setdefault(former.id, entry._replace(instance=former))
+            revoked.setdefault((former.id, entry.spared_mark), entry._replace(instance=former))
     return tuple(revoked.values())
+
+
+@derivation
+def certificate_ids(ctx: Context, instance: Instance) -> tuple[str, ...]:
+    """Return the IDs in an instance's new certificates: its own, and then the marks of its revoked tokens."""
+    return instance.id, *marks_of(revoked_certificates(ctx, instance.mesh), instance)
 
 
 def _security(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -> Security | None:

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 from pathlib import Path
 
+import pytest
+
+from chaos.waiting import eventually
+from cp.api.administration import token_holders
 from cp.auth.tokens import USER, read_revocations, unverified_claims
+from cp.proxies.lifecycle import revoked_tokens
+from mesh.kinds.security.revoked_certificates import revoked_certificates
+from mesh.proxies.readiness import closed_ports_in
 from tests.support.cli.running import Cli
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.auth.token_life import ISSUER, admits, issued
 from tests.support.cp.proxies.server.stream_authorization import admission, token
-from tests.support.cp.worker import ApiFactory
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.identity.documents import MTLS
 from xds.config_source import NodeInfo
 
 PATH = "/tokens/revocations"
@@ -78,6 +87,73 @@ async def test_a_revoked_dataplane_is_rejected_even_with_a_new_token_until_it_is
     assert (await cli("readmit", "dataplane", "dp-1", api=api)).status == 0
     assert await admits(api, "dataplane", later) == ""
     assert "the token is revoked" in await admits(api, "dataplane", own)
+
+
+async def holder(api: Api, name: str, token_id: str, kind: str = "Dataplane") -> None:
+    """Store a proxy that last connected with a token."""
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "dp"}}]}
+    names = {"mesh": "default", "name": name}
+    if kind != "Dataplane":
+        names, networking = {"name": name}, {"address": "10.0.0.1", "port": 10002}
+    insight = {
+        "subscriptions": [{"id": "one", "disconnectTime": "2020-01-01T00:00:00Z"}],
+        "metadata": {"credential": {"id": token_id, "usedBy": name}},
+    }
+    await store(
+        api, {"type": kind, **names, "networking": networking}, {"type": f"{kind}Insight", **names, **insight}
+    )
+
+
+def refused(api: Api) -> set[str]:
+    return {entry.instance.name for entry in revoked_certificates(api.worker.live.view, "default")}
+
+
+@pytest.fixture
+async def quick_api(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
+    monkeypatch.setattr(revoked_tokens, "RECONNECT_S", 0.0)
+    api = await make_api(**ISSUER)
+    await api.mesh(**MTLS)
+    return api
+
+
+async def test_a_revoked_token_takes_the_certificates_of_its_holders_with_it(
+    cli: Cli, quick_api: Api
+) -> None:
+    api = quick_api
+    for name, token_id in (("dp-1", "shared"), ("gone", "shared"), ("moved", "shared"), ("moved", "new")):
+        await holder(api, name, token_id)
+    assert (await cli("delete", "dataplane", "gone", api=api)).status == 0
+    revocation = await cli("revoke", "dataplane-token", "--id", "shared", api=api)
+    assert revocation.status == 0 and "certificates of default/gone" in revocation.out
+    assert refused(api) == {"dp-1", "gone"}
+    assert (await cli("revoke", "dataplane", "gone", api=api)).err == ""
+
+    await holder(api, "egress", "of-zone", "ZoneEgress")
+    assert (await cli("revoke", "zone-token", "--id", "of-zone", api=api)).status == 0
+    assert "zone-egress/egress" in refused(api)
+    live = api.worker.live
+    await eventually(lambda: 10002 in closed_ports_in(None, live.view.get("ZoneEgressInsight", "", "egress")))
+
+
+async def test_a_token_in_the_revocation_secret_of_kuma_takes_its_certificates_with_it(
+    quick_api: Api,
+) -> None:
+    await holder(quick_api, "dp-1", "leaked")
+    data = base64.b64encode(b"leaked").decode()
+    await store(
+        quick_api, {"type": "GlobalSecret", "name": "dataplane-token-revocations-default", "data": data}
+    )
+    await eventually(lambda: refused(quick_api) == {"dp-1"})
+
+
+async def test_a_revocation_fails_if_some_holders_can_still_call(
+    cli: Cli, quick_api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(revoked_tokens, "REVOKED_INSTANCES_MAX", 0)
+    monkeypatch.setattr(token_holders, "_WAIT_S", 0.3)
+    await holder(quick_api, "dp-1", "leaked")
+    revocation = await cli("revoke", "dataplane-token", "--id", "leaked", api=quick_api)
+    assert revocation.status == 1 and "can still call: default/dp-1" in revocation.err
 
 
 async def test_global_revokes_the_real_name_of_an_instance_with_another_display_name(
