@@ -112,7 +112,8 @@ def refused(api: Api) -> set[str]:
 async def quick_api(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
     monkeypatch.setattr(revoked_tokens, "RECONNECT_S", 0.0)
     api = await make_api(**ISSUER)
-    await api.mesh(**MTLS)
+    await api.mesh()
+    await store(api, {"type": "Mesh", "name": "default", **MTLS})
     return api
 
 

@@ -1,13 +1,15 @@
-"""A denial that is accepted, but lets some requests through, is reported by the write and by `doctor`."""
+"""A denial that would let requests through is refused, in either order of the writes, or reported if it is stored."""
 
 from __future__ import annotations
+
+from dataclasses import replace
 
 import pytest
 
 from chaos.stored_resources import view_of
 from cp.http_errors import Problem
 from cp.runtime.settings.loader import load
-from cp.write.operations import PutOp
+from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from mesh.analysis.analyzers.opa import check_opa_ports
@@ -15,6 +17,7 @@ from mesh.analysis.analyzers.permissions import check_enforcement
 from mesh.analysis.analyzers.protocols import check_protocols
 from mesh.features import version_record
 from mesh.records import STRICT_PROFILE
+from mesh.resource import BINDING, ResourceKey
 from mesh.view import View
 from tests.support.cp.write.lost_identities import planned, warned
 from tests.support.cp.write.unenforced_denials import ALL, BANK, BY_LABEL, EDGE, PROXY, gateway
@@ -50,7 +53,9 @@ def denial(target: Document = ALL, **tags: str) -> Document:
         ([PERMISSIVE, of_mesh("MeshTLS", "strict", targetRef=BY_LABEL, rules=STRICT)], denial(BY_LABEL), ""),
         ([BANK], denial({"kind": "MeshService", "name": "bank"}), "denial-of-external-service"),
         ([BANK, EGRESS], denial(), "denial-of-external-service"),
-        ([BANK], denial(), ""),
+        ([BANK], denial(), "denial-of-external-service"),
+        ([BANK], denial(BY_LABEL), ""),
+        ([BANK | {"labels": {"raftmesh.io/direct": "true"}}], denial(), "denial-of-external-service"),
         ([sidecar("web") | {"labels": {"team": "a"}}], denial(team="a"), "denial-by-label"),
         ([sidecar("web")], denial(team="a"), ""),
     ],
@@ -63,6 +68,80 @@ def test_a_deny_policy_that_lets_some_requests_through_causes_a_warning(
         code
     ] * bool(code)
     assert ('"written"' in warned(made)) == bool(code)
+
+
+def strict_view(*stored: Document) -> View:
+    """Return a new cluster's view, whose resources were written after its version."""
+    resources = [replace(resource, version=2) for resource in view_of(stored, "default")]
+    return View.of([*resources, replace(version_record(), version=1), STRICT_PROFILE.resource(True)], 2)
+
+
+def refusal(view: View, *operations: Operation, own: bool = False) -> str:
+    try:
+        plan(view, operations, load(None, {}).config, allowed=allow_everything, own=own)
+    except Problem as problem:
+        return problem.invalid[0].reason
+    return ""
+
+
+def permissive(target: Document) -> Document:
+    return of_mesh("MeshTLS", "open", targetRef=target, rules=[{"default": {"mode": "Permissive"}}])
+
+
+def of_service(name: str) -> Document:
+    return {"kind": "MeshSubset", "tags": {"kuma.io/service": name}}
+
+
+WEB = sidecar("web") | {"labels": {"app": "edge"}}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("stored", "policy", "opening", "reason"),
+    [
+        ([], denial(BY_TAG), gateway(), "at the gateway e"),
+        ([], denial(), gateway(crossMesh=True), "cross-mesh"),
+        ([], denial(BY_LABEL), PROXY, "at the gateway edge-1"),
+        ([WEB], denial(BY_LABEL), permissive(of_service("web")), "accepts at web:"),
+        ([permissive(of_service("web"))], denial(BY_LABEL), WEB, "accepts at web:"),
+        ([], denial(), permissive(of_service("web")), "future proxies"),
+        ([], denial(BY_LABEL), PERMISSIVE, "future proxies"),
+        ([], denial(of_service("bank")), BANK, "external service bank"),
+        ([EGRESS], denial(), BANK, "at a ZoneEgress"),
+        ([WEB], denial(), mesh(), "no mTLS"),
+    ],
+)
+def test_a_denial_and_a_way_around_it_are_refused_in_either_order(stored, policy, opening, reason):
+    stored = [mesh(**MTLS), *stored]
+    assert refusal(strict_view(*stored), PutOp(policy)) == ""
+    assert reason in refusal(strict_view(*stored, opening), PutOp(policy))
+    assert reason in refusal(strict_view(*stored), PutOp(opening), PutOp(policy))
+    # Proxies register themselves.
+    later = refusal(strict_view(*stored, policy), PutOp(opening), own=opening["type"] == "Dataplane")
+    assert reason in later and '"written"' in later
+    assert refusal(strict_view(*stored, policy), PutOp(opening), PutOp(policy | {"labels": UNENFORCED})) == ""
+    assert refusal(strict_view(*stored, policy, opening), PutOp(of_mesh("MeshTLS", "other", rules=[]))) == ""
+
+
+def test_a_denial_is_accepted_if_the_permissive_ports_are_others_or_it_closes_them():
+    view = strict_view(mesh(**MTLS), WEB, sidecar("db"), permissive(of_service("web")))
+    assert refusal(view, PutOp(denial(of_service("db")))) == ""
+    binding = denial() | {"labels": {BINDING: "true"}}
+    assert refusal(view, PutOp(binding)) == ""
+
+
+def test_the_deletion_of_the_strict_mode_that_a_denial_needs_is_refused():
+    strict = of_mesh("MeshTLS", "strict", targetRef=BY_LABEL, rules=STRICT)
+    view = strict_view(mesh(**MTLS), WEB, PERMISSIVE, strict, denial(BY_LABEL))
+    assert "accepts at web:" in refusal(view, DeleteOp(ResourceKey("MeshTLS", "default", "strict")))
+
+
+def test_only_a_denial_that_the_cluster_has_checked_keeps_the_first_proxy_from_starting():
+    view = strict_view(mesh(), denial())
+    assert "no mTLS" in refusal(view, PutOp(WEB), own=True)
+    assert refusal(strict_view(mesh(), denial(), sidecar("db")), PutOp(WEB), own=True) == ""
+    upgraded = View.of([*view, replace(version_record(), version=3)], 3)
+    assert refusal(upgraded, PutOp(WEB), own=True) == ""
 
 
 def test_writing_a_single_deny_policy_warns_if_the_mesh_has_no_mtls() -> None:
