@@ -18,7 +18,7 @@ from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.proxy import Endpoint, Proxy, gateway_proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider
-from mesh.policy.metadata import Meta
+from mesh.policy.metadata import Meta, Role
 from mesh.policy.values import Item, target_of
 from mesh.proxies.coverage import (
     has_issuing_identity,
@@ -239,7 +239,8 @@ def _at_external_services(denial: Resource, context: AnalysisContext) -> Iterato
         else (target.get("tags") or {}).get(SERVICE_TAG) or target.get("name")
     )
     egresses = _labelled(view, denial.mesh, ZONE_EGRESS_LISTENER, "enabled")
-    is_at_egress = _is_for_all(item) or any(
+    # A policy for all proxies of a namespace selects no egress of the platform.
+    is_at_egress = (_is_for_all(item) and item.meta.role is Role.SYSTEM) or any(
         consider(view, item, proxy_in(view, egress)).selected for egress in egresses
     )
     # Without an egress of its own, a mesh depends on one for all meshes, even if that has not started yet.

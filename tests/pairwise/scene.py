@@ -144,8 +144,9 @@ class Scene:
         """Write a policy, by default of the case's kind and where the case says. Raises Declined."""
         zone = self._zone if zone is None else zone
         policy = resource(kind or self.case.policy.kind, self.mesh, "a-case", dict(spec))
-        if policy["type"] == "MeshOPA":
-            policy["labels"] = {ALLOW_UNENFORCED: "true"}  # its server may also have TCP ports
+        # Its server may also have TCP ports or permissive ones, and its mesh a gateway or a ZoneEgress.
+        if policy["type"] == "MeshOPA" or (policy["type"] == "MeshTrafficPermission" and not self._says):
+            policy["labels"] = {ALLOW_UNENFORCED: "true"}
         warnings: Sequence[str] = ()
         if zone not in KUBERNETES_ZONES:
             warnings = await self._put(zone, policy)

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from chaos.hostile.shop import Json, resource
 from cp.pki.certificates.x509 import self_signed
+from mesh.resource import ALLOW_UNENFORCED
 
 MESH = "market"
 OTHER_MESH = "annex"
@@ -138,7 +139,12 @@ def platform_resources(outside_address: str) -> list[Json]:
             {"type": "Secret", "mesh": MESH, "name": name, "data": base64.b64encode(data).decode()}
             for name, data in secrets.items()
         ),
-        *(resource(kind, MESH, "platform", spec) | _BINDING for kind, spec in binding.items()),
+        # The denial is meant for the services, and does not apply to the external ones at a ZoneEgress.
+        *(
+            resource(kind, MESH, "platform", spec)
+            | {"labels": _BINDING["labels"] | {ALLOW_UNENFORCED: "true"}}
+            for kind, spec in binding.items()
+        ),
         platform_opa(0, is_binding=True),
         external_service(MESH, "bank", outside_address, 443, tls=tls),
         external_service(MESH, "beacon", outside_address, 1),

@@ -130,6 +130,14 @@ def test_a_denial_is_accepted_if_the_permissive_ports_are_others_or_it_closes_th
     assert refusal(view, PutOp(binding)) == ""
 
 
+def test_the_denial_of_a_namespace_does_not_block_external_services():
+    labels = {"k8s.kuma.io/namespace": "shop", "kuma.io/policy-role": "workload-owner"}
+    view = strict_view(mesh(**MTLS), denial())
+    (stored,) = view.list("MeshTrafficPermission", "default")
+    assert refusal(view, PutOp(BANK))
+    assert not refusal(View.of([*view, replace(stored, labels={**stored.labels, **labels})]), PutOp(BANK))
+
+
 def test_the_deletion_of_the_strict_mode_that_a_denial_needs_is_refused():
     strict = of_mesh("MeshTLS", "strict", targetRef=BY_LABEL, rules=STRICT)
     view = strict_view(mesh(**MTLS), WEB, PERMISSIVE, strict, denial(BY_LABEL))
