@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -70,7 +71,9 @@ def control_planes() -> None:
 def list_control_planes(config_file: str, output: str) -> None:
     """List the control planes."""
     file = open_contexts(config_file)
-    current, known = file.current().name, file.control_planes()
+    current, known = "", file.control_planes()
+    with contextlib.suppress(CommandError):  # the list shows what to switch to
+        current = file.current().name
     document = [
         {"name": plane.name, "active": plane.name == current, "addresses": list(plane.addresses)}
         for plane in known
@@ -165,7 +168,7 @@ def switch(name: str, config_file: str, output: str) -> None:
     file = open_contexts(config_file)
     if all(plane.name != name for plane in file.control_planes()):
         raise CommandError(f"--name: there is no Control Plane with name {name!r}; see `control-planes list`")
-    file.document["currentContext"] = name
+    file.switch(name)
     save_contexts(file)
     show(output, {"active": name}, f'switched active Control Plane to "{name}"')
 

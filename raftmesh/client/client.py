@@ -70,9 +70,9 @@ class Stored(Model, frozen=True):
 
 def connect(
     *addresses: str,
-    token: str = "",
+    token: str | None = None,
     ca_cert_file: str = "",
-    context: str = "",
+    context: str | None = None,
     config_file: str | Path | None = None,
     timeout_s: float = 60.0,
     discover: bool = True,
@@ -91,9 +91,13 @@ def connect(
         discover: Whether to learn the other replicas with the first request, and use them if `addresses` fail.
 
     Raises:
-        Error: An address or the configuration file is invalid.
+        Error: An address or the configuration file is invalid, or an argument or a variable is empty.
     """
-    selected = select_control_plane(addresses, Path(config_file or default_path()), context, ca_cert_file)
+    for name, value in (("token", token), ("context", context), ("config_file", config_file)):
+        if value == "":
+            raise Error(f"{name}: must not be empty; give a value, or omit it")
+    file = Path(config_file or default_path())
+    selected = select_control_plane(addresses, file, context or "", ca_cert_file)
     selected = replace(selected, token=token or selected.token)
     return Client(selected, timeout_s=timeout_s, discovery=discovery_for(selected) if discover else None)
 

@@ -12,10 +12,12 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -25,12 +27,16 @@ DEFAULT_ADDRESS = "http://localhost:5681"
 CONFIG_FILE_BYTES_MAX = 1 << 20
 
 
-class _Header(msgspec.Struct):
+class _Entry(msgspec.Struct, forbid_unknown_fields=True):
+    """A part of the configuration file. Ignoring a misspelt key could select another control plane."""
+
+
+class _Header(_Entry):
     key: str
     value: str
 
 
-class _Server(msgspec.Struct):
+class _Server(_Entry):
     url: str | None = None
     urls: list[str] | None = None
     caCertFile: str = ""
@@ -38,26 +44,30 @@ class _Server(msgspec.Struct):
     clientCertFile: str = ""
     clientKeyFile: str = ""
     headers: list[_Header] | None = None
-    authConf: dict[str, str] | None = None
+    authType: str = ""
+    authConf: dict[Literal["token"], str] | None = None
+
+    def __post_init__(self) -> None:
+        if not all(self.urls or [self.url]):
+            raise ValueError("`url` must be an address, such as https://HOST:5682")
 
 
-class _Coordinates(msgspec.Struct):
-    apiServer: _Server | None = None
+class _Coordinates(_Entry):
+    apiServer: _Server
 
 
-class _ControlPlane(msgspec.Struct):
+class _ControlPlane(_Entry):
     name: str
-    coordinates: _Coordinates | None = None
+    coordinates: _Coordinates
 
 
-class _Context(msgspec.Struct):
+class _Context(_Entry):
     name: str
     controlPlane: str
+    defaults: dict[str, str] | None = None  # kumactl's
 
 
-class _File(msgspec.Struct):
-    """The schema that validates the configuration file. Unknown fields are preserved."""
-
+class _File(_Entry):
     contexts: list[_Context] | None = None
     controlPlanes: list[_ControlPlane] | None = None
     currentContext: str | None = None
@@ -75,6 +85,7 @@ class ControlPlane:
     client_key_file: str = ""
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     token: str = field(default="", repr=False)
+    has_empty_token: bool = False  # its user meant to give one, and must not act with the local token instead
 
     def document(self) -> dict[str, Any]:
         """Return this control plane's entry for the configuration file."""
@@ -97,8 +108,8 @@ class ControlPlane:
 
 def parse(document: Mapping[str, Any]) -> ControlPlane:
     """Parse a control plane's entry in the configuration file; the inverse of `ControlPlane.document`."""
-    server = (document.get("coordinates") or {}).get("apiServer") or {}
-    addresses = server.get("urls") or [server.get("url") or DEFAULT_ADDRESS]
+    server = document["coordinates"]["apiServer"]
+    addresses = server.get("urls") or [server["url"]]
     return ControlPlane(
         name=str(document.get("name", "")),
         addresses=tuple(str(address).rstrip("/") for address in addresses),
@@ -118,48 +129,98 @@ def address_of(text: str) -> str:
     return text.rstrip("/")
 
 
+def _suggestion(word: str, known: Iterable[str]) -> str:
+    import difflib
+
+    return "".join(f"; did you mean {match}?" for match in difflib.get_close_matches(word, known, n=1))
+
+
+def _load_yaml(text: str) -> Any:
+    """Parse YAML. Raises ValueError, also for a duplicate key, and if aliases make it larger than a file may be."""
+    import yaml  # slow to import, and there may be no file
+
+    try:
+        pending, size = [yaml.compose(text, yaml.SafeLoader)], 0
+        while pending and (node := pending.pop()):
+            size += 1 + len(node.value)
+            if size > CONFIG_FILE_BYTES_MAX:
+                raise ValueError(f"larger than {CONFIG_FILE_BYTES_MAX} bytes with its aliases expanded")
+            if isinstance(node, yaml.MappingNode):
+                keys = Counter(key.value for key, _ in node.value if key.tag == "tag:yaml.org,2002:str")
+                if repeated := [key for key in keys if keys[key] > 1]:
+                    raise ValueError(f"duplicate key {repeated[0]!r}")
+                pending += chain.from_iterable(node.value)
+            elif isinstance(node, yaml.SequenceNode):
+                pending += node.value
+        return yaml.safe_load(text)
+    except (RecursionError, TypeError, yaml.YAMLError) as error:
+        raise ValueError(error) from None
+
+
 class ContextFile:
     """The configuration file. The client only reads it; commands write it with `save_contexts`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.document: dict[str, Any] = {"contexts": [], "controlPlanes": [], "currentContext": ""}
-        if path.exists():
+        is_hidden = path.parent.exists() and not os.access(path.parent, os.X_OK)
+        if os.path.lexists(path) or is_hidden:
             self.document.update(self._read())
 
     def _read(self) -> dict[str, Any]:
-        import yaml  # slow to import, and there may be no file
-
         try:
             if self.path.stat().st_size > CONFIG_FILE_BYTES_MAX:
                 raise Error(
                     f"{self.path}: larger than {CONFIG_FILE_BYTES_MAX} bytes; not a configuration file"
                 )
-            document = yaml.safe_load(self.path.read_text())
-        except (OSError, ValueError, RecursionError, yaml.YAMLError) as error:
+            document = _load_yaml(self.path.read_text())
+        except (OSError, ValueError) as error:
             raise Error(f"{self.path}: cannot read the configuration: {error}") from None
         if not isinstance(document, dict):
             raise Error(f"{self.path}: must be a YAML mapping")
         try:
             msgspec.convert(document, _File)
         except msgspec.ValidationError as error:
-            raise Error(f"{self.path}: not in the format of kumactl's configuration: {error}") from None
+            keys = [key for entry in _Entry.__subclasses__() for key in entry.__struct_fields__]
+            unknown = re.search(r"unknown field `(.*?)`", str(error))
+            hint = _suggestion(unknown[1], set(keys) - {unknown[1]}) if unknown else ""
+            raise Error(f"{self.path}: not in the format of kumactl's configuration: {error}{hint}") from None
         return document
 
     def control_planes(self) -> list[ControlPlane]:
         return [parse(document) for document in self.document["controlPlanes"] or []]
 
     def current(self, context: str = "") -> ControlPlane:
-        """Return the control plane of `context`, of the current one, or the local default."""
-        wanted = context or self.document.get("currentContext") or ""
-        for entry in self.document["contexts"] or []:
-            if entry.get("name") == wanted:
-                for control_plane in self.control_planes():
-                    if control_plane.name == entry.get("controlPlane"):
-                        return control_plane
-        if context:
-            raise Error(f"--context: there is no context {context!r} in {self.path}")
-        return ControlPlane()
+        """Return the control plane of `context`, or of the current one; the local one if the file names none at all.
+
+        Raises:
+            Error: The context or its control plane does not exist, or no context is the current one.
+        """
+        wanted, control_planes = context or self.document["currentContext"], self.control_planes()
+        contexts = {entry["name"]: entry["controlPlane"] for entry in self.document["contexts"] or []}
+        if not (wanted or contexts or control_planes):
+            return ControlPlane()
+        if not wanted:
+            raise Error(
+                f"{self.path}: currentContext is not set; choose one with `raftmesh config control-planes "
+                "switch --name NAME`, or use --no-config for the replica on this host"
+            )
+        if wanted not in contexts:
+            source, hint = "--context" if context else "currentContext", _suggestion(wanted, contexts)
+            raise Error(f"{source}: there is no context {wanted!r} in {self.path}{hint}")
+        by_name = {control_plane.name: control_plane for control_plane in control_planes}
+        if (name := contexts[wanted]) not in by_name:
+            hint = _suggestion(name, by_name)
+            raise Error(f"context {wanted!r}: there is no control plane {name!r} in {self.path}{hint}")
+        return by_name[name]
+
+    def switch(self, name: str) -> None:
+        """Make a control plane's context the current one. If it has none, add one with its name."""
+        contexts = self.document["contexts"] = self.document["contexts"] or []
+        own = [entry["name"] for entry in contexts if entry["controlPlane"] == name]
+        if not own:
+            contexts.append({"name": name, "controlPlane": name})
+        self.document["currentContext"] = name if name in own or not own else own[0]
 
     def add(self, control_plane: ControlPlane, *, overwrite: bool) -> None:
         """Add (or replace) a control plane with a context of its name, and switch to it."""
@@ -170,15 +231,13 @@ class ContextFile:
             )
         self.remove(control_plane.name)
         self.document["controlPlanes"].append(control_plane.document())
-        self.document["contexts"].append({"name": control_plane.name, "controlPlane": control_plane.name})
-        self.document["currentContext"] = control_plane.name
+        self.switch(control_plane.name)
 
     def set_token(self, name: str, token: str) -> None:
         """Replace the token of a control plane, and nothing else; "" removes it."""
         for control_plane in self.document["controlPlanes"] or []:
             if control_plane["name"] == name:
-                coordinates = control_plane["coordinates"] = control_plane.get("coordinates") or {}
-                server = coordinates["apiServer"] = coordinates.get("apiServer") or {}
+                server = control_plane["coordinates"]["apiServer"]
                 server.update(authType="tokens", authConf={"token": token})
                 if not token:
                     del server["authType"], server["authConf"]
@@ -190,7 +249,7 @@ class ContextFile:
             self.document[section] = [
                 entry for entry in self.document[section] or [] if entry.get(key) != name
             ]
-        if self.document.get("currentContext") == name:
+        if self.document["currentContext"] not in [entry["name"] for entry in self.document["contexts"]]:
             self.document["currentContext"] = ""
         return known
 
@@ -199,9 +258,16 @@ def default_path() -> Path:
     return Path.home() / ".raftmesh" / "config"
 
 
+def _variable(name: str) -> str:
+    """Return an environment variable; "" if it is unset. Raises Error if it is empty, as after a failed command."""
+    if name in os.environ and not os.environ[name].strip(", \n"):
+        raise Error(f"{name}: must not be empty; give a value, or unset it")
+    return os.environ.get(name, "")
+
+
 def addresses_in_environment() -> list[str]:
-    """Return the addresses in RAFTMESH_CP_ADDRESS."""
-    return [part for part in os.environ.get("RAFTMESH_CP_ADDRESS", "").split(",") if part]
+    """Return the addresses in RAFTMESH_CP_ADDRESS. Raises Error if it is set, but has none."""
+    return [part for part in _variable("RAFTMESH_CP_ADDRESS").split(",") if part]
 
 
 def select_control_plane(
@@ -210,17 +276,26 @@ def select_control_plane(
     """Return the control plane at `addresses`, else at those of the environment, else of a context, else the local one.
 
     Args:
-        config_file: The file with the contexts; None ignores them.
+        config_file: The file with the contexts; None ignores them. Only the default file may be missing.
         context: The name of a context; by default the current one.
         ca_cert_file: Replaces the CA of the context or the environment.
 
     Raises:
-        Error: An address or the file is invalid, or the context does not exist.
+        Error: An address, a variable or the file is invalid, or the context does not exist or would be ignored.
     """
-    token = os.environ.get("RAFTMESH_CP_TOKEN", "")
-    if addresses := addresses or addresses_in_environment():
-        selected = ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
+    addresses = addresses or addresses_in_environment()
+    if context and (addresses or not config_file):
+        raise Error(
+            "--context: cannot be combined with --cp-address, RAFTMESH_CP_ADDRESS or --no-config; remove one of them"
+        )
+    if addresses:
+        token, is_empty = os.environ.get("RAFTMESH_CP_TOKEN", ""), os.environ.get("RAFTMESH_CP_TOKEN") == ""
+        urls = tuple(map(address_of, addresses))
+        selected = ControlPlane(addresses=urls, token=token, has_empty_token=is_empty)
     else:
+        token = _variable("RAFTMESH_CP_TOKEN")
+        if config_file and not os.path.lexists(config_file) and config_file != default_path():
+            raise Error(f"{config_file}: cannot read the configuration: the file does not exist")
         selected = ContextFile(config_file).current(context) if config_file else ControlPlane()
         if selected == ControlPlane():  # a user who names a token must not act with the local one
             selected = ControlPlane(token=token)

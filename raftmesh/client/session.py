@@ -539,6 +539,8 @@ class Session:
             _warn_of_plain_text(urlsplit(address).hostname or "")
         if "Authorization" in headers or control_plane.client_cert_file or "@" in urlsplit(address).netloc:
             return _Target(address, headers)
+        if control_plane.has_empty_token:
+            return _Target(address, headers, "RAFTMESH_CP_TOKEN is empty; give a token, or unset it")
         url, token, problem = local_access(address, self._tls, self._timeout_s)
         return _Target(url, headers | ({"Authorization": f"Bearer {token}"} if token else {}), problem)
 

@@ -345,6 +345,15 @@ async def test_cli_warns_when_it_sends_a_token_over_plain_http_to_a_non_local_ad
     assert ran.err.startswith("Warning: the token is sent to 127.1 in plain text")
 
 
+@in_module
+async def test_an_empty_token_is_not_replaced_with_the_local_one(
+    replica: Replica, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTMESH_CP_TOKEN", "")
+    ran = await cli("get", "global-secrets", "--cp-address", replica.url)
+    assert ran.status == 1 and "RAFTMESH_CP_TOKEN is empty" in ran.err
+
+
 def test_a_token_in_the_environment_replaces_the_local_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTMESH_CP_TOKEN", "of a reader")
     assert parse_flags(Connection, "get", "meshes", "--no-config").control_plane().token == "of a reader"
