@@ -8,6 +8,7 @@ numbers or strings which JSON cannot represent.
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -87,21 +88,31 @@ async def read_documents(request: web.Request, limit: int) -> list[Any]:
     """
     is_yaml = _is_yaml(request)
     raw = await read_bytes(request, limit)
-    documents = await parse_yaml(raw) if is_yaml else [_parse_json(raw)]
+    documents = await parse_yaml(raw, limit) if is_yaml else [_parse_json(raw)]
     nodes = 0
     for document in documents:
         nodes = check_document(document, nodes)
+    if not is_yaml:
+        json.loads(raw, object_pairs_hook=_check_unique)  # orjson keeps the last of two equal keys
     return documents
 
 
-async def parse_yaml(raw: bytes) -> list[Any]:
+def _check_unique(pairs: list[tuple[str, Any]]) -> None:
+    seen = set()
+    for key, _ in pairs:
+        if key in seen:
+            raise bad_request(f"body: has the duplicate key {key[:80]!r}; remove one of them", TITLE)
+        seen.add(key)
+
+
+async def parse_yaml(raw: bytes, limit: int = BODY_BYTES_MAX) -> list[Any]:
     """Return the non-empty documents of a YAML stream. Raises Problem (400) if it is invalid.
 
     A long stream is parsed in a thread, so that it does not block the event loop.
     """
     if len(raw) <= YAML_INLINE_BYTES_MAX:
-        return parse_yaml_inline(raw)
-    return await asyncio.get_running_loop().run_in_executor(_YAML_THREAD, parse_yaml_inline, raw)
+        return parse_yaml_inline(raw, limit)
+    return await asyncio.get_running_loop().run_in_executor(_YAML_THREAD, parse_yaml_inline, raw, limit)
 
 
 def _is_yaml(request: web.Request) -> bool:
@@ -156,13 +167,16 @@ def _parse_json(raw: bytes) -> Any:
         ) from error
 
 
-def parse_yaml_inline(raw: bytes) -> list[Any]:
+def parse_yaml_inline(raw: bytes, limit: int = BODY_BYTES_MAX) -> list[Any]:
     """Parse a YAML stream in the calling thread, and return its non-empty documents. Raises Problem (400).
 
     On the event loop, use this only for texts of at most YAML_INLINE_BYTES_MAX bytes.
+
+    Args:
+        limit: The size that the stream may have with its aliases expanded.
     """
     try:
-        return [document for document in load_all(raw.decode()) if document is not None]
+        return [document for document in load_all(raw.decode(), size_max=limit) if document is not None]
     except UnicodeDecodeError as error:
         raise bad_request(f"body: is not valid UTF-8 at byte {error.start}", TITLE) from error
     except YamlError as error:

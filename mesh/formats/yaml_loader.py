@@ -6,7 +6,7 @@ Only PyYAML's parser is used (text to events). The meaning of a document is defi
 - Keys are strings, and must be unique in their mapping.
 - A merge key (`<<: *a`, `<<: [*a, *b]`, any number of them) adds all keys of the mappings that it names. The mapping's
   own keys take precedence, then those of earlier merges.
-- An alias stands for all values of its anchor, and counts as that many.
+- An alias stands for all values of its anchor, and counts as that many, and with their length.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from mesh.limits import DOCUMENT_DEPTH_MAX, YAML_NUMBER_CHARS_MAX, YAML_VALUES_MAX
+from mesh.limits import DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, YAML_NUMBER_CHARS_MAX, YAML_VALUES_MAX
 
 _TAG = "tag:yaml.org,2002:"
 _SPELLINGS = {None: ("null",), True: ("true", "yes", "on"), False: ("false", "no", "off")}
@@ -46,22 +46,24 @@ class YamlError(ValueError):
         self.column = column
 
 
-def load(text: str, *, values_max: int = YAML_VALUES_MAX) -> Any:
-    """Read the only document of `text`; None if it is empty. Raises YamlError."""
-    documents = load_all(text, values_max=values_max)
+def load(text: str, *, values_max: int = YAML_VALUES_MAX, size_max: int = 0) -> Any:
+    """Read the only document of `text`, within the limits of `load_all`; None if it is empty. Raises YamlError."""
+    documents = load_all(text, values_max=values_max, size_max=size_max)
     first = next(documents, None)
     for _ in documents:
         raise YamlError("expected one document, found more")
     return first
 
 
-def load_all(text: str, *, values_max: int = YAML_VALUES_MAX) -> Iterator[Any]:
+def load_all(text: str, *, values_max: int = YAML_VALUES_MAX, size_max: int = 0) -> Iterator[Any]:
     """Yield each document of a YAML stream; None for an empty one. Raises YamlError when it reaches an error.
 
     Args:
         values_max: The limit on scalars, lists and mappings in all documents together, with aliases expanded.
+        size_max: The limit on the length that aliases may give the text. By default, that of one resource, or twice
+            the length of a longer text.
     """
-    composer = _Composer(values_max)
+    composer = _Composer(values_max, len(text), size_max or max(DOCUMENT_BYTES_MAX, 2 * len(text)))
     try:
         for event in yaml.parse(text, Loader=yaml.CSafeLoader):
             if isinstance(event, yaml.DocumentEndEvent):
@@ -102,10 +104,11 @@ def _nodes(text: str) -> list[yaml.Node]:
 
 
 class _Anchored(NamedTuple):
-    """The value of an anchor: it has `size` values, nested `height` levels deep."""
+    """The value of an anchor: it has `size` values, nested `height` levels deep, and takes `chars` to write."""
 
     value: Any
     size: int
+    chars: int
     height: int
 
 
@@ -114,14 +117,15 @@ class _List:
 
     Attributes:
         before: The number of values that were parsed before it.
+        chars: Its length so far, with aliases expanded.
     """
 
-    __slots__ = ("_items", "before", "height", "start")
+    __slots__ = ("_items", "before", "chars", "height", "start")
 
     def __init__(self, start: yaml.CollectionStartEvent, before: int) -> None:
         self.start = start
         self.before = before
-        self.height = 1
+        self.height = self.chars = 1
         self._items: list[Any] = []
 
     def add(self, event: yaml.NodeEvent, value: Any) -> None:
@@ -134,12 +138,12 @@ class _List:
 class _Mapping:
     """A mapping that is not complete yet; receives keys and values alternately."""
 
-    __slots__ = ("_fields", "_key", "_merged", "before", "height", "start")
+    __slots__ = ("_fields", "_key", "_merged", "before", "chars", "height", "start")
 
     def __init__(self, start: yaml.CollectionStartEvent, before: int) -> None:
         self.start = start
         self.before = before
-        self.height = 1
+        self.height = self.chars = 1
         self._fields: dict[str, Any] = {}
         self._merged: list[dict[str, Any]] = []
         self._key: Any = None  # a string or _MERGE; None if the next value is a key
@@ -186,8 +190,9 @@ _MERGE = object()
 class _Composer:
     """Builds documents from events, without recursion, so that deep nesting cannot overflow the stack."""
 
-    def __init__(self, values_max: int) -> None:
+    def __init__(self, values_max: int, chars: int, chars_max: int) -> None:
         self._values_max = values_max
+        self._chars, self._chars_max = chars, chars_max
         self._values = 0
         self._open: list[_List | _Mapping] = []
         self._anchors: dict[str, _Anchored] = {}
@@ -204,13 +209,15 @@ class _Composer:
         if isinstance(event, yaml.ScalarEvent):
             self._count(event, 1)
             value = _scalar(event)
-            self._add(event, _Anchored(value, 1, 0))
+            self._add(event, _Anchored(value, 1, len(event.value), 0))
         elif isinstance(event, yaml.CollectionEndEvent):
             closed = self._open.pop()
-            self._add(closed.start, _Anchored(closed.value(), self._values - closed.before, closed.height))
+            size = self._values - closed.before
+            self._add(closed.start, _Anchored(closed.value(), size, closed.chars, closed.height))
         elif isinstance(event, yaml.AliasEvent):
             aliased = self._aliased(event)
             self._count(event, aliased.size, aliased.height)
+            self._expand(event, aliased.chars)
             self._add(event, aliased)
         elif isinstance(event, yaml.CollectionStartEvent):
             self._begin(event)
@@ -231,6 +238,12 @@ class _Composer:
         if len(self._open) + height > DOCUMENT_DEPTH_MAX:
             raise _yaml_error(event, f"nested too deeply; at most {DOCUMENT_DEPTH_MAX} levels are allowed")
 
+    def _expand(self, event: yaml.AliasEvent, chars: int) -> None:
+        self._chars += chars
+        if self._chars > self._chars_max:
+            reason = f"with its aliases expanded, the text exceeds the limit of {self._chars_max} characters"
+            raise _yaml_error(event, reason)
+
     def _add(self, event: yaml.NodeEvent, done: _Anchored) -> None:
         """Add a complete value to its parent."""
         if event.anchor is not None and not isinstance(event, yaml.AliasEvent):
@@ -240,6 +253,7 @@ class _Composer:
             return
         parent = self._open[-1]
         parent.add(event, done.value)
+        parent.chars += done.chars + 1
         parent.height = max(parent.height, done.height + 1)
 
     def _aliased(self, event: yaml.AliasEvent) -> _Anchored:
