@@ -248,8 +248,8 @@ def parse_variables(pairs: Sequence[str]) -> dict[str, str]:
 
 
 def render_template(text: str, variables: Mapping[str, str]) -> str:
-    """Replace each `{{ name }}`. Raises BadInput for an undefined variable."""
-    missing = sorted({name for name in _VARIABLE.findall(text) if name not in variables})
+    """Replace each `{{ name }}`. Raises BadInput for an undefined or empty variable."""
+    missing = sorted({name for name in _VARIABLE.findall(text) if not variables.get(name)})
     if missing:
         raise BadInput(
             f"Dataplane: undefined variables {', '.join(missing)}; set them with --dataplane-var NAME=VALUE"
@@ -285,10 +285,13 @@ def check_resource(document: Mapping[str, Any]) -> None:
 
     This imports all kinds, which takes longer than all else that a runner does until Envoy starts.
     """
+    from mesh.admission.mistakes import find_mistakes
     from mesh.documents.codec import decode
 
     try:
         decode(document)
+        if mistakes := find_mistakes(document):
+            raise Invalid(mistakes)
     except Invalid as invalid:
         reasons = "; ".join(f"{error.field}: {error.reason}" for error in invalid.errors)
         raise BadInput(f"invalid {document.get('type')}: {reasons}") from None

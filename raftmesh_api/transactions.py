@@ -20,6 +20,7 @@ class Put(Model, frozen=True, omit_defaults=True, tag_field="op", tag="put"):
         initial_policies: Whether a new Mesh gets the default policies.
         as_kubectl: In a plan on Kubernetes, take a manifest as `kubectl apply` would.
         add_labels: If false, the resource gets only the labels in its document, and its origin.
+        lenient: For a copy or an earlier version: accept unknown fields and empty selector values, with a warning.
     """
 
     resource: Mapping[str, Any]
@@ -27,6 +28,7 @@ class Put(Model, frozen=True, omit_defaults=True, tag_field="op", tag="put"):
     initial_policies: bool = True
     as_kubectl: bool = False
     add_labels: bool = True
+    lenient: bool = False
 
 
 class Delete(Model, frozen=True, omit_defaults=True, tag_field="op", tag="delete"):

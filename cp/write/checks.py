@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Any, Protocol
 
 from cp.auth.roles import Edit
@@ -13,6 +14,7 @@ from cp.write.operations import PutOp
 from mesh.admission import custom_resources
 from mesh.admission.admit import AdmissionResult
 from mesh.admission.labels import ControlPlane, Mode
+from mesh.admission.mistakes import find_mistakes
 from mesh.documents.codec import to_document
 from mesh.documents.ownership import SOURCE_KIND, is_from_kubernetes, where_to_change
 from mesh.errors import FieldError, Invalid
@@ -73,6 +75,31 @@ def document_of_object(obj: Mapping[str, Any], control_plane: ControlPlane, read
         return custom_resources.to_document(obj, kind, control_plane, reader)
     except Invalid as invalid:
         raise not_valid(PROCESS, invalid.errors) from None
+
+
+def with_mistakes(
+    admitted: AdmissionResult, document: Mapping[str, Any], operation: PutOp
+) -> AdmissionResult:
+    """Add the unknown fields and empty selector values of a user's document to the errors of its admission.
+
+    A stored resource may have such values. It can be written back as it is printed, as long as its spec is unchanged.
+    """
+    if admitted.refusal or not (found := find_mistakes(document)):
+        return admitted
+    reported = {error.field for error in admitted.faults}
+    if operation.mesh:  # the URL names it
+        reported.add("mesh")
+    previous, resource = admitted.previous, admitted.resource
+    if previous is not None and resource is not None and previous.spec == resource.spec:
+        reported |= {error.field for error in find_mistakes(to_document(previous))}
+    errors = [error for error in found if error.field not in reported]
+    return replace(admitted, faults=(*admitted.faults, *errors)) if errors else admitted
+
+
+def tolerated_mistakes(admitted: AdmissionResult, operation: PutOp) -> tuple[str, ...]:
+    """Return a warning for each unknown field and empty selector value that a lenient put has been accepted with."""
+    found = find_mistakes(admitted.sent.document) if operation.lenient and admitted.sent else ()
+    return tuple(f"{field}: {reason}" for field, reason in found)
 
 
 def decode_resource(admitted: AdmissionResult, operation: PutOp, *, own: bool) -> Resource:

@@ -51,6 +51,8 @@ class PutOp:
         adds_labels: Whether the control plane adds its computed labels. The origin label is always added.
         from_kubernetes: Whether the document is a Kubernetes object. Such an operation is only planned, and never
             committed.
+        lenient: Whether the document is a copy from another control plane, or was stored before. Its unknown fields and
+            empty selector values then only cause warnings.
     """
 
     document: Mapping[str, Any]
@@ -61,6 +63,7 @@ class PutOp:
     initial_policies: bool = True
     adds_labels: bool = True
     from_kubernetes: bool = False
+    lenient: bool = False
 
 
 @dataclass(frozen=True, slots=True)

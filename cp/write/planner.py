@@ -34,6 +34,8 @@ from cp.write.checks import (
     document_of_object,
     expect_mesh,
     precondition_failed,
+    tolerated_mistakes,
+    with_mistakes,
 )
 from cp.write.enforcement import binding, budgets, namespaces, rollouts
 from cp.write.needed_secrets import needed_secrets
@@ -128,6 +130,8 @@ class _Checker:
         else:
             check_not_of_namespace(document, self._config)
         admitted = admit_document(document, control_plane, view, own=self._own, is_labelled=is_object)
+        if not (self._own or operation.lenient):
+            admitted = with_mistakes(admitted, document, operation)
         resource = decode_resource(admitted, operation, own=self._own)
         if not operation.adds_labels:
             resource = replace(resource, labels=only_sent(resource.labels, document))
@@ -207,7 +211,9 @@ class _Planner(_Checker):
         self._plan.sent[resource.key] = required(update.admitted.sent)
         for hook in hooks.AFTER_PUT.of(resource.kind):
             hook(self._plan, update)
-        return Result(resource.key, previous is None, resource)
+        return Result(
+            resource.key, previous is None, resource, tolerated_mistakes(update.admitted, operation)
+        )
 
     def add_signing_key(self, mesh: str, key: bytes) -> None:
         """Add a mesh's token signing key to the transaction, unless the mesh is absent or already has one.

@@ -1,7 +1,8 @@
 """Whether an object of the API server becomes a resource, and which one (ADR 108). Pure.
 
 `admit` is for what is read. It makes the checks of the webhook again, with the same code, since an object may have been
-written before the webhook existed, or while it was switched off.
+written before the webhook existed, or while it was switched off. But it is lenient: an object that is
+in effect must not drop out because of an unknown field.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from cp.http_errors import Problem
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.write.analysis import document_warnings
-from cp.write.checks import MESH_NOT_FOUND, PROCESS, Allowed
+from cp.write.checks import MESH_NOT_FOUND, PROCESS, Allowed, tolerated_mistakes
 from cp.write.enforcement.namespaces import namespace_owner
 from cp.write.operations import PutOp
 from cp.write.planner import check_put
@@ -57,8 +58,9 @@ class Admitted(NamedTuple):
 def admit(obj: Json, config: Config, reader: Reader) -> Admitted:
     """Validate a custom resource or a Kuma Secret against the stored state, and convert it to a mesh resource."""
     key = key_of(obj, required(kind_of(obj)))
+    operation = PutOp(obj, from_kubernetes=True, lenient=True)
     try:
-        update = check_put(reader, PutOp(obj, from_kubernetes=True), config, allowed=rights_of(obj, config))
+        update = check_put(reader, operation, config, allowed=rights_of(obj, config))
         if MESH.owns(update.resource):
             # Its Secrets cannot exist before a new Mesh.
             found = ca_errors(update.resource, reader)
@@ -70,7 +72,8 @@ def admit(obj: Json, config: Config, reader: Reader) -> Admitted:
         return Admitted(
             key, None, "Invalid" if problem.status == 400 else "Refused", describe(problem, key.kind)
         )
-    return Admitted(key, update.resource, warnings=tuple(document_warnings(update, config, reader)))
+    warnings = (*tolerated_mistakes(update.admitted, operation), *document_warnings(update, config, reader))
+    return Admitted(key, update.resource, warnings=warnings)
 
 
 def rights_of(obj: Json, config: Config) -> Allowed:

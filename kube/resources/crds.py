@@ -2,7 +2,8 @@
 
 Names, scopes and fields are Kuma's, so they can replace its definitions while objects exist. The schemas describe, for
 `kubectl explain`; they neither prune, default nor constrain what an author writes. So an object stays as it is, and the
-webhook reports all of its errors at once, and unknown fields, as `raftmesh apply` does.
+webhook reports all of its errors at once, and unknown fields, as `raftmesh apply` does. Values are nullable,
+because the API server would otherwise drop a null before the webhook sees it.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ CUSTOM_KINDS: Mapping[str, ApiKind] = {
 CONTAINER_PATCH = ApiKind(GROUP, VERSION, "ContainerPatch", "containerpatches")
 
 _ANYTHING = {"x-kubernetes-preserve-unknown-fields": True}
+_NULLABLE = {"nullable": True}
 _TEXT = {"type": "string"}
 _ACCEPTED = '.status.conditions[?(@.type=="Accepted")]'
 
@@ -42,7 +44,7 @@ def _of_kind(kind: Kind, api: ApiKind) -> Json:
     status_type: type[Model] | None = kind.status_type
     status = schema_of(status_type) if status_type is not None else {"properties": {}}
     fields = {
-        "spec": _structural(schema_of(kind.model), is_typed=kind.wrapped),
+        "spec": _nullable_within(_structural(schema_of(kind.model), is_typed=kind.wrapped)),
         "status": _object(
             "What the control plane has observed. The condition Accepted says whether the resource is in effect.",
             {name: _structural(schema, is_typed=False) for name, schema in status["properties"].items()},
@@ -51,7 +53,8 @@ def _of_kind(kind: Kind, api: ApiKind) -> Json:
     # Without it, Flux and Helm take an object for healthy that the control plane has not read yet.
     fields["status"]["default"] = {"observedGeneration": -1}
     if not kind.wrapped and kind.scope == "mesh":
-        fields["mesh"] = {**_TEXT, "description": f"The name of its mesh; by default the label {MESH}."}
+        description = f"The name of its mesh; by default the label {MESH}."
+        fields["mesh"] = {**_TEXT, **_NULLABLE, "description": description}
     return _definition(api, kind.description, fields, kind.short, _columns(kind))
 
 
@@ -140,6 +143,17 @@ def _object(description: str, properties: Json) -> Json:
     described = {"description": description} if description else {}
     # The API server drops an empty map, which would then differ from the manifest for ever.
     return {**described, "type": "object", **_ANYTHING, **({"properties": properties} if properties else {})}
+
+
+def _nullable_within(schema: Json) -> Json:
+    """Return a structural schema in which every nested value may be null."""
+    nested = {
+        key: _nullable_within(schema[key]) | _NULLABLE
+        for key in ("items", "additionalProperties")
+        if key in schema
+    }
+    fields = {name: _nullable_within(each) | _NULLABLE for name, each in schema.get("properties", {}).items()}
+    return schema | nested | ({"properties": fields} if fields else {})
 
 
 def _structural(schema: Json, *, is_typed: bool) -> Json:

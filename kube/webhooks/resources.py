@@ -6,8 +6,11 @@ The object reaches the log when it is read from the API server (kube/source).
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+
+import orjson
 
 from cp.api.context import Context
 from cp.http_errors import Problem
@@ -29,6 +32,7 @@ from kube.webhooks import defaults
 from kube.webhooks.reviews import Request, Response
 from mesh.admission.custom_resources import key_of, kind_of, labels_of, namespace_of
 from mesh.admission.defaults import default_mesh
+from mesh.admission.mistakes import EMPTY, find_mistakes
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.documents.ownership import MIRROR, is_from_kubernetes
 from mesh.formats.dns_names import is_1123_subdomain
@@ -50,7 +54,8 @@ _MIRRORED = (
 _NO_INSTANCES = "it would have no effect; set the chart's value gatewayInstances to true first"
 # The namespace controller and the garbage collector cannot react to a refusal, and would never finish.
 _CONTROLLERS = ("system:serviceaccount:kube-system:", "system:kube-controller-manager")
-_APPLIED = frozenset({"kubectl.kubernetes.io/last-applied-configuration", "meta.helm.sh/release-name"})
+_LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+_APPLIED = frozenset({_LAST_APPLIED, "meta.helm.sh/release-name"})
 
 
 class ResourceWebhooks:
@@ -86,6 +91,8 @@ class ResourceWebhooks:
             return Response()
         if request.kind == "Secret" and MIRROR in labels_of(obj):
             return Response(403, _MIRRORED) if old and old.get("data") != obj.get("data") else Response()
+        if request.kind in CUSTOM_KINDS and (empty := _empty_values(request)):
+            return Response(422, empty)
         is_ignored = is_left_by_kuma(obj, self._config, view)
         was_ignored = bool(old) and is_left_by_kuma(old, self._config, view)
         # Finalizers and annotations can be changed, also on an object that is invalid.
@@ -213,6 +220,29 @@ class ResourceWebhooks:
                 return await self._get(kind, "", name) or {}
         except ApiFailure, TimeoutError:
             return None
+
+
+def _empty_values(request: Request) -> str:
+    """Return the message for the empty selector values in what the author has written; "" if there are none.
+
+    `kubectl apply` drops nulls, or sends them as deletions, so only the manifest in its annotation still has them.
+    """
+    manifests = [request.object] if defaults.is_changed(request) else []
+    applied, before = (
+        (each.get("metadata", {}).get("annotations") or {}).get(_LAST_APPLIED)
+        for each in (request.object, request.old_object)
+    )
+    if applied and applied != before:
+        with contextlib.suppress(orjson.JSONDecodeError):
+            manifests.append(orjson.loads(applied))
+    errors = (
+        f"{error.field}: {error.reason}"
+        for manifest in manifests
+        if isinstance(manifest, dict) and manifest.get("kind") == request.kind and "apiVersion" in manifest
+        for error in find_mistakes(manifest)
+        if error.reason == EMPTY
+    )
+    return "; ".join(dict.fromkeys(errors))
 
 
 def _is_applied(obj: Json) -> bool:

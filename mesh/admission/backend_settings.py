@@ -30,6 +30,8 @@ _SETTINGS: Mapping[str, Mapping[str, type[Model]]] = {
     "tracing": {"zipkin": mesh_backends.Zipkin, "datadog": mesh_backends.Datadog},
     "metrics": {"prometheus": Prometheus},
 }
+CONF_TYPES = {name: declared for section in _SETTINGS.values() for name, declared in section.items()}
+"""The struct that describes a backend's `conf`, by the backend's type."""
 
 
 def with_backend_settings(resource: Resource) -> Resource:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from mesh.admission.mistakes import UNKNOWN, find_mistakes
 from mesh.admission.validation import NAMED_AS_LABELS, chosen_name
-from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
 from mesh.formats.dns_names import label_1035_errors
 from mesh.kinds.mesh import MESH, KumaVersion, Mesh
@@ -20,7 +20,6 @@ from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
-WITHOUT_EFFECT = "unknown field: it has no effect; check its name and its indentation"
 _SECOND_IDENTITY = "move to a second MeshIdentity with `raftmesh mesh migrate-identity --from NAME -f FILE`"
 _PREFIXES = ("kuma.io/", "k8s.kuma.io/")
 _OF_USERS = frozenset({"kuma.io/workload", "kuma.io/kds-sync", "kuma.io/effect"})
@@ -104,7 +103,7 @@ def _domains_without_port(passthrough: MeshPassthrough) -> Iterator[FieldError]:
 
 def unknown(document: Mapping[str, Any]) -> Iterator[FieldError]:
     """Yield the fields of a decoded document that its kind does not have."""
-    yield from (FieldError(path, "unknown field") for path in unknown_fields(document))
+    yield from (error for error in find_mistakes(document) if error.reason.startswith(UNKNOWN))
 
 
 def _sent_labels(document: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -15,7 +15,7 @@ import msgspec
 
 from mesh import signing_secrets
 from mesh.admission import collectors
-from mesh.documents.codec import unknown_fields
+from mesh.admission.mistakes import find_mistakes
 from mesh.errors import FieldError
 from mesh.formats.dns_names import is_1123_subdomain, label_1035_errors
 from mesh.kinds.mesh import MESH
@@ -24,7 +24,7 @@ from mesh.kinds.security import secrets
 from mesh.limits import ERRORS_MAX, NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
-from mesh.resource import K8S_NAMESPACE, Resource
+from mesh.resource import Resource
 
 _NOT_A_NAME = (
     "invalid characters. A lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, "
@@ -64,10 +64,8 @@ def outbound_namespace_errors(document: Mapping[str, Any], resource: Resource) -
     if b'"namespace"' not in msgspec.json.encode(document):
         return
     # The document that a proxy sends may lack its type.
-    for path in unknown_fields({**document, "type": resource.kind}):
-        if path.endswith(".backendRef.namespace"):
-            reason = f"unknown field; write the name as NAME.NAMESPACE, or use labels with {K8S_NAMESPACE}"
-            yield FieldError(path, reason)
+    found = find_mistakes({**document, "type": resource.kind})
+    yield from (error for error in found if error.field.endswith(".backendRef.namespace"))
 
 
 def validate_delete(resource: Resource, reader: Reader) -> list[FieldError]:

@@ -35,11 +35,12 @@ __all__ = [
     "decode",
     "decode_value",
     "encode_value",
+    "kind_of",
     "rfc3339",
     "to_document",
     "to_json",
     "to_kubernetes",
-    "unknown_fields",
+    "without_nulls",
 ]
 
 
@@ -87,7 +88,8 @@ def decode(
     """Decode a document into a resource.
 
     A mesh-scoped document without a mesh belongs to mesh "default". Only the structure is checked;
-    `mesh.admission.validation.validate` checks the meaning.
+    `mesh.admission.validation.validate` checks the meaning. Unknown fields and nulls are dropped, so a user's document
+    also needs `mesh.admission.mistakes.find_mistakes`.
 
     Args:
         kind, mesh, name: The values in the request's URL. They fill in absent fields, and must agree with present ones.
@@ -97,7 +99,7 @@ def decode(
         Invalid: The document has structural errors, or disagrees with the URL.
     """
     raw = _to_json(document)
-    declared = _kind_of(document, kind)
+    declared = kind_of(document, kind)
     if "apiVersion" in document:
         raw = _encode(from_kubernetes(_decode(raw), declared))
     resource = _decode_fast(raw, declared) or _decode_slow(_decode(raw), declared)
@@ -137,7 +139,8 @@ def _deeper_than(value: Any, levels: int) -> bool:
     return False
 
 
-def _kind_of(document: Mapping[str, Any], kind: str | None) -> Kind:
+def kind_of(document: Mapping[str, Any], kind: str | None = None) -> Kind:
+    """Return the kind that a document names, else the one named `kind`. Raises Undecodable."""
     named = document.get("kind") if "apiVersion" in document else document.get("type")
     if named == "Secret" and document.get("type") == SECRET_TYPES["GlobalSecret"]:
         named = "GlobalSecret"
@@ -176,7 +179,7 @@ def _decode_slow(document: dict[str, Any], kind: Kind) -> Resource:
     """Decode a document on the slow path, which accepts Protobuf's JSON variants. Raise Invalid with all its errors."""
     if not kind.wrapped:
         document = protobuf_json.normalize(kind.spec_type, document)
-    document = _plain(document)
+    document = without_nulls(document)
     if errors := _validation_errors(document, kind):
         raise Invalid(errors)
     try:
@@ -203,12 +206,12 @@ def _without_spec(document: dict[str, Any], kind: Kind) -> str:
     return f"in body is required; indent {beside} below it" if beside else "in body is required"
 
 
-def _plain(value: Any) -> Any:
+def without_nulls(value: Any) -> Any:
     """A JSON value without nulls, which mean absent, and with whole numbers as integers: `100.0` is 100."""
     if isinstance(value, dict):
-        return {key: _plain(item) for key, item in value.items() if item is not None}
+        return {key: without_nulls(item) for key, item in value.items() if item is not None}
     if isinstance(value, list):
-        return [_plain(item) for item in value]
+        return [without_nulls(item) for item in value]
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
@@ -236,24 +239,6 @@ def _with_url_fields(
 
 def _differs(field: str) -> FieldError:
     return FieldError(field, f"{field} from the URL has to be the same as in body")
-
-
-def unknown_fields(document: Mapping[str, Any]) -> list[str]:
-    """Paths of the fields of a document that its kind does not have; decoding ignores them."""
-    kind = _kind_of(document, None)
-    if "apiVersion" in document:
-        document = from_kubernetes(dict(document), kind)
-    if not kind.wrapped:
-        own = {key: value for key, value in document.items() if key not in {*_HEAD_NAMES, "status"}}
-        # Normalizing is costly, and is only needed if a field may have another spelling.
-        if not structural.unknown_fields(kind.spec_type, own, ""):
-            return []
-        return structural.unknown_fields(kind.spec_type, protobuf_json.normalize(kind.spec_type, own), "")
-    beside = sorted(str(key) for key in document.keys() - _HEAD_NAMES - {"spec", "status", "snis"})
-    return [*beside, *structural.unknown_fields(kind.spec_type, document.get("spec", {}), "spec")]
-
-
-_HEAD_NAMES = frozenset({"type", "mesh", "name", "labels", "creationTime", "modificationTime", "kri"})
 
 
 def to_document(resource: Resource) -> dict[str, Any]:

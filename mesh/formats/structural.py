@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from functools import lru_cache, reduce
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -38,11 +38,6 @@ def validation_errors(declared: Any, value: Any, path: str) -> list[FieldError]:
         if len(errors) >= ERRORS_MAX:
             break
     return errors
-
-
-def unknown_fields(declared: Any, value: Any, path: str) -> list[str]:
-    """Paths of fields that the declared type does not have; decoding ignores them."""
-    return [reduce(_step, steps, path) for steps in _unknown(_info(declared), value)]
 
 
 @lru_cache(maxsize=1024)
@@ -221,36 +216,6 @@ _WALKERS: dict[type[mi.Type], Callable[[Any, Any, str], Iterator[FieldError]]] =
     mi.LiteralType: _literal,
     mi.UnionType: _union,
 }
-
-
-@lru_cache(maxsize=4096)
-def _field_types(struct: Any) -> dict[str, mi.Type]:
-    return {field.encode_name: field.type for field in _fields(struct)}
-
-
-def _step(path: str, step: str | int) -> str:
-    return f"{path}[{step}]" if isinstance(step, int) else join(path, step)
-
-
-def _unknown(info: mi.Type, value: Any) -> list[tuple[str | int, ...]]:
-    """Return the path to each unknown field as keys and indexes. Most documents have none, so no string is built."""
-    while isinstance(info, mi.Metadata):
-        info = info.type
-    if isinstance(info, mi.UnionType):
-        info = info.types[isinstance(info.types[0], mi.NoneType)]
-    found: list[tuple[str | int, ...]] = []
-    if isinstance(info, mi.StructType) and isinstance(value, dict):
-        known = _field_types(info.cls)
-        for name, item in value.items():
-            if name not in known:
-                found.append((str(name),))
-            elif isinstance(item, (dict, list)) and (inner := _unknown(known[name], item)):
-                found += [(name, *steps) for steps in inner]
-    elif isinstance(info, mi.VarTupleType) and isinstance(value, list):
-        for position, item in enumerate(value):
-            if inner := _unknown(info.item_type, item):
-                found += [(position, *steps) for steps in inner]
-    return found
 
 
 _AT = re.compile(r" - at `\$\.?(.*)`$")

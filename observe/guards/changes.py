@@ -72,7 +72,7 @@ def operations_for(view: View, contents: Sequence[Content]) -> list[Operation]:
             continue
         wanted = decode(content.document)
         if stored is None or (stored.spec, stored.labels) != (wanted.spec, wanted.labels):
-            operations.append(PutOp(content.document, initial_policies=False))
+            operations.append(PutOp(content.document, initial_policies=False, lenient=True))
     return operations
 
 

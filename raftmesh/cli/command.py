@@ -18,7 +18,9 @@ import click
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-_SELECTING_OPTIONS = ("--mesh", "--namespace", "--selector", "--actor", "--name", "--at", "--to")
+_SELECTING_OPTIONS = ("--mesh", "--namespace", "--name")
+# An empty value of these selects nothing more, or the commands check it themselves.
+_UNCHECKED_OPTIONS = ("--reason", "--comment", "--offset", "--ca-cert-file", "--if-match", "--if-none-match")
 
 
 class Command(click.Command):
@@ -31,14 +33,30 @@ class Command(click.Command):
         self.short_help = " ".join(inspect.cleandoc(self.help or "").partition("\n\n")[0].split())
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        words = list(self._split_short_flags(args))
         try:
-            rest = super().parse_args(ctx, list(self._split_short_flags(args)))
+            rest = super().parse_args(ctx, [*words])
+            if not ctx.resilient_parsing:
+                self._refuse_empty_values(ctx, words)
         except click.UsageError as error:
             error.ctx = error.ctx or ctx
             raise
         if rest and not isinstance(self, click.Group) and not ctx.resilient_parsing:
             ctx.fail(f"unexpected argument: {rest[0].partition('=')[0]}")
         return rest
+
+    def _refuse_empty_values(self, ctx: click.Context, words: list[str]) -> None:
+        """Raise BadParameter for an empty value, as an unset shell variable leaves it: the default may select more.
+
+        Commands that do not call the API take Kuma's flags, for most of which an empty value means the default.
+        """
+        given = self.make_parser(ctx).parse_args(words)[0]
+        calls_api = any("--context" in param.opts for param in self.params)
+        for param in self.params:
+            value, name = given.get(param.name or ""), name_of(param)
+            is_checked = name not in _UNCHECKED_OPTIONS if calls_api else name in _SELECTING_OPTIONS
+            if is_checked and "" in (value if isinstance(value, list | tuple) else [value]):
+                raise click.BadParameter("must not be empty; give a value, or omit it", ctx, param)
 
     def _split_short_flags(self, args: list[str]) -> Iterator[str]:
         """Turn `-o=json`, which Go's parser accepts, into `-o json`."""
@@ -57,19 +75,7 @@ class Command(click.Command):
         super().format_epilog(ctx, formatter)
 
 
-class SelectingCommand(Command):
-    """A command whose arguments select resources. It refuses empty ones: an unset shell variable would select more."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        words = list(self._split_short_flags(args))
-        rest = super().parse_args(ctx, args)
-        given = {} if ctx.resilient_parsing else self.make_parser(ctx).parse_args(words)[0]
-        for param in self.params:
-            value = given.get(param.name or "")
-            is_selecting = isinstance(param, click.Argument) or name_of(param) in _SELECTING_OPTIONS
-            if is_selecting and "" in (value if isinstance(value, list | tuple) else [value]):
-                raise click.BadParameter("must not be empty; give a value, or omit it", ctx, param)
-        return rest
+SelectingCommand = Command
 
 
 class Group(Command, click.Group):

@@ -116,7 +116,9 @@ def render(document: Any, output: str) -> str:
     if output == "json":
         import orjson
 
-        return orjson.dumps(document, option=orjson.OPT_INDENT_2).decode() + "\n"
+        from raftmesh.cli.template_variables import escape_variables
+
+        return escape_variables(orjson.dumps(document, option=orjson.OPT_INDENT_2).decode()) + "\n"
     from raftmesh.cli.yaml_output import dump
 
     text = dump(document, allow_unicode=True)

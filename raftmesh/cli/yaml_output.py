@@ -6,10 +6,13 @@ from typing import Any
 
 import yaml
 
+from raftmesh.cli.template_variables import VARIABLE, escape_variables
+
 
 def dump(document: Any, *, allow_unicode: bool) -> str:
     """Return YAML in block style, with sorted keys. Without allow_unicode, all but ASCII is escaped."""
-    return yaml.dump(document, Dumper=_Dumper, default_flow_style=False, allow_unicode=allow_unicode)
+    text = yaml.dump(document, Dumper=_Dumper, default_flow_style=False, allow_unicode=allow_unicode)
+    return escape_variables(text)
 
 
 class _Dumper(yaml.SafeDumper):
@@ -21,6 +24,8 @@ def _string(dumper: yaml.SafeDumper, value: str) -> yaml.ScalarNode:
 
 
 def _style(dumper: yaml.SafeDumper, value: str) -> str | None:
+    if VARIABLE.search(value):
+        return '"'
     if "\n" in value:
         return "|"
     tag = dumper.resolve(yaml.ScalarNode, value, (True, False))

@@ -9,6 +9,7 @@ from mesh.policy.inspection.telemetry_backends import KINDS
 from tests.conformance.cases import Action, Case, read_case
 from tests.conformance.score import Score, differences
 from tests.conformance.seam import Answer, Seam, resource_of, zero_times
+from tests.conformance.strictness import is_only_for_mistakes
 from tests.conformance.transparency import comparable_config
 
 
@@ -29,6 +30,8 @@ async def _faults(seam: Seam, case: Case) -> list[str]:
     faults: list[str] = []
     for action in case.actions:
         answer = await seam.call(action.method, action.path, action.body)
+        if answer.status == 400 and action.status < 300 and is_only_for_mistakes(json.loads(answer.text)):
+            break  # the later actions expect the write
         faults += [f"  {action.method} {action.path}: {fault}" for fault in _differing(answer, action)]
     return faults
 

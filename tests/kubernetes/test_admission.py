@@ -99,7 +99,8 @@ async def cp(scene: Scene, tool: Tool, tmp_path: Path) -> AsyncIterator[Follower
 
         async def is_called() -> bool:
             answer = await tool.apply(timeout(scene.system, ALL, typo=1), dryRun="All")
-            return "spec.typo" in answer.warnings and "annotations" in answer.body["metadata"]
+            valid = await tool.apply(timeout(scene.system, ALL), dryRun="All")
+            return answer.status == 422 and "annotations" in valid.body["metadata"]
 
         await eventually(is_called, "the webhooks are called")
         yield started
@@ -117,14 +118,13 @@ async def test_manifests_are_applied_in_any_order_and_do_not_drift(
 ) -> None:
     await label(scene, {"kuma.io/mesh": "retail"})
     mesh, policy = scene.the_mesh(), scene.policy("slow", scene.shop, service("web"))
-    policy["spec"]["typo"] = 1
 
     async def is_only_accepted_if_applied() -> (
         bool
     ):  # a busy API server may not say in time that the Mesh is absent
         created = await tool.call("POST", policy, json=policy, params={"dryRun": "All"})
         applied = await tool.apply(policy, dryRun="All")
-        expected = ("has no effect yet", "spec.typo: unknown field", "set the label kuma.io/mesh: retail")
+        expected = ("has no effect yet", "set the label kuma.io/mesh: retail")
         return created.status == 422 and all(each in applied.warnings for each in expected)
 
     await eventually(is_only_accepted_if_applied)
@@ -156,6 +156,27 @@ async def test_manifests_are_applied_in_any_order_and_do_not_drift(
     await cp.worker.stop()
     assert (await tool.apply(policy)).status == 500
     assert (await tool.call("DELETE", policy)).status == 200
+
+
+async def test_mistakes_in_a_selector_reach_the_webhook(scene: Scene, cp: Follower, tmp_path: Path) -> None:
+    async def kubectl(verb: str, **selector: Any) -> str:
+        policy, file = scene.policy("slow"), tmp_path / "policy.json"
+        policy["spec"]["targetRef"] = {"kind": "Dataplane", **selector} if selector else None
+        file.write_text(json.dumps(policy))
+        return await scene.cluster.kubectl(*verb.split(), "-f", str(file))
+
+    async def assert_denied(verb: str) -> None:
+        with pytest.raises(CommandFailed, match="lables: unknown field; did you mean labels"):
+            await kubectl(verb, lables={"app": "web"})
+        for selector in ({"labels": {"app": None}}, {"labels": None}, {"name": None}, {}):
+            with pytest.raises(CommandFailed, match=r"spec\.targetRef\S*: must not be empty"):
+                await kubectl(verb, **selector)
+
+    for verb in ("create", "apply", "apply --server-side"):
+        await assert_denied(verb)
+    assert "created" in await kubectl("apply", labels={"app": "web"})
+    for verb in ("apply", "replace", "apply --server-side --force-conflicts"):
+        await assert_denied(verb)
 
 
 @pytest.mark.long

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
+from itertools import islice
 from typing import Any, cast
 
 import orjson
@@ -45,9 +46,11 @@ from cp.enrollment.join_tokens import (
 from cp.http_errors import Problem
 from cp.net.request_body import read_object
 from cp.runtime.settings.federation import is_federated
+from mesh.admission.mistakes import find_mistakes, unknown_keys
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.formats.durations import parse_lifetime_s
+from mesh.limits import ERRORS_MAX
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, ZONE_PROXY_TYPES
 from mesh.resource import Resource
 
@@ -262,18 +265,26 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
 
 
 class _Body:
-    """The typed fields of a request; `check` raises one Problem with all validation errors."""
+    """The typed fields of a request; `check` raises one Problem with all validation errors.
+
+    A field that has not been read by then is unknown. Ignoring a misspelt one would give a token that allows more.
+    """
 
     def __init__(self, given: dict[str, Any]) -> None:
         self._given = given
         self._errors: list[FieldError] = []
+        self._known: set[str] = set()
 
     def add_error(self, field: str, reason: str) -> None:
         self._errors.append(FieldError(field, reason))
 
     def check(self) -> None:
+        self._errors += islice(unknown_keys(self._given, self._known), ERRORS_MAX)
         if self._errors:
-            raise Problem(400, INVALID, "Resource is not valid", self._errors)
+            raise self._problem()
+
+    def _problem(self) -> Problem:
+        return Problem(400, INVALID, "Resource is not valid", self._errors)
 
     def text(self, name: str) -> str:
         return self._read(name, "", lambda value: isinstance(value, str), "must be a string")
@@ -283,19 +294,22 @@ class _Body:
 
     def dataplane(self, name: str) -> Resource | None:
         """Decode a field as a Dataplane; None if it is absent. Raises Problem if it is invalid."""
+        self._known.add(name)
         if (document := self._given.get(name)) is None:
             return None
         try:
             if isinstance(document, dict):
-                return decode(document, kind="Dataplane")
+                dataplane = decode(document, kind="Dataplane")
+                if mistakes := find_mistakes({**document, "type": "Dataplane"}):
+                    raise Invalid(mistakes)
+                return dataplane
             self.add_error(name, "must be an object")
         except Invalid as invalid:
             for error in invalid.errors:
                 self.add_error(f"{name}.{error.field}", error.reason)
         except BadRequest as error:
             self.add_error(name, error.detail)
-        self.check()
-        return None
+        raise self._problem()
 
     def texts(self, name: str) -> list[str] | None:
         return self._read(name, cast(list[str] | None, None), _are_strings, "must be a list of strings")
@@ -332,6 +346,7 @@ class _Body:
             return math.nan
 
     def _read[T](self, name: str, default: T, fits: Callable[[Any], bool], reason: str) -> T:
+        self._known.add(name)
         value: Any = self._given.get(name)
         if value is None:
             return default

@@ -6,6 +6,7 @@ only for a resource that occurs twice: a mesh and its resources may come in any 
 `operation` that caused it. An operation may have `"ifVersion": N` (0: must not exist). With
 `"initialPolicies": false`, a new Mesh gets no default policies: a rollback restores those that it had. With
 `"addLabels": false`, a resource gets only the labels in its document, and its origin. With
+`"lenient": true`, for copies and earlier versions, unknown fields and empty selector values only cause warnings. With
 `"asKubectl": true`, a dry run on Kubernetes plans a manifest as `kubectl apply` would write it.
 `?dryRun=true` returns what would change, without writing. With `?ifUnchangedSince=INDEX`, each resource must still
 have the version that it had at that index: the condition for clients that send YAML as a user wrote it.
@@ -32,6 +33,7 @@ from cp.http_errors import Problem, bad_parameter, not_valid
 from cp.net.request_body import read_documents
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
 from cp.write.review import Reviewer, WriteRequest, write_resources
+from mesh.admission.mistakes import unknown_keys
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.registry import KINDS
@@ -49,6 +51,7 @@ from raftmesh_api.transactions import (
 )
 from raftmesh_api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
+_FLAGS = {"initialPolicies": True, "addLabels": True, "lenient": False}
 TITLE = "Could not process a transaction"
 BODY = {"anyOf": [schema_of(Transaction), array(ANYTHING)]}
 IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the resources has changed since")
@@ -144,6 +147,8 @@ def operations_of(documents: list[Any]) -> list[Operation]:
         given = first["operations"]
         if not isinstance(given, list):
             raise not_valid(TITLE, [FieldError("operations", "must be a list")])
+        if unknown := next(unknown_keys(first, ["operations"]), None):  # such as dryRun, a query parameter
+            raise not_valid(TITLE, [unknown])
         listed, prefix = given, "operations"
     else:
         listed, prefix = [{"op": "put", "resource": document} for document in documents], ""
@@ -165,14 +170,16 @@ def _operation(given: Any, path: str, errors: list[FieldError]) -> Operation | N
     if given.get("op") == "put":
         errors += _unknown_fields(given, Put, path)
         resource = given.get("resource")
-        flags = {name: given.get(name, True) for name in ("initialPolicies", "addLabels")}
+        flags = {name: given.get(name, default) for name, default in _FLAGS.items()}
         invalid = [name for name, value in flags.items() if not isinstance(value, bool)]
         errors += [FieldError(f"{path}.{name}", "must be true or false") for name in invalid]
         if not isinstance(resource, dict):
             errors.append(FieldError(f"{path}.resource", "must be a resource"))
         elif not invalid:
-            initial, adds_labels = flags.values()
-            put = PutOp(resource, expect=expect, initial_policies=initial, adds_labels=adds_labels)
+            initial, adds_labels, lenient = flags.values()
+            put = PutOp(
+                resource, expect=expect, initial_policies=initial, adds_labels=adds_labels, lenient=lenient
+            )
             is_object = given.get("asKubectl") is True and "apiVersion" in resource
             return replace(put, from_kubernetes=True) if is_object else put
     elif given.get("op") == "delete":

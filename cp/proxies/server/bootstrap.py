@@ -42,7 +42,8 @@ from cp.proxies.server.bootstrap_config import (
 from cp.proxies.server.bootstrap_request import BootstrapError, BootstrapRequest, decode_request, metadata_of
 from dp.control_plane import BALANCED_FEATURE, FORMAT_HEADER, RENEWAL_FEATURE
 from dp.envoy.token_file import can_read_token, reading_token
-from mesh.admission.validation import outbound_namespace_errors, validate
+from mesh.admission.mistakes import find_mistakes
+from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.dataplane import DATAPLANE
@@ -492,7 +493,7 @@ def _convert_errors() -> Iterator[None]:
 def _validated(document: Mapping[str, Any], kind: str, mesh: str | None, name: str | None) -> Resource:
     try:
         resource = decode(document, kind=kind, mesh=mesh or None, name=name or None)
-        errors = [*validate(resource), *outbound_namespace_errors(document, resource)]
+        errors = [*validate(resource), *find_mistakes({**document, "type": resource.kind})]
     except Invalid as invalid:
         errors = list(invalid.errors)
     except BadRequest as error:

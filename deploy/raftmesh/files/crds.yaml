@@ -64,14 +64,20 @@ spec:
                     type:
                       description: 'Whether the subject is a single user or all members of a group. One of: Group, User.'
                       x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
                     name:
                       description: The name of the user or group, as it appears in user tokens.
                       x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               roles:
                 description: The names of the AccessRoles to grant.
                 type: array
                 items:
                   x-kubernetes-preserve-unknown-fields: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -148,21 +154,28 @@ spec:
                           GENERATE_ZONE_TOKEN, TAP, UPDATE, VIEW_CLUSTERS, VIEW_CONFIG_DUMP, VIEW_CONTROL_PLANE_METADATA,
                           VIEW_STATS.'
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
+                      nullable: true
                     types:
                       description: The resource kinds that the rule covers. If it is empty, all kinds, including secrets and
                         roles.
                       type: array
                       items:
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
+                      nullable: true
                     names:
                       description: The resource names that the rule covers. If it is empty, all names.
                       type: array
                       items:
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
+                      nullable: true
                     mesh:
                       description: The mesh that the rule covers, or `*` for any mesh. If it is empty, the rule also covers
                         resources that belong to no mesh.
                       x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
                     when:
                       description: Conditions on the contents, of which at least one must match. If it is empty, any contents
                         are allowed.
@@ -181,25 +194,34 @@ spec:
                                 description: 'The kind that the targetRef must have. One of: Dataplane, Mesh, MeshExternalService,
                                   MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                 x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
                               name:
                                 description: The name that the targetRef must have.
                                 x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
                               namespace:
                                 description: The namespace that the targetRef must have.
                                 x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
                               labels:
                                 description: The labels that the targetRef must have. It may have further ones.
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
+                                  nullable: true
+                                nullable: true
                               sectionName:
                                 description: The `sectionName` that the targetRef must have.
                                 x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
                               tags:
                                 description: The tags that the targetRef must have. It may have further ones.
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
                           to:
                             description: The pattern for the entries of a policy's `to`, and for the backends and mirrors
                               of a route.
@@ -216,25 +238,35 @@ spec:
                                     description: 'The kind that the targetRef must have. One of: Dataplane, Mesh, MeshExternalService,
                                       MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   name:
                                     description: The name that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   namespace:
                                     description: The namespace that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   labels:
                                     description: The labels that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                    nullable: true
                                   sectionName:
                                     description: The `sectionName` that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   tags:
                                     description: The tags that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
                           from:
                             description: The pattern for the entries of a policy's `from`.
                             type: object
@@ -250,25 +282,35 @@ spec:
                                     description: 'The kind that the targetRef must have. One of: Dataplane, Mesh, MeshExternalService,
                                       MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   name:
                                     description: The name that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   namespace:
                                     description: The namespace that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   labels:
                                     description: The labels that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                    nullable: true
                                   sectionName:
                                     description: The `sectionName` that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   tags:
                                     description: The tags that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
                           sources:
                             description: Accepted for compatibility. It never matches, because no kind has `sources`.
                             type: object
@@ -279,6 +321,9 @@ spec:
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
                           destinations:
                             description: Accepted for compatibility. It never matches, because no kind has `destinations`.
                             type: object
@@ -289,6 +334,9 @@ spec:
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
                           selectors:
                             description: The pattern for the `selectors` of a MeshGateway.
                             type: object
@@ -299,6 +347,9 @@ spec:
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
                           dpToken:
                             description: A condition on the proxy tokens that may be generated.
                             type: object
@@ -316,9 +367,18 @@ spec:
                                     name:
                                       description: The name of the tag or label.
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
                                     value:
                                       description: The allowed value, or `*` for any.
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
+                        nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -474,6 +534,9 @@ spec:
                         type: object
                         additionalProperties:
                           type: string
+                          nullable: true
+                        nullable: true
+                    nullable: true
                   meshExternalService:
                     description: Selects MeshExternalServices by their labels. An empty selector selects all.
                     type: object
@@ -484,6 +547,9 @@ spec:
                         type: object
                         additionalProperties:
                           type: string
+                          nullable: true
+                        nullable: true
+                    nullable: true
                   meshMultiZoneService:
                     description: Selects MeshMultiZoneServices by their labels. An empty selector selects all.
                     type: object
@@ -494,10 +560,15 @@ spec:
                         type: object
                         additionalProperties:
                           type: string
+                          nullable: true
+                        nullable: true
+                    nullable: true
+                nullable: true
               template:
                 description: A Go template for the hostname, such as `{{ .DisplayName }}.svc.mesh.local`. It can use `.Name`,
                   `.DisplayName`, `.Namespace`, `.Mesh`, `.Zone` and `label "KEY"`.
                 type: string
+                nullable: true
               extension:
                 description: A reference to an extension of the control plane.
                 type: object
@@ -506,9 +577,12 @@ spec:
                   type:
                     description: The name of the extension.
                     type: string
+                    nullable: true
                   config:
                     description: The extension's settings, in any form.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -596,36 +670,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -643,37 +729,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The access log settings.
                       type: object
@@ -691,6 +789,7 @@ spec:
                                 description: 'The type of destination. The field of the same name holds its settings. One
                                   of: File, OpenTelemetry, Tcp.'
                                 type: string
+                                nullable: true
                               tcp:
                                 description: A collector that receives log lines over TCP.
                                 type: object
@@ -706,10 +805,12 @@ spec:
                                         description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
                                           in `json`. One of: Json, Plain.'
                                         type: string
+                                        nullable: true
                                       plain:
                                         description: The format string, with Envoy command operators such as `%START_TIME%`
                                           and placeholders such as `%KUMA_MESH%`.
                                         type: string
+                                        nullable: true
                                       json:
                                         description: The fields of each JSON object.
                                         type: array
@@ -721,17 +822,25 @@ spec:
                                             key:
                                               description: The field's name.
                                               type: string
+                                              nullable: true
                                             value:
                                               description: The field's value, which may contain Envoy command operators such
                                                 as `%START_TIME%`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                        nullable: true
                                       omitEmptyValues:
                                         description: 'Whether to omit values that are not available, instead of writing `-`
                                           or null. Default: False.'
                                         type: boolean
+                                        nullable: true
+                                    nullable: true
                                   address:
                                     description: The collector's address, as `host:port`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               file:
                                 description: A log file on the proxy's host.
                                 type: object
@@ -747,10 +856,12 @@ spec:
                                         description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
                                           in `json`. One of: Json, Plain.'
                                         type: string
+                                        nullable: true
                                       plain:
                                         description: The format string, with Envoy command operators such as `%START_TIME%`
                                           and placeholders such as `%KUMA_MESH%`.
                                         type: string
+                                        nullable: true
                                       json:
                                         description: The fields of each JSON object.
                                         type: array
@@ -762,17 +873,25 @@ spec:
                                             key:
                                               description: The field's name.
                                               type: string
+                                              nullable: true
                                             value:
                                               description: The field's value, which may contain Envoy command operators such
                                                 as `%START_TIME%`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                        nullable: true
                                       omitEmptyValues:
                                         description: 'Whether to omit values that are not available, instead of writing `-`
                                           or null. Default: False.'
                                         type: boolean
+                                        nullable: true
+                                    nullable: true
                                   path:
                                     description: The file's absolute path, such as `/dev/stdout`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               openTelemetry:
                                 description: An OpenTelemetry collector that receives log records. Set either `endpoint` or
                                   `backendRef`.
@@ -789,18 +908,24 @@ spec:
                                         key:
                                           description: The attribute's name.
                                           type: string
+                                          nullable: true
                                         value:
                                           description: The attribute's value, which may contain Envoy command operators such
                                             as `%START_TIME%`.
                                           type: string
+                                          nullable: true
+                                      nullable: true
+                                    nullable: true
                                   body:
                                     description: 'The body of each record: a format string, or a structured OpenTelemetry
                                       value. By default, the default text format.'
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   endpoint:
                                     description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
                                       Default: ''''.'
                                     type: string
+                                    nullable: true
                                   backendRef:
                                     description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                                     type: object
@@ -809,12 +934,22 @@ spec:
                                       kind:
                                         description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                         type: string
+                                        nullable: true
                                       labels:
                                         description: The labels that the resource must have. If several resources match, the
                                           first by name is used.
                                         type: object
                                         additionalProperties:
                                           type: string
+                                          nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -832,37 +967,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The access log settings.
                       type: object
@@ -880,6 +1027,7 @@ spec:
                                 description: 'The type of destination. The field of the same name holds its settings. One
                                   of: File, OpenTelemetry, Tcp.'
                                 type: string
+                                nullable: true
                               tcp:
                                 description: A collector that receives log lines over TCP.
                                 type: object
@@ -895,10 +1043,12 @@ spec:
                                         description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
                                           in `json`. One of: Json, Plain.'
                                         type: string
+                                        nullable: true
                                       plain:
                                         description: The format string, with Envoy command operators such as `%START_TIME%`
                                           and placeholders such as `%KUMA_MESH%`.
                                         type: string
+                                        nullable: true
                                       json:
                                         description: The fields of each JSON object.
                                         type: array
@@ -910,17 +1060,25 @@ spec:
                                             key:
                                               description: The field's name.
                                               type: string
+                                              nullable: true
                                             value:
                                               description: The field's value, which may contain Envoy command operators such
                                                 as `%START_TIME%`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                        nullable: true
                                       omitEmptyValues:
                                         description: 'Whether to omit values that are not available, instead of writing `-`
                                           or null. Default: False.'
                                         type: boolean
+                                        nullable: true
+                                    nullable: true
                                   address:
                                     description: The collector's address, as `host:port`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               file:
                                 description: A log file on the proxy's host.
                                 type: object
@@ -936,10 +1094,12 @@ spec:
                                         description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
                                           in `json`. One of: Json, Plain.'
                                         type: string
+                                        nullable: true
                                       plain:
                                         description: The format string, with Envoy command operators such as `%START_TIME%`
                                           and placeholders such as `%KUMA_MESH%`.
                                         type: string
+                                        nullable: true
                                       json:
                                         description: The fields of each JSON object.
                                         type: array
@@ -951,17 +1111,25 @@ spec:
                                             key:
                                               description: The field's name.
                                               type: string
+                                              nullable: true
                                             value:
                                               description: The field's value, which may contain Envoy command operators such
                                                 as `%START_TIME%`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                        nullable: true
                                       omitEmptyValues:
                                         description: 'Whether to omit values that are not available, instead of writing `-`
                                           or null. Default: False.'
                                         type: boolean
+                                        nullable: true
+                                    nullable: true
                                   path:
                                     description: The file's absolute path, such as `/dev/stdout`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               openTelemetry:
                                 description: An OpenTelemetry collector that receives log records. Set either `endpoint` or
                                   `backendRef`.
@@ -978,18 +1146,24 @@ spec:
                                         key:
                                           description: The attribute's name.
                                           type: string
+                                          nullable: true
                                         value:
                                           description: The attribute's value, which may contain Envoy command operators such
                                             as `%START_TIME%`.
                                           type: string
+                                          nullable: true
+                                      nullable: true
+                                    nullable: true
                                   body:
                                     description: 'The body of each record: a format string, or a structured OpenTelemetry
                                       value. By default, the default text format.'
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   endpoint:
                                     description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
                                       Default: ''''.'
                                     type: string
+                                    nullable: true
                                   backendRef:
                                     description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                                     type: object
@@ -998,12 +1172,22 @@ spec:
                                       kind:
                                         description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                         type: string
+                                        nullable: true
                                       labels:
                                         description: The labels that the resource must have. If several resources match, the
                                           first by name is used.
                                         type: object
                                         additionalProperties:
                                           type: string
+                                          nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -1027,9 +1211,12 @@ spec:
                               type:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
+                                nullable: true
                               value:
                                 description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
+                                nullable: true
+                            nullable: true
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
@@ -1038,9 +1225,14 @@ spec:
                               type:
                                 description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
+                                nullable: true
                               value:
                                 description: The server name.
                                 type: string
+                                nullable: true
+                            nullable: true
+                        nullable: true
+                      nullable: true
                     default:
                       description: The access log settings.
                       type: object
@@ -1058,6 +1250,7 @@ spec:
                                 description: 'The type of destination. The field of the same name holds its settings. One
                                   of: File, OpenTelemetry, Tcp.'
                                 type: string
+                                nullable: true
                               tcp:
                                 description: A collector that receives log lines over TCP.
                                 type: object
@@ -1073,10 +1266,12 @@ spec:
                                         description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
                                           in `json`. One of: Json, Plain.'
                                         type: string
+                                        nullable: true
                                       plain:
                                         description: The format string, with Envoy command operators such as `%START_TIME%`
                                           and placeholders such as `%KUMA_MESH%`.
                                         type: string
+                                        nullable: true
                                       json:
                                         description: The fields of each JSON object.
                                         type: array
@@ -1088,17 +1283,25 @@ spec:
                                             key:
                                               description: The field's name.
                                               type: string
+                                              nullable: true
                                             value:
                                               description: The field's value, which may contain Envoy command operators such
                                                 as `%START_TIME%`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                        nullable: true
                                       omitEmptyValues:
                                         description: 'Whether to omit values that are not available, instead of writing `-`
                                           or null. Default: False.'
                                         type: boolean
+                                        nullable: true
+                                    nullable: true
                                   address:
                                     description: The collector's address, as `host:port`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               file:
                                 description: A log file on the proxy's host.
                                 type: object
@@ -1114,10 +1317,12 @@ spec:
                                         description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
                                           in `json`. One of: Json, Plain.'
                                         type: string
+                                        nullable: true
                                       plain:
                                         description: The format string, with Envoy command operators such as `%START_TIME%`
                                           and placeholders such as `%KUMA_MESH%`.
                                         type: string
+                                        nullable: true
                                       json:
                                         description: The fields of each JSON object.
                                         type: array
@@ -1129,17 +1334,25 @@ spec:
                                             key:
                                               description: The field's name.
                                               type: string
+                                              nullable: true
                                             value:
                                               description: The field's value, which may contain Envoy command operators such
                                                 as `%START_TIME%`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                        nullable: true
                                       omitEmptyValues:
                                         description: 'Whether to omit values that are not available, instead of writing `-`
                                           or null. Default: False.'
                                         type: boolean
+                                        nullable: true
+                                    nullable: true
                                   path:
                                     description: The file's absolute path, such as `/dev/stdout`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               openTelemetry:
                                 description: An OpenTelemetry collector that receives log records. Set either `endpoint` or
                                   `backendRef`.
@@ -1156,18 +1369,24 @@ spec:
                                         key:
                                           description: The attribute's name.
                                           type: string
+                                          nullable: true
                                         value:
                                           description: The attribute's value, which may contain Envoy command operators such
                                             as `%START_TIME%`.
                                           type: string
+                                          nullable: true
+                                      nullable: true
+                                    nullable: true
                                   body:
                                     description: 'The body of each record: a format string, or a structured OpenTelemetry
                                       value. By default, the default text format.'
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   endpoint:
                                     description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
                                       Default: ''''.'
                                     type: string
+                                    nullable: true
                                   backendRef:
                                     description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                                     type: object
@@ -1176,12 +1395,22 @@ spec:
                                       kind:
                                         description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                         type: string
+                                        nullable: true
                                       labels:
                                         description: The labels that the resource must have. If several resources match, the
                                           first by name is used.
                                         type: object
                                         additionalProperties:
                                           type: string
+                                          nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -1289,36 +1518,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -1336,37 +1577,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The connection limits and outlier detection. At least one of them must be set.
                       type: object
@@ -1381,18 +1634,24 @@ spec:
                             maxConnections:
                               description: The maximum number of open connections.
                               type: integer
+                              nullable: true
                             maxConnectionPools:
                               description: The maximum number of connection pools.
                               type: integer
+                              nullable: true
                             maxPendingRequests:
                               description: The maximum number of requests that wait for a connection.
                               type: integer
+                              nullable: true
                             maxRetries:
                               description: The maximum number of concurrent retries.
                               type: integer
+                              nullable: true
                             maxRequests:
                               description: The maximum number of concurrent requests.
                               type: integer
+                              nullable: true
+                          nullable: true
                         outlierDetection:
                           description: Passive health checking, which temporarily ejects failing endpoints from load balancing.
                           type: object
@@ -1401,21 +1660,26 @@ spec:
                             disabled:
                               description: Whether to turn outlier detection off, so that no endpoint is ejected.
                               type: boolean
+                              nullable: true
                             interval:
                               description: The time between two evaluations of the endpoints. By default, 10s.
                               type: string
+                              nullable: true
                             baseEjectionTime:
                               description: The duration of an endpoint's first ejection. Repeated ejections last multiples
                                 of it. By default, 30s.
                               type: string
+                              nullable: true
                             maxEjectionPercent:
                               description: The maximum percentage of the endpoints that can be ejected at the same time. By
                                 default, 10.
                               type: integer
+                              nullable: true
                             splitExternalAndLocalErrors:
                               description: Whether errors that the proxy itself detects, such as connection failures, are
                                 counted separately from error responses. By default, false.
                               type: boolean
+                              nullable: true
                             detectors:
                               description: The conditions for ejecting an endpoint. Only the detectors that are set are active;
                                 at least one must be.
@@ -1432,6 +1696,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 gatewayFailures:
                                   description: Ejects an endpoint after consecutive 502, 503 or 504 responses. Connection
                                     failures and timeouts count too, unless `splitExternalAndLocalErrors` is true.
@@ -1442,6 +1708,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 localOriginFailures:
                                   description: Ejects an endpoint after consecutive connection failures, resets or timeouts.
                                     It only works if `splitExternalAndLocalErrors` is true.
@@ -1452,6 +1720,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 successRate:
                                   description: A detector that ejects endpoints whose success rate is far below the mean of
                                     all endpoints.
@@ -1462,14 +1732,18 @@ spec:
                                       description: The number of endpoints that must reach `requestVolume` for the detector
                                         to run. By default, 5.
                                       type: integer
+                                      nullable: true
                                     requestVolume:
                                       description: The number of requests that an endpoint needs in one interval to be evaluated.
                                         By default, 100.
                                       type: integer
+                                      nullable: true
                                     standardDeviationFactor:
                                       description: How many standard deviations below the mean a success rate must be to eject
                                         the endpoint, as an integer or a decimal string. By default, 1.9.
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                  nullable: true
                                 failurePercentage:
                                   description: A detector that ejects endpoints whose share of failed requests reaches a fixed
                                     threshold.
@@ -1480,18 +1754,28 @@ spec:
                                       description: The number of endpoints that must reach `requestVolume` for the detector
                                         to run. By default, 5.
                                       type: integer
+                                      nullable: true
                                     requestVolume:
                                       description: The number of requests that an endpoint needs in one interval to be evaluated.
                                         By default, 50.
                                       type: integer
+                                      nullable: true
                                     threshold:
                                       description: The percentage of failed requests at which an endpoint is ejected. By default,
                                         85.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
                             healthyPanicThreshold:
                               description: The percentage of healthy endpoints below which the proxy ignores health, and sends
                                 traffic to all endpoints. It is an integer or a decimal string; 0 disables this panic mode.
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -1509,37 +1793,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The connection limits and outlier detection. At least one of them must be set.
                       type: object
@@ -1554,18 +1850,24 @@ spec:
                             maxConnections:
                               description: The maximum number of open connections.
                               type: integer
+                              nullable: true
                             maxConnectionPools:
                               description: The maximum number of connection pools.
                               type: integer
+                              nullable: true
                             maxPendingRequests:
                               description: The maximum number of requests that wait for a connection.
                               type: integer
+                              nullable: true
                             maxRetries:
                               description: The maximum number of concurrent retries.
                               type: integer
+                              nullable: true
                             maxRequests:
                               description: The maximum number of concurrent requests.
                               type: integer
+                              nullable: true
+                          nullable: true
                         outlierDetection:
                           description: Passive health checking, which temporarily ejects failing endpoints from load balancing.
                           type: object
@@ -1574,21 +1876,26 @@ spec:
                             disabled:
                               description: Whether to turn outlier detection off, so that no endpoint is ejected.
                               type: boolean
+                              nullable: true
                             interval:
                               description: The time between two evaluations of the endpoints. By default, 10s.
                               type: string
+                              nullable: true
                             baseEjectionTime:
                               description: The duration of an endpoint's first ejection. Repeated ejections last multiples
                                 of it. By default, 30s.
                               type: string
+                              nullable: true
                             maxEjectionPercent:
                               description: The maximum percentage of the endpoints that can be ejected at the same time. By
                                 default, 10.
                               type: integer
+                              nullable: true
                             splitExternalAndLocalErrors:
                               description: Whether errors that the proxy itself detects, such as connection failures, are
                                 counted separately from error responses. By default, false.
                               type: boolean
+                              nullable: true
                             detectors:
                               description: The conditions for ejecting an endpoint. Only the detectors that are set are active;
                                 at least one must be.
@@ -1605,6 +1912,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 gatewayFailures:
                                   description: Ejects an endpoint after consecutive 502, 503 or 504 responses. Connection
                                     failures and timeouts count too, unless `splitExternalAndLocalErrors` is true.
@@ -1615,6 +1924,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 localOriginFailures:
                                   description: Ejects an endpoint after consecutive connection failures, resets or timeouts.
                                     It only works if `splitExternalAndLocalErrors` is true.
@@ -1625,6 +1936,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 successRate:
                                   description: A detector that ejects endpoints whose success rate is far below the mean of
                                     all endpoints.
@@ -1635,14 +1948,18 @@ spec:
                                       description: The number of endpoints that must reach `requestVolume` for the detector
                                         to run. By default, 5.
                                       type: integer
+                                      nullable: true
                                     requestVolume:
                                       description: The number of requests that an endpoint needs in one interval to be evaluated.
                                         By default, 100.
                                       type: integer
+                                      nullable: true
                                     standardDeviationFactor:
                                       description: How many standard deviations below the mean a success rate must be to eject
                                         the endpoint, as an integer or a decimal string. By default, 1.9.
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                  nullable: true
                                 failurePercentage:
                                   description: A detector that ejects endpoints whose share of failed requests reaches a fixed
                                     threshold.
@@ -1653,18 +1970,28 @@ spec:
                                       description: The number of endpoints that must reach `requestVolume` for the detector
                                         to run. By default, 5.
                                       type: integer
+                                      nullable: true
                                     requestVolume:
                                       description: The number of requests that an endpoint needs in one interval to be evaluated.
                                         By default, 50.
                                       type: integer
+                                      nullable: true
                                     threshold:
                                       description: The percentage of failed requests at which an endpoint is ejected. By default,
                                         85.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
                             healthyPanicThreshold:
                               description: The percentage of healthy endpoints below which the proxy ignores health, and sends
                                 traffic to all endpoints. It is an integer or a decimal string; 0 disables this panic mode.
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -1686,18 +2013,24 @@ spec:
                             maxConnections:
                               description: The maximum number of open connections.
                               type: integer
+                              nullable: true
                             maxConnectionPools:
                               description: The maximum number of connection pools.
                               type: integer
+                              nullable: true
                             maxPendingRequests:
                               description: The maximum number of requests that wait for a connection.
                               type: integer
+                              nullable: true
                             maxRetries:
                               description: The maximum number of concurrent retries.
                               type: integer
+                              nullable: true
                             maxRequests:
                               description: The maximum number of concurrent requests.
                               type: integer
+                              nullable: true
+                          nullable: true
                         outlierDetection:
                           description: Passive health checking, which temporarily ejects failing endpoints from load balancing.
                           type: object
@@ -1706,21 +2039,26 @@ spec:
                             disabled:
                               description: Whether to turn outlier detection off, so that no endpoint is ejected.
                               type: boolean
+                              nullable: true
                             interval:
                               description: The time between two evaluations of the endpoints. By default, 10s.
                               type: string
+                              nullable: true
                             baseEjectionTime:
                               description: The duration of an endpoint's first ejection. Repeated ejections last multiples
                                 of it. By default, 30s.
                               type: string
+                              nullable: true
                             maxEjectionPercent:
                               description: The maximum percentage of the endpoints that can be ejected at the same time. By
                                 default, 10.
                               type: integer
+                              nullable: true
                             splitExternalAndLocalErrors:
                               description: Whether errors that the proxy itself detects, such as connection failures, are
                                 counted separately from error responses. By default, false.
                               type: boolean
+                              nullable: true
                             detectors:
                               description: The conditions for ejecting an endpoint. Only the detectors that are set are active;
                                 at least one must be.
@@ -1737,6 +2075,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 gatewayFailures:
                                   description: Ejects an endpoint after consecutive 502, 503 or 504 responses. Connection
                                     failures and timeouts count too, unless `splitExternalAndLocalErrors` is true.
@@ -1747,6 +2087,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 localOriginFailures:
                                   description: Ejects an endpoint after consecutive connection failures, resets or timeouts.
                                     It only works if `splitExternalAndLocalErrors` is true.
@@ -1757,6 +2099,8 @@ spec:
                                       description: The number of consecutive failures that eject an endpoint. Without it,
                                         the detector is off.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
                                 successRate:
                                   description: A detector that ejects endpoints whose success rate is far below the mean of
                                     all endpoints.
@@ -1767,14 +2111,18 @@ spec:
                                       description: The number of endpoints that must reach `requestVolume` for the detector
                                         to run. By default, 5.
                                       type: integer
+                                      nullable: true
                                     requestVolume:
                                       description: The number of requests that an endpoint needs in one interval to be evaluated.
                                         By default, 100.
                                       type: integer
+                                      nullable: true
                                     standardDeviationFactor:
                                       description: How many standard deviations below the mean a success rate must be to eject
                                         the endpoint, as an integer or a decimal string. By default, 1.9.
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                  nullable: true
                                 failurePercentage:
                                   description: A detector that ejects endpoints whose share of failed requests reaches a fixed
                                     threshold.
@@ -1785,18 +2133,28 @@ spec:
                                       description: The number of endpoints that must reach `requestVolume` for the detector
                                         to run. By default, 5.
                                       type: integer
+                                      nullable: true
                                     requestVolume:
                                       description: The number of requests that an endpoint needs in one interval to be evaluated.
                                         By default, 50.
                                       type: integer
+                                      nullable: true
                                     threshold:
                                       description: The percentage of failed requests at which an endpoint is ejected. By default,
                                         85.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
                             healthyPanicThreshold:
                               description: The percentage of healthy endpoints below which the proxy ignores health, and sends
                                 traffic to all endpoints. It is an integer or a decimal string; 0 disables this panic mode.
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -1866,6 +2224,7 @@ spec:
                   The control plane sets it when the mesh is created, and after that only users change it. An older mesh without
                   it follows 2.14. One of: 2.14, 3.0.'
                 x-kubernetes-preserve-unknown-fields: true
+                nullable: true
               mtls:
                 description: Mutual TLS between the proxies of the mesh, with certificates from one CA.
                 type: object
@@ -1874,6 +2233,7 @@ spec:
                   enabledBackend:
                     description: The name of the entry of `backends` that issues certificates. If it is empty, none does.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
                   backends:
                     description: The certificate authority. At most one is allowed.
                     type: array
@@ -1885,10 +2245,12 @@ spec:
                         name:
                           description: The name by which `enabledBackend` refers to this CA.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         type:
                           description: 'The type of CA: `builtin` (generated by the control plane), `provided` (with your
                             certificate and key), or one of the external types `vault`, `acmpca`, `certmanager` and `command`.'
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         dpCert:
                           description: The settings for the certificates that the CA issues to proxies.
                           type: object
@@ -1903,10 +2265,14 @@ spec:
                                   description: The lifetime of a proxy certificate, such as `12h` or `30d`. By default, 24
                                     hours.
                                   x-kubernetes-preserve-unknown-fields: true
+                                  nullable: true
+                              nullable: true
                             requestTimeout:
                               description: The timeout for a signing request to an external CA. By default, 10s; at most 60s.
                                 The types `builtin` and `provided` ignore it.
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                          nullable: true
                         conf:
                           description: The settings for the type. `builtin` takes `caCert.RSAbits` (by default 2048) and `caCert.expiration`
                             (by default `10y`). `provided` requires the data sources `cert` and `key`. The external types
@@ -1915,10 +2281,13 @@ spec:
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          nullable: true
                         mode:
                           description: 'Whether inbounds require mTLS (`STRICT`, the default) or also accept plaintext (`PERMISSIVE`).
                             One of: PERMISSIVE, STRICT.'
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         rootChain:
                           description: The settings for fetching the root certificates of an external CA.
                           type: object
@@ -1928,9 +2297,15 @@ spec:
                               description: The timeout for the request to an external CA. By default, 10s; at most 60s. The
                                 types `builtin` and `provided` ignore it.
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
                   skipValidation:
                     description: Kuma's switch to skip the validation of the CA.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
+                nullable: true
               tracing:
                 description: The trace collectors for Kuma's legacy policy TrafficTrace.
                 type: object
@@ -1939,6 +2314,7 @@ spec:
                   defaultBackend:
                     description: The name of the default entry of `backends`.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
                   backends:
                     type: array
                     items:
@@ -1949,18 +2325,26 @@ spec:
                         name:
                           description: The name by which `defaultBackend` refers to this backend.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         sampling:
                           description: The percentage of requests to trace, from 0 to 100.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         type:
                           description: 'The type of collector: `zipkin` or `datadog`.'
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         conf:
                           description: The settings for the type. `zipkin` requires `url`; `datadog` requires `address` and
                             `port`.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
               logging:
                 description: The access log destinations for Kuma's legacy policy TrafficLog.
                 type: object
@@ -1969,6 +2353,7 @@ spec:
                   defaultBackend:
                     description: The name of the default entry of `backends`.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
                   backends:
                     type: array
                     items:
@@ -1979,17 +2364,25 @@ spec:
                         name:
                           description: The name by which `defaultBackend` refers to this backend.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         format:
                           description: The format string of a log line.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         type:
                           description: 'The type of destination: `file` or `tcp`.'
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         conf:
                           description: The settings for the type. `file` requires `path`; `tcp` requires `address`, as `host:port`.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
               metrics:
                 description: Prometheus metrics for all proxies of the mesh. MeshMetric is the newer way to configure them.
                 type: object
@@ -1998,6 +2391,7 @@ spec:
                   enabledBackend:
                     description: The name of the entry of `backends` to use. If it is empty, none is used.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
                   backends:
                     type: array
                     items:
@@ -2008,15 +2402,22 @@ spec:
                         name:
                           description: The name by which `enabledBackend` refers to this backend.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         type:
                           description: The type of backend, which must be `prometheus`.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         conf:
                           description: The endpoint's settings, such as `port` (by default 5670), `path` (by default `/metrics`)
                             and `tls.mode`.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
               networking:
                 description: The network settings for all proxies of the mesh.
                 type: object
@@ -2031,10 +2432,14 @@ spec:
                         description: Whether traffic may reach destinations that the mesh does not know, unless a MeshPassthrough
                           decides. By default, true with `compatibility` 2.14 and false with 3.0.
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
                       loading:
                         description: 'Whether a proxy is configured with `All` destinations (the default), or loads each one
                           `OnDemand`, when its workload first calls it. One of: All, OnDemand.'
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
+                    nullable: true
+                nullable: true
               routing:
                 description: The routing of traffic between zones and to external services.
                 type: object
@@ -2043,13 +2448,17 @@ spec:
                   localityAwareLoadBalancing:
                     description: Whether clients prefer endpoints in their own zone, unless a MeshLoadBalancingStrategy decides.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
                   zoneEgress:
                     description: Whether traffic that leaves a zone passes through the zone's egress. It requires `mtls`,
                       or the `meshServices` mode `Exclusive`, which `raftmesh mesh init` sets.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
                   defaultForbidMeshExternalServiceAccess:
                     description: Whether calls to MeshExternalServices are denied by default.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
+                nullable: true
               constraints:
                 description: Restrictions on the Dataplanes that may join the mesh.
                 type: object
@@ -2073,6 +2482,10 @@ spec:
                               type: object
                               additionalProperties:
                                 x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
+                              nullable: true
+                          nullable: true
+                        nullable: true
                       restrictions:
                         description: The tags must match none of these rules.
                         type: array
@@ -2086,11 +2499,19 @@ spec:
                               type: object
                               additionalProperties:
                                 x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
+                              nullable: true
+                          nullable: true
+                        nullable: true
+                    nullable: true
+                nullable: true
               skipCreatingInitialPolicies:
                 description: The policy kinds for which a new mesh gets no default policies, or `*` for all.
                 type: array
                 items:
                   x-kubernetes-preserve-unknown-fields: true
+                  nullable: true
+                nullable: true
               meshServices:
                 description: The representation of services. By default, the mode is `Disabled` with `compatibility` 2.14
                   and `Exclusive` with 3.0.
@@ -2102,6 +2523,8 @@ spec:
                       both (`Everywhere`). `ReachableBackends` has both too, but a transparent proxy gets only the MeshServices
                       in its `reachableBackends`. One of: Disabled, Everywhere, Exclusive, ReachableBackends.'
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
+                nullable: true
               protocolSelection:
                 description: 'The protocol of a Kubernetes Service''s port that has neither `appProtocol` nor an annotation.
                   With `Declared`, the default, it is TCP. With `PortName`, a name such as `http` or `grpc-api` gives it.
@@ -2109,6 +2532,7 @@ spec:
                   Once a mesh has proxies or a MeshIdentity, a write that omits the field keeps its value. One of: Declared,
                   PortName.'
                 x-kubernetes-preserve-unknown-fields: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -2190,12 +2614,16 @@ spec:
                     description: 'The source of the service''s hostname. Only HostnameGenerators are supported. One of: HostnameGenerator.
                       Default: ''HostnameGenerator''.'
                     type: string
+                    nullable: true
                   port:
                     description: The port that applications call. It may differ from the ports of the endpoints.
                     type: integer
+                    nullable: true
                   protocol:
                     description: 'The protocol that applications speak. One of: grpc, http, http2, tcp. Default: ''tcp''.'
                     type: string
+                    nullable: true
+                nullable: true
               extension:
                 description: A reference to an extension of the control plane.
                 type: object
@@ -2204,9 +2632,12 @@ spec:
                   type:
                     description: The name of the extension.
                     type: string
+                    nullable: true
                   config:
                     description: The extension's settings, in any form.
                     x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
+                nullable: true
               endpoints:
                 type: array
                 items:
@@ -2217,13 +2648,18 @@ spec:
                     address:
                       description: The server's IP address or DNS name.
                       type: string
+                      nullable: true
                     port:
                       description: The port on which the server listens.
                       type: integer
+                      nullable: true
                     priority:
                       description: The failover priority. An endpoint is used only if those with lower numbers cannot be reached.
                         By default, 0.
                       type: integer
+                      nullable: true
+                  nullable: true
+                nullable: true
               tls:
                 description: 'TLS origination: the proxy encrypts the connections to the endpoints.'
                 type: object
@@ -2232,6 +2668,7 @@ spec:
                   enabled:
                     description: 'Whether the proxy connects with TLS. Default: False.'
                     type: boolean
+                    nullable: true
                   version:
                     description: The range of TLS versions that the proxy offers.
                     type: object
@@ -2241,13 +2678,17 @@ spec:
                         description: 'The oldest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10, TLS11,
                           TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                         type: string
+                        nullable: true
                       max:
                         description: 'The newest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10, TLS11,
                           TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                         type: string
+                        nullable: true
+                    nullable: true
                   allowRenegotiation:
                     description: 'Whether the server may renegotiate the TLS session. Default: False.'
                     type: boolean
+                    nullable: true
                   verification:
                     description: The verification of the server's certificate, and the client certificate that the proxy presents.
                     type: object
@@ -2258,10 +2699,12 @@ spec:
                           and `SkipSAN` only the CA. `SkipCA` and `SkipAll` both verify nothing. One of: Secured, SkipAll,
                           SkipCA, SkipSAN. Default: ''Secured''.'
                         type: string
+                        nullable: true
                       serverName:
                         description: The server name to send as SNI and `Host`. By default, each endpoint's DNS name; for
                           an IP address, that of the first endpoint.
                         type: string
+                        nullable: true
                       subjectAltNames:
                         description: The accepted names, of which the certificate must have one. By default, `serverName`,
                           or else the address of this endpoint or of the first one.
@@ -2275,9 +2718,13 @@ spec:
                               description: 'Whether the SAN must equal `value` or begin with it. One of: Exact, Prefix. Default:
                                 ''Exact''.'
                               type: string
+                              nullable: true
                             value:
                               description: A DNS name, URI or IP address, or a prefix of one.
                               type: string
+                              nullable: true
+                          nullable: true
+                        nullable: true
                       caCert:
                         description: The CA certificates to trust, in PEM. By default, those of the proxy's host.
                         type: object
@@ -2286,16 +2733,20 @@ spec:
                           secret:
                             description: The name of a Secret in the same mesh.
                             type: string
+                            nullable: true
                           inline:
                             description: The data itself, base64-encoded.
                             type: string
+                            nullable: true
                           inlineString:
                             description: The data itself, as plain text.
                             type: string
+                            nullable: true
                           type:
                             description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kuma 3.0.
                               One of: InsecureInline, Secret.'
                             type: string
+                            nullable: true
                           insecureInline:
                             description: Data that is stored in the resource itself.
                             type: object
@@ -2304,6 +2755,8 @@ spec:
                               value:
                                 description: The data, as plain text.
                                 type: string
+                                nullable: true
+                            nullable: true
                           secretRef:
                             description: A reference to a Secret in the same mesh.
                             type: object
@@ -2312,9 +2765,13 @@ spec:
                               name:
                                 description: The name of the Secret.
                                 type: string
+                                nullable: true
                               kind:
                                 description: 'The kind of the referenced resource. One of: Secret. Default: ''Secret''.'
                                 type: string
+                                nullable: true
+                            nullable: true
+                        nullable: true
                       clientCert:
                         description: The client certificate for mutual TLS, in PEM. It requires `clientKey`.
                         type: object
@@ -2323,16 +2780,20 @@ spec:
                           secret:
                             description: The name of a Secret in the same mesh.
                             type: string
+                            nullable: true
                           inline:
                             description: The data itself, base64-encoded.
                             type: string
+                            nullable: true
                           inlineString:
                             description: The data itself, as plain text.
                             type: string
+                            nullable: true
                           type:
                             description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kuma 3.0.
                               One of: InsecureInline, Secret.'
                             type: string
+                            nullable: true
                           insecureInline:
                             description: Data that is stored in the resource itself.
                             type: object
@@ -2341,6 +2802,8 @@ spec:
                               value:
                                 description: The data, as plain text.
                                 type: string
+                                nullable: true
+                            nullable: true
                           secretRef:
                             description: A reference to a Secret in the same mesh.
                             type: object
@@ -2349,9 +2812,13 @@ spec:
                               name:
                                 description: The name of the Secret.
                                 type: string
+                                nullable: true
                               kind:
                                 description: 'The kind of the referenced resource. One of: Secret. Default: ''Secret''.'
                                 type: string
+                                nullable: true
+                            nullable: true
+                        nullable: true
                       clientKey:
                         description: The private key of the client certificate, in PEM. It requires `clientCert`.
                         type: object
@@ -2360,16 +2827,20 @@ spec:
                           secret:
                             description: The name of a Secret in the same mesh.
                             type: string
+                            nullable: true
                           inline:
                             description: The data itself, base64-encoded.
                             type: string
+                            nullable: true
                           inlineString:
                             description: The data itself, as plain text.
                             type: string
+                            nullable: true
                           type:
                             description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kuma 3.0.
                               One of: InsecureInline, Secret.'
                             type: string
+                            nullable: true
                           insecureInline:
                             description: Data that is stored in the resource itself.
                             type: object
@@ -2378,6 +2849,8 @@ spec:
                               value:
                                 description: The data, as plain text.
                                 type: string
+                                nullable: true
+                            nullable: true
                           secretRef:
                             description: A reference to a Secret in the same mesh.
                             type: object
@@ -2386,9 +2859,15 @@ spec:
                               name:
                                 description: The name of the Secret.
                                 type: string
+                                nullable: true
                               kind:
                                 description: 'The kind of the referenced resource. One of: Secret. Default: ''Secret''.'
                                 type: string
+                                nullable: true
+                            nullable: true
+                        nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -2542,36 +3021,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -2590,37 +3081,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The faults to inject.
                       type: object
@@ -2643,10 +3146,13 @@ spec:
                                     description: The HTTP status of the response, up to 599. A status from 100 to 199 is accepted,
                                       but has no effect.
                                     type: integer
+                                    nullable: true
                                   percentage:
                                     description: The percentage of requests to abort, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
                               delay:
                                 description: A fault that delays requests before they are forwarded.
                                 type: object
@@ -2655,10 +3161,13 @@ spec:
                                   value:
                                     description: The duration of the delay.
                                     type: string
+                                    nullable: true
                                   percentage:
                                     description: The percentage of requests to delay, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
                               responseBandwidth:
                                 description: A fault that limits the bandwidth of responses.
                                 type: object
@@ -2668,10 +3177,18 @@ spec:
                                     description: The maximum bandwidth, as an integer with the unit `kbps`, `Mbps` or `Gbps`,
                                       such as `50Mbps`.
                                     type: string
+                                    nullable: true
                                   percentage:
                                     description: The percentage of responses to limit, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -2689,37 +3206,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The faults to inject.
                       type: object
@@ -2742,10 +3271,13 @@ spec:
                                     description: The HTTP status of the response, up to 599. A status from 100 to 199 is accepted,
                                       but has no effect.
                                     type: integer
+                                    nullable: true
                                   percentage:
                                     description: The percentage of requests to abort, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
                               delay:
                                 description: A fault that delays requests before they are forwarded.
                                 type: object
@@ -2754,10 +3286,13 @@ spec:
                                   value:
                                     description: The duration of the delay.
                                     type: string
+                                    nullable: true
                                   percentage:
                                     description: The percentage of requests to delay, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
                               responseBandwidth:
                                 description: A fault that limits the bandwidth of responses.
                                 type: object
@@ -2767,10 +3302,18 @@ spec:
                                     description: The maximum bandwidth, as an integer with the unit `kbps`, `Mbps` or `Gbps`,
                                       such as `50Mbps`.
                                     type: string
+                                    nullable: true
                                   percentage:
                                     description: The percentage of responses to limit, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -2795,9 +3338,12 @@ spec:
                               type:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
+                                nullable: true
                               value:
                                 description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
+                                nullable: true
+                            nullable: true
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
@@ -2806,9 +3352,12 @@ spec:
                               type:
                                 description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
+                                nullable: true
                               value:
                                 description: The server name.
                                 type: string
+                                nullable: true
+                            nullable: true
                           headers:
                             description: Conditions on the request's headers, all of which must match. Kuma does not have
                               this field.
@@ -2822,12 +3371,19 @@ spec:
                                   description: 'How the header is matched. `Present` and `Absent` take no `value`. One of:
                                     Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
                                   type: string
+                                  nullable: true
                                 name:
                                   description: The header's name, in lower case.
                                   type: string
+                                  nullable: true
                                 value:
                                   description: The exact value, prefix or RE2 regular expression to match.
                                   type: string
+                                  nullable: true
+                              nullable: true
+                            nullable: true
+                        nullable: true
+                      nullable: true
                     default:
                       description: The faults to inject.
                       type: object
@@ -2850,10 +3406,13 @@ spec:
                                     description: The HTTP status of the response, up to 599. A status from 100 to 199 is accepted,
                                       but has no effect.
                                     type: integer
+                                    nullable: true
                                   percentage:
                                     description: The percentage of requests to abort, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
                               delay:
                                 description: A fault that delays requests before they are forwarded.
                                 type: object
@@ -2862,10 +3421,13 @@ spec:
                                   value:
                                     description: The duration of the delay.
                                     type: string
+                                    nullable: true
                                   percentage:
                                     description: The percentage of requests to delay, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
                               responseBandwidth:
                                 description: A fault that limits the bandwidth of responses.
                                 type: object
@@ -2875,10 +3437,18 @@ spec:
                                     description: The maximum bandwidth, as an integer with the unit `kbps`, `Mbps` or `Gbps`,
                                       such as `50Mbps`.
                                     type: string
+                                    nullable: true
                                   percentage:
                                     description: The percentage of responses to limit, from 0 to 100, as an integer or a decimal
                                       string.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -3037,11 +3607,17 @@ spec:
                       type: object
                       additionalProperties:
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               tags:
                 description: Tags that all listeners get, in addition to their own.
                 type: object
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
+                  nullable: true
+                nullable: true
               conf:
                 description: The configuration of the gateway.
                 type: object
@@ -3058,14 +3634,17 @@ spec:
                           description: The hostname that the listener serves, which may begin with the wildcard `*.`. By default,
                             all hostnames.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         port:
                           description: The port on which the gateway listens. Listeners may share a port if they have the
                             same protocol and different hostnames.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         protocol:
                           description: 'The protocol that clients speak. It is required, and cannot be `NONE`. One of: HTTP,
                             HTTPS, NONE, TCP, TLS.'
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         tls:
                           description: The handling of TLS connections from clients.
                           type: object
@@ -3075,6 +3654,7 @@ spec:
                               description: 'Whether the gateway decrypts the traffic (`TERMINATE`) or forwards it encrypted
                                 (`PASSTHROUGH`). `HTTPS` listeners must terminate TLS. One of: NONE, PASSTHROUGH, TERMINATE.'
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
                             certificates:
                               description: The server certificates for `TERMINATE`, each with its private key, in PEM. At
                                 most two are allowed, for RSA and ECDSA.
@@ -3087,28 +3667,39 @@ spec:
                                   secret:
                                     description: The name of a Secret in the same mesh.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   file:
                                     description: The path of a file on the control plane's hosts.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   inline:
                                     description: The data itself, base64-encoded.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   inlineString:
                                     description: The data itself, as plain text.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
+                              nullable: true
                             options:
                               description: Further TLS options. None are defined.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                          nullable: true
                         tags:
                           description: The tags by which a policy's `targetRef` can select this listener.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          nullable: true
                         crossMesh:
                           description: Whether the listener serves the proxies of other meshes, over mTLS, instead of outside
                             clients. It requires the protocol `HTTP`.
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         resources:
                           description: The resource limits of a listener.
                           type: object
@@ -3118,6 +3709,11 @@ spec:
                               description: The maximum number of open connections on the port. By default, there is no limit.
                                 Listeners that share a port cannot set different limits.
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -3126,6 +3722,7 @@ spec:
               observedGeneration: -1
           mesh:
             type: string
+            nullable: true
             description: The name of its mesh; by default the label kuma.io/mesh.
 ---
 apiVersion: apiextensions.k8s.io/v1
@@ -3208,36 +3805,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -3255,37 +3864,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: A rate limit that all instances share.
                       type: object
@@ -3299,6 +3920,7 @@ spec:
                             disabled:
                               description: Whether to turn the limits off, for example to override a less specific policy.
                               type: boolean
+                              nullable: true
                             requestRate:
                               description: The limit for all requests together.
                               type: object
@@ -3307,9 +3929,12 @@ spec:
                                 num:
                                   description: The number of requests that all instances together accept in each interval.
                                   type: integer
+                                  nullable: true
                                 interval:
                                   description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                   type: string
+                                  nullable: true
+                              nullable: true
                             ratelimitOnRequest:
                               type: array
                               items:
@@ -3320,9 +3945,11 @@ spec:
                                   kind:
                                     description: 'The part of the request to match. Only headers are supported. One of: OnHeader.'
                                     type: string
+                                    nullable: true
                                   name:
                                     description: The header's name, in lower case.
                                     type: string
+                                    nullable: true
                                   limits:
                                     type: array
                                     items:
@@ -3333,6 +3960,7 @@ spec:
                                         value:
                                           description: The header value that the limit applies to.
                                           type: string
+                                          nullable: true
                                         requestRate:
                                           description: A request rate that all instances share.
                                           type: object
@@ -3342,9 +3970,16 @@ spec:
                                               description: The number of requests that all instances together accept in each
                                                 interval.
                                               type: integer
+                                              nullable: true
                                             interval:
                                               description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                      nullable: true
+                                    nullable: true
+                                nullable: true
+                              nullable: true
                             onRateLimit:
                               description: The response to requests that exceed the limit.
                               type: object
@@ -3354,6 +3989,7 @@ spec:
                                   description: The HTTP status of the response, which should be 400 or higher. By default,
                                     429.
                                   type: integer
+                                  nullable: true
                                 headers:
                                   description: The headers to add to the response.
                                   type: object
@@ -3370,9 +4006,13 @@ spec:
                                           name:
                                             description: The header's name, in lower case.
                                             type: string
+                                            nullable: true
                                           value:
                                             description: The header's value. Separate several values with commas.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                      nullable: true
                                     add:
                                       description: Headers to add, keeping any existing values.
                                       type: array
@@ -3384,13 +4024,21 @@ spec:
                                           name:
                                             description: The header's name, in lower case.
                                             type: string
+                                            nullable: true
                                           value:
                                             description: The header's value. Separate several values with commas.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
                         mode:
                           description: 'Whether requests over the limit are rejected (`Limit`, the default) or only counted
                             (`Shadow`). One of: Limit, Shadow.'
                           type: string
+                          nullable: true
                         backend:
                           description: The service that counts the requests of all instances.
                           type: object
@@ -3406,13 +4054,21 @@ spec:
                                   description: 'The server''s URL: `http://host:port`, or `https://host:port` for TLS. Without
                                     it, no server is called, and the limit is divided among the healthy instances.'
                                   type: string
+                                  nullable: true
                                 timeout:
                                   description: The timeout of one call to the server, from 1ms to 1m. By default, 20ms.
                                   type: string
+                                  nullable: true
                                 limitOnServiceFail:
                                   description: Whether a request is rejected with status 500 if the call fails. By default,
                                     it is allowed.
                                   type: boolean
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -3430,37 +4086,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: A rate limit that all instances share.
                       type: object
@@ -3474,6 +4142,7 @@ spec:
                             disabled:
                               description: Whether to turn the limits off, for example to override a less specific policy.
                               type: boolean
+                              nullable: true
                             requestRate:
                               description: The limit for all requests together.
                               type: object
@@ -3482,9 +4151,12 @@ spec:
                                 num:
                                   description: The number of requests that all instances together accept in each interval.
                                   type: integer
+                                  nullable: true
                                 interval:
                                   description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                   type: string
+                                  nullable: true
+                              nullable: true
                             ratelimitOnRequest:
                               type: array
                               items:
@@ -3495,9 +4167,11 @@ spec:
                                   kind:
                                     description: 'The part of the request to match. Only headers are supported. One of: OnHeader.'
                                     type: string
+                                    nullable: true
                                   name:
                                     description: The header's name, in lower case.
                                     type: string
+                                    nullable: true
                                   limits:
                                     type: array
                                     items:
@@ -3508,6 +4182,7 @@ spec:
                                         value:
                                           description: The header value that the limit applies to.
                                           type: string
+                                          nullable: true
                                         requestRate:
                                           description: A request rate that all instances share.
                                           type: object
@@ -3517,9 +4192,16 @@ spec:
                                               description: The number of requests that all instances together accept in each
                                                 interval.
                                               type: integer
+                                              nullable: true
                                             interval:
                                               description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                      nullable: true
+                                    nullable: true
+                                nullable: true
+                              nullable: true
                             onRateLimit:
                               description: The response to requests that exceed the limit.
                               type: object
@@ -3529,6 +4211,7 @@ spec:
                                   description: The HTTP status of the response, which should be 400 or higher. By default,
                                     429.
                                   type: integer
+                                  nullable: true
                                 headers:
                                   description: The headers to add to the response.
                                   type: object
@@ -3545,9 +4228,13 @@ spec:
                                           name:
                                             description: The header's name, in lower case.
                                             type: string
+                                            nullable: true
                                           value:
                                             description: The header's value. Separate several values with commas.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                      nullable: true
                                     add:
                                       description: Headers to add, keeping any existing values.
                                       type: array
@@ -3559,13 +4246,21 @@ spec:
                                           name:
                                             description: The header's name, in lower case.
                                             type: string
+                                            nullable: true
                                           value:
                                             description: The header's value. Separate several values with commas.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
                         mode:
                           description: 'Whether requests over the limit are rejected (`Limit`, the default) or only counted
                             (`Shadow`). One of: Limit, Shadow.'
                           type: string
+                          nullable: true
                         backend:
                           description: The service that counts the requests of all instances.
                           type: object
@@ -3581,13 +4276,21 @@ spec:
                                   description: 'The server''s URL: `http://host:port`, or `https://host:port` for TLS. Without
                                     it, no server is called, and the limit is divided among the healthy instances.'
                                   type: string
+                                  nullable: true
                                 timeout:
                                   description: The timeout of one call to the server, from 1ms to 1m. By default, 20ms.
                                   type: string
+                                  nullable: true
                                 limitOnServiceFail:
                                   description: Whether a request is rejected with status 500 if the call fails. By default,
                                     it is allowed.
                                   type: boolean
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -3608,6 +4311,7 @@ spec:
                             disabled:
                               description: Whether to turn the limits off, for example to override a less specific policy.
                               type: boolean
+                              nullable: true
                             requestRate:
                               description: The limit for all requests together.
                               type: object
@@ -3616,9 +4320,12 @@ spec:
                                 num:
                                   description: The number of requests that all instances together accept in each interval.
                                   type: integer
+                                  nullable: true
                                 interval:
                                   description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                   type: string
+                                  nullable: true
+                              nullable: true
                             ratelimitOnRequest:
                               type: array
                               items:
@@ -3629,9 +4336,11 @@ spec:
                                   kind:
                                     description: 'The part of the request to match. Only headers are supported. One of: OnHeader.'
                                     type: string
+                                    nullable: true
                                   name:
                                     description: The header's name, in lower case.
                                     type: string
+                                    nullable: true
                                   limits:
                                     type: array
                                     items:
@@ -3642,6 +4351,7 @@ spec:
                                         value:
                                           description: The header value that the limit applies to.
                                           type: string
+                                          nullable: true
                                         requestRate:
                                           description: A request rate that all instances share.
                                           type: object
@@ -3651,9 +4361,16 @@ spec:
                                               description: The number of requests that all instances together accept in each
                                                 interval.
                                               type: integer
+                                              nullable: true
                                             interval:
                                               description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                               type: string
+                                              nullable: true
+                                          nullable: true
+                                      nullable: true
+                                    nullable: true
+                                nullable: true
+                              nullable: true
                             onRateLimit:
                               description: The response to requests that exceed the limit.
                               type: object
@@ -3663,6 +4380,7 @@ spec:
                                   description: The HTTP status of the response, which should be 400 or higher. By default,
                                     429.
                                   type: integer
+                                  nullable: true
                                 headers:
                                   description: The headers to add to the response.
                                   type: object
@@ -3679,9 +4397,13 @@ spec:
                                           name:
                                             description: The header's name, in lower case.
                                             type: string
+                                            nullable: true
                                           value:
                                             description: The header's value. Separate several values with commas.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                      nullable: true
                                     add:
                                       description: Headers to add, keeping any existing values.
                                       type: array
@@ -3693,13 +4415,21 @@ spec:
                                           name:
                                             description: The header's name, in lower case.
                                             type: string
+                                            nullable: true
                                           value:
                                             description: The header's value. Separate several values with commas.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
                         mode:
                           description: 'Whether requests over the limit are rejected (`Limit`, the default) or only counted
                             (`Shadow`). One of: Limit, Shadow.'
                           type: string
+                          nullable: true
                         backend:
                           description: The service that counts the requests of all instances.
                           type: object
@@ -3715,13 +4445,21 @@ spec:
                                   description: 'The server''s URL: `http://host:port`, or `https://host:port` for TLS. Without
                                     it, no server is called, and the limit is divided among the healthy instances.'
                                   type: string
+                                  nullable: true
                                 timeout:
                                   description: The timeout of one call to the server, from 1ms to 1m. By default, 20ms.
                                   type: string
+                                  nullable: true
                                 limitOnServiceFail:
                                   description: Whether a request is rejected with status 500 if the call fails. By default,
                                     it is allowed.
                                   type: boolean
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -3809,36 +4547,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -3856,37 +4606,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The health checks, their timing and their thresholds. At least one of `tcp`, `http` and
                         `grpc` must be set.
@@ -3896,45 +4658,57 @@ spec:
                         interval:
                           description: The time between two checks of an endpoint. By default, 1m.
                           type: string
+                          nullable: true
                         timeout:
                           description: The timeout of one check. By default, 15s.
                           type: string
+                          nullable: true
                         unhealthyThreshold:
                           description: The number of consecutive failures that make an endpoint unhealthy. By default, 5.
                           type: integer
+                          nullable: true
                         healthyThreshold:
                           description: The number of consecutive successes that make an endpoint healthy again. By default,
                             1.
                           type: integer
+                          nullable: true
                         initialJitter:
                           description: The maximum random delay before the first check. By default, there is none.
                           type: string
+                          nullable: true
                         intervalJitter:
                           description: The maximum random time that is added to each interval. By default, there is none.
                           type: string
+                          nullable: true
                         intervalJitterPercent:
                           description: The maximum random time that is added to each interval, as a percentage of `interval`.
                           type: integer
+                          nullable: true
                         healthyPanicThreshold:
                           description: 'The percentage of healthy endpoints below which the proxy ignores health, and sends
                             traffic to all endpoints. Deprecated: set it in a MeshCircuitBreaker.'
                           x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
                         failTrafficOnPanic:
                           description: Whether all requests fail below the panic threshold, instead of going to all endpoints.
                             By default, false.
                           type: boolean
+                          nullable: true
                         eventLogPath:
                           description: The absolute path of a file on the proxy's host to which changes of health are logged.
                           type: string
+                          nullable: true
                         alwaysLogHealthCheckFailures:
                           description: Whether every failed check is logged to `eventLogPath`, and not only the first. By
                             default, false.
                           type: boolean
+                          nullable: true
                         noTrafficInterval:
                           description: The time between two checks of a destination that has never been called. By default,
                             1m. Keep it above the duration of the slowest check, or Envoy may use a changed destination before
                             it has found a healthy instance.
                           type: string
+                          nullable: true
                         tcp:
                           description: A check that opens a TCP connection, and optionally exchanges data. It is used for
                             TCP destinations, and in place of an `http` or `grpc` check that is disabled.
@@ -3944,15 +4718,20 @@ spec:
                             disabled:
                               description: Whether to turn the TCP check off.
                               type: boolean
+                              nullable: true
                             send:
                               description: The text to send after connecting. It is sent as written, without base64 decoding.
                               type: string
+                              nullable: true
                             receive:
                               description: The pieces of text that the response must contain, in this order. They are compared
                                 as written, without base64 decoding.
                               type: array
                               items:
                                 type: string
+                                nullable: true
+                              nullable: true
+                          nullable: true
                         http:
                           description: A check that sends an HTTP request. It is used for destinations with the protocol `http`
                             or `http2`.
@@ -3962,9 +4741,11 @@ spec:
                             disabled:
                               description: Whether to turn the HTTP check off. The `tcp` check is then used, if there is one.
                               type: boolean
+                              nullable: true
                             path:
                               description: The path to request. By default, `/`.
                               type: string
+                              nullable: true
                             requestHeadersToAdd:
                               description: The headers to send with each check.
                               type: object
@@ -3981,9 +4762,13 @@ spec:
                                       name:
                                         description: The header's name, in lower case.
                                         type: string
+                                        nullable: true
                                       value:
                                         description: The header's value. Separate several values with commas.
                                         type: string
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
                                 add:
                                   description: Headers to add, keeping any existing values.
                                   type: array
@@ -3995,14 +4780,22 @@ spec:
                                       name:
                                         description: The header's name, in lower case.
                                         type: string
+                                        nullable: true
                                       value:
                                         description: The header's value. Separate several values with commas.
                                         type: string
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
                             expectedStatuses:
                               description: The response statuses that count as healthy. By default, only 200.
                               type: array
                               items:
                                 type: integer
+                                nullable: true
+                              nullable: true
+                          nullable: true
                         grpc:
                           description: A check that calls the standard gRPC health service. It is used for destinations with
                             the protocol `grpc`.
@@ -4012,15 +4805,23 @@ spec:
                             disabled:
                               description: Whether to turn the gRPC check off. The `tcp` check is then used, if there is one.
                               type: boolean
+                              nullable: true
                             serviceName:
                               description: The gRPC service whose health is requested. By default, that of the whole server.
                               type: string
+                              nullable: true
                             authority:
                               description: The value of the `:authority` header. By default, the name of the Envoy cluster.
                               type: string
+                              nullable: true
+                          nullable: true
                         reuseConnection:
                           description: Whether the connection stays open between checks. By default, true.
                           type: boolean
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -4108,36 +4909,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -4150,6 +4963,8 @@ spec:
                       type: array
                       items:
                         type: string
+                        nullable: true
+                      nullable: true
                     targetRef:
                       description: 'The service whose requests are routed. For routes of a MeshGateway, it must be `kind:
                         Mesh`.'
@@ -4161,37 +4976,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     rules:
                       type: array
                       items:
@@ -4216,14 +5043,18 @@ spec:
                                       description: The path or prefix, beginning with `/`, or the RE2 regular expression to
                                         match.
                                       type: string
+                                      nullable: true
                                     type:
                                       description: 'How the path is matched. `PathPrefix` matches whole segments: `/v1` matches
                                         `/v1/users`, but not `/v10`. One of: Exact, PathPrefix, RegularExpression.'
                                       type: string
+                                      nullable: true
+                                  nullable: true
                                 method:
                                   description: 'The HTTP method that the request must have. One of: CONNECT, DELETE, GET,
                                     HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
                                   type: string
+                                  nullable: true
                                 queryParams:
                                   type: array
                                   items:
@@ -4234,12 +5065,17 @@ spec:
                                       type:
                                         description: 'How the parameter''s value is matched. One of: Exact, RegularExpression.'
                                         type: string
+                                        nullable: true
                                       name:
                                         description: The parameter's name.
                                         type: string
+                                        nullable: true
                                       value:
                                         description: The exact value or the RE2 regular expression to match.
                                         type: string
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
                                 headers:
                                   type: array
                                   items:
@@ -4251,12 +5087,19 @@ spec:
                                         description: 'How the header is matched. `Present` and `Absent` take no `value`. One
                                           of: Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
                                         type: string
+                                        nullable: true
                                       name:
                                         description: The header's name, in lower case.
                                         type: string
+                                        nullable: true
                                       value:
                                         description: The exact value, prefix or RE2 regular expression to match.
                                         type: string
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
+                            nullable: true
                           default:
                             description: The filters and destinations for the matching requests.
                             type: object
@@ -4274,6 +5117,7 @@ spec:
                                         of: RequestHeaderModifier, RequestMirror, RequestRedirect, ResponseHeaderModifier,
                                         URLRewrite.'
                                       type: string
+                                      nullable: true
                                     requestHeaderModifier:
                                       description: A filter that changes the headers of requests.
                                       type: object
@@ -4290,9 +5134,13 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
                                         add:
                                           description: Headers to add, keeping any existing values.
                                           type: array
@@ -4304,14 +5152,21 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
                                         remove:
                                           description: The names of headers to remove.
                                           type: array
                                           items:
                                             type: string
+                                            nullable: true
+                                          nullable: true
+                                      nullable: true
                                     responseHeaderModifier:
                                       description: A filter that changes the headers of responses.
                                       type: object
@@ -4328,9 +5183,13 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
                                         add:
                                           description: Headers to add, keeping any existing values.
                                           type: array
@@ -4342,14 +5201,21 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
                                         remove:
                                           description: The names of headers to remove.
                                           type: array
                                           items:
                                             type: string
+                                            nullable: true
+                                          nullable: true
+                                      nullable: true
                                     requestRedirect:
                                       description: A filter that answers with a redirect, instead of forwarding the request.
                                       type: object
@@ -4359,9 +5225,11 @@ spec:
                                           description: 'The scheme of the new location. By default, that of the request. One
                                             of: http, https.'
                                           type: string
+                                          nullable: true
                                         hostname:
                                           description: The hostname of the new location. By default, that of the request.
                                           type: string
+                                          nullable: true
                                         path:
                                           description: The path of the new location. By default, that of the request.
                                           type: object
@@ -4372,20 +5240,27 @@ spec:
                                                 The field of the same name holds the replacement. One of: ReplaceFullPath,
                                                 ReplacePrefixMatch.'
                                               type: string
+                                              nullable: true
                                             replaceFullPath:
                                               description: The new path.
                                               type: string
+                                              nullable: true
                                             replacePrefixMatch:
                                               description: The replacement for the matched prefix. All matches of the rule
                                                 must have a `PathPrefix`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
                                         port:
                                           description: The port of the new location.
                                           type: integer
+                                          nullable: true
                                         statusCode:
                                           description: 'The HTTP status of the redirect. One of: 301, 302, 303, 307, 308.
                                             Default: 302.'
                                           type: integer
+                                          nullable: true
+                                      nullable: true
                                     urlRewrite:
                                       description: A filter that rewrites the host and the path of a request before it is
                                         forwarded.
@@ -4395,6 +5270,7 @@ spec:
                                         hostname:
                                           description: The new value of the `Host` header.
                                           type: string
+                                          nullable: true
                                         path:
                                           description: A replacement for the request path.
                                           type: object
@@ -4405,17 +5281,23 @@ spec:
                                                 The field of the same name holds the replacement. One of: ReplaceFullPath,
                                                 ReplacePrefixMatch.'
                                               type: string
+                                              nullable: true
                                             replaceFullPath:
                                               description: The new path.
                                               type: string
+                                              nullable: true
                                             replacePrefixMatch:
                                               description: The replacement for the matched prefix. All matches of the rule
                                                 must have a `PathPrefix`.
                                               type: string
+                                              nullable: true
+                                          nullable: true
                                         hostToBackendHostname:
                                           description: Whether to set the `Host` header to the hostname of the chosen endpoint,
                                             unless `hostname` is set. Only for routes of a MeshGateway.
                                           type: boolean
+                                          nullable: true
+                                      nullable: true
                                     requestMirror:
                                       description: A filter that sends copies of requests to another destination, and ignores
                                         its responses.
@@ -4426,6 +5308,7 @@ spec:
                                           description: The percentage of requests to copy, from 0 to 100, as an integer or
                                             a decimal string. By default, 100.
                                           x-kubernetes-preserve-unknown-fields: true
+                                          nullable: true
                                         backendRef:
                                           description: The destination that receives the copies.
                                           type: object
@@ -4437,42 +5320,59 @@ spec:
                                                 first two. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute,
                                                 MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                               type: string
+                                              nullable: true
                                             name:
                                               description: The name of the service.
                                               type: string
+                                              nullable: true
                                             tags:
                                               description: The tags that the service's instances must have. Only for `MeshServiceSubset`.
                                               type: object
                                               additionalProperties:
                                                 type: string
+                                                nullable: true
+                                              nullable: true
                                             mesh:
                                               description: Must not be set. The destination is always in the route's own mesh.
                                               type: string
+                                              nullable: true
                                             proxyTypes:
                                               description: Must not be set for a destination.
                                               type: array
                                               items:
                                                 type: string
+                                                nullable: true
+                                              nullable: true
                                             namespace:
                                               description: The Kubernetes namespace of the service in `name`.
                                               type: string
+                                              nullable: true
                                             labels:
                                               description: Selects the service by its labels. It cannot be combined with `name`
                                                 or `namespace`.
                                               type: object
                                               additionalProperties:
                                                 type: string
+                                                nullable: true
+                                              nullable: true
                                             sectionName:
                                               description: The name of the service's port.
                                               type: string
+                                              nullable: true
                                             weight:
                                               description: 'The destination''s share of the traffic, relative to the sum of
                                                 all weights in the rule. Default: 1.'
                                               type: integer
+                                              nullable: true
                                             port:
                                               description: The number of the service's port. A MeshMultiZoneService requires
                                                 it.
                                               type: integer
+                                              nullable: true
+                                          nullable: true
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
                               backendRefs:
                                 description: The destinations among which the requests are split by weight.
                                 type: array
@@ -4487,41 +5387,61 @@ spec:
                                         Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService,
                                         MeshServiceSubset, MeshSubset.'
                                       type: string
+                                      nullable: true
                                     name:
                                       description: The name of the service.
                                       type: string
+                                      nullable: true
                                     tags:
                                       description: The tags that the service's instances must have. Only for `MeshServiceSubset`.
                                       type: object
                                       additionalProperties:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     mesh:
                                       description: Must not be set. The destination is always in the route's own mesh.
                                       type: string
+                                      nullable: true
                                     proxyTypes:
                                       description: Must not be set for a destination.
                                       type: array
                                       items:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     namespace:
                                       description: The Kubernetes namespace of the service in `name`.
                                       type: string
+                                      nullable: true
                                     labels:
                                       description: Selects the service by its labels. It cannot be combined with `name` or
                                         `namespace`.
                                       type: object
                                       additionalProperties:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     sectionName:
                                       description: The name of the service's port.
                                       type: string
+                                      nullable: true
                                     weight:
                                       description: 'The destination''s share of the traffic, relative to the sum of all weights
                                         in the rule. Default: 1.'
                                       type: integer
+                                      nullable: true
                                     port:
                                       description: The number of the service's port. A MeshMultiZoneService requires it.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
+                        nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -4604,6 +5524,10 @@ spec:
                         type: object
                         additionalProperties:
                           type: string
+                          nullable: true
+                        nullable: true
+                    nullable: true
+                nullable: true
               spiffeID:
                 description: Go templates for the two parts of the SPIFFE ID, `spiffe://<trustDomain><path>`.
                 type: object
@@ -4613,10 +5537,13 @@ spec:
                     description: The template for the trust domain, which can use `.Mesh` and `.Zone`. By default, `{{ .Mesh
                       }}.{{ .Zone }}.mesh.local`.
                     type: string
+                    nullable: true
                   path:
                     description: The template for the path, which must begin with `/`. By default, `/ns/{{ .Namespace }}/sa/{{
                       .ServiceAccount }}` on Kubernetes, and `/workload/{{ .Workload }}` elsewhere.
                     type: string
+                    nullable: true
+                nullable: true
               provider:
                 description: The issuer of the certificates. An identity without a provider issues none. It only announces
                   its SPIFFE IDs to clients, ahead of a change.
@@ -4627,6 +5554,7 @@ spec:
                     description: 'The type of provider. The field of the same name holds its settings. One of: Bundled, Extension,
                       Spire.'
                     type: string
+                    nullable: true
                   bundled:
                     description: The provider with which the control plane itself issues certificates, from a generated or
                       provided CA.
@@ -4637,9 +5565,11 @@ spec:
                         description: 'Whether the control plane creates a MeshTrust for the CA, so that proxies trust it.
                           By default, `Enabled`. One of: Disabled, Enabled.'
                         type: string
+                        nullable: true
                       insecureAllowSelfSigned:
                         description: Whether a self-signed CA, such as a generated one, is accepted. By default, false.
                         type: boolean
+                        nullable: true
                       autogenerate:
                         description: The generation of a CA by the control plane.
                         type: object
@@ -4649,6 +5579,8 @@ spec:
                             description: Whether the control plane generates a self-signed CA, and stores it in Secrets. `ca`
                               must then be absent.
                             type: boolean
+                            nullable: true
+                        nullable: true
                       ca:
                         description: A CA that you provide, instead of a generated one.
                         type: object
@@ -4663,6 +5595,7 @@ spec:
                                 description: 'The type of source, which selects the field `file`, `secretRef`, `envVar` or
                                   `insecureInline`. One of: EnvVar, File, InsecureInline, Secret.'
                                 type: string
+                                nullable: true
                               file:
                                 description: A file on the hosts of the control plane replicas that holds the data.
                                 type: object
@@ -4671,6 +5604,8 @@ spec:
                                   path:
                                     description: The file's absolute path, without `..`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               secretRef:
                                 description: A reference to a Secret in the same mesh.
                                 type: object
@@ -4679,9 +5614,12 @@ spec:
                                   kind:
                                     description: 'The kind of the referenced resource. One of: Secret.'
                                     type: string
+                                    nullable: true
                                   name:
                                     description: The name of the Secret.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               envVar:
                                 description: An environment variable of the control plane replicas that holds the data.
                                 type: object
@@ -4690,6 +5628,8 @@ spec:
                                   name:
                                     description: The name of the variable.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               insecureInline:
                                 description: Data that is stored in the resource itself.
                                 type: object
@@ -4698,6 +5638,9 @@ spec:
                                   value:
                                     description: The data, as plain text.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
                           privateKey:
                             description: The source of the CA's private key, in PEM.
                             type: object
@@ -4707,6 +5650,7 @@ spec:
                                 description: 'The type of source, which selects the field `file`, `secretRef`, `envVar` or
                                   `insecureInline`. One of: EnvVar, File, InsecureInline, Secret.'
                                 type: string
+                                nullable: true
                               file:
                                 description: A file on the hosts of the control plane replicas that holds the data.
                                 type: object
@@ -4715,6 +5659,8 @@ spec:
                                   path:
                                     description: The file's absolute path, without `..`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               secretRef:
                                 description: A reference to a Secret in the same mesh.
                                 type: object
@@ -4723,9 +5669,12 @@ spec:
                                   kind:
                                     description: 'The kind of the referenced resource. One of: Secret.'
                                     type: string
+                                    nullable: true
                                   name:
                                     description: The name of the Secret.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               envVar:
                                 description: An environment variable of the control plane replicas that holds the data.
                                 type: object
@@ -4734,6 +5683,8 @@ spec:
                                   name:
                                     description: The name of the variable.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               insecureInline:
                                 description: Data that is stored in the resource itself.
                                 type: object
@@ -4742,6 +5693,10 @@ spec:
                                   value:
                                     description: The data, as plain text.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                        nullable: true
                       certificateParameters:
                         description: The settings for the certificates that are issued to proxies.
                         type: object
@@ -4750,6 +5705,9 @@ spec:
                           expiry:
                             description: The lifetime of a proxy certificate. By default, 24h.
                             type: string
+                            nullable: true
+                        nullable: true
+                    nullable: true
                   spire:
                     description: The provider with which the SPIRE agent on each proxy's host issues certificates.
                     type: object
@@ -4763,6 +5721,9 @@ spec:
                           timeout:
                             description: The timeout for connecting to the agent. By default, 1s.
                             type: string
+                            nullable: true
+                        nullable: true
+                    nullable: true
                   extension:
                     description: An external CA, which signs the certificates with a key that the control plane does not have.
                     type: object
@@ -4771,11 +5732,15 @@ spec:
                       name:
                         description: 'The type of the CA: `vault`, `acmpca`, `certmanager` or `command`.'
                         type: string
+                        nullable: true
                       config:
                         description: '`authority` is the CA''s name in the setting `externalAuthorities`, and `roots` has
                           the CA certificates that proxies trust, in PEM. `expiry` is the lifetime of a proxy certificate;
                           by default, 24h.'
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -4889,36 +5854,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -4936,37 +5913,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The accepted token issuers and the allowed requests. The lists of a more specific policy
                         replace those of other policies.
@@ -4983,11 +5972,14 @@ spec:
                               issuer:
                                 description: The value that a token's `iss` claim must have.
                                 type: string
+                                nullable: true
                               audiences:
                                 description: The accepted audiences. A token's `aud` claim must contain at least one of them.
                                 type: array
                                 items:
                                   type: string
+                                  nullable: true
+                                nullable: true
                               jwks:
                                 description: The issuer's public keys, as a JSON Web Key Set. Set either `inline` or `url`.
                                 type: object
@@ -4996,22 +5988,28 @@ spec:
                                   inline:
                                     description: The key set itself, as JSON text.
                                     type: string
+                                    nullable: true
                                   url:
                                     description: The URL from which each proxy fetches the key set. It must use `https`, or
                                       `http` on the loopback address.
                                     type: string
+                                    nullable: true
                                   caCert:
                                     description: The CA certificates, in PEM, that verify the server at `url`. By default,
                                       those of the proxy's host.
                                     type: string
+                                    nullable: true
                                   cacheDuration:
                                     description: The time after which the keys are fetched again, from 1s to 24h. By default,
                                       5m.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               forwardToken:
                                 description: Whether the `Authorization` header is passed on to the application. By default,
                                   true.
                                 type: boolean
+                                nullable: true
                               claimsToHeaders:
                                 type: array
                                 items:
@@ -5022,10 +6020,16 @@ spec:
                                     claim:
                                       description: The claim's name. Dots separate the names of nested objects.
                                       type: string
+                                      nullable: true
                                     header:
                                       description: The header's name, which must begin with `x-`. A value that the client
                                         has sent in it is removed.
                                       type: string
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
                         allow:
                           description: The allowed requests. A request must match at least one entry. Without the list, every
                             request with a valid token is allowed.
@@ -5041,6 +6045,8 @@ spec:
                                 items:
                                   description: 'One of: CONNECT, DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
                                   type: string
+                                  nullable: true
+                                nullable: true
                               paths:
                                 description: The path conditions, of which at least one must match.
                                 type: array
@@ -5052,10 +6058,14 @@ spec:
                                     value:
                                       description: The path or prefix to match, beginning with `/`.
                                       type: string
+                                      nullable: true
                                     type:
                                       description: 'How the path is matched. `PathPrefix` matches whole segments: `/v1` matches
                                         `/v1/users`, but not `/v10`. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
                                       type: string
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
                               claims:
                                 description: The claim conditions, all of which must match.
                                 type: array
@@ -5067,25 +6077,39 @@ spec:
                                     name:
                                       description: The claim's name.
                                       type: string
+                                      nullable: true
                                     values:
                                       description: The accepted values. The claim must be one of these strings or Booleans,
                                         or a list that contains one. The claims `scope` and `scp` are read as lists of words.
                                       type: array
                                       items:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     within:
                                       description: For a nested claim, the names of the objects that contain it, outermost
                                         first.
                                       type: array
                                       items:
                                         type: string
+                                        nullable: true
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
                               anonymous:
                                 description: Whether these requests are allowed without a token. It cannot be true together
                                   with `claims`.
                                 type: boolean
+                                nullable: true
+                            nullable: true
+                          nullable: true
                         disabled:
                           description: Whether to turn the verification of tokens off, whatever other policies say.
                           type: boolean
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -5109,11 +6133,14 @@ spec:
                               issuer:
                                 description: The value that a token's `iss` claim must have.
                                 type: string
+                                nullable: true
                               audiences:
                                 description: The accepted audiences. A token's `aud` claim must contain at least one of them.
                                 type: array
                                 items:
                                   type: string
+                                  nullable: true
+                                nullable: true
                               jwks:
                                 description: The issuer's public keys, as a JSON Web Key Set. Set either `inline` or `url`.
                                 type: object
@@ -5122,22 +6149,28 @@ spec:
                                   inline:
                                     description: The key set itself, as JSON text.
                                     type: string
+                                    nullable: true
                                   url:
                                     description: The URL from which each proxy fetches the key set. It must use `https`, or
                                       `http` on the loopback address.
                                     type: string
+                                    nullable: true
                                   caCert:
                                     description: The CA certificates, in PEM, that verify the server at `url`. By default,
                                       those of the proxy's host.
                                     type: string
+                                    nullable: true
                                   cacheDuration:
                                     description: The time after which the keys are fetched again, from 1s to 24h. By default,
                                       5m.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               forwardToken:
                                 description: Whether the `Authorization` header is passed on to the application. By default,
                                   true.
                                 type: boolean
+                                nullable: true
                               claimsToHeaders:
                                 type: array
                                 items:
@@ -5148,10 +6181,16 @@ spec:
                                     claim:
                                       description: The claim's name. Dots separate the names of nested objects.
                                       type: string
+                                      nullable: true
                                     header:
                                       description: The header's name, which must begin with `x-`. A value that the client
                                         has sent in it is removed.
                                       type: string
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
                         allow:
                           description: The allowed requests. A request must match at least one entry. Without the list, every
                             request with a valid token is allowed.
@@ -5167,6 +6206,8 @@ spec:
                                 items:
                                   description: 'One of: CONNECT, DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
                                   type: string
+                                  nullable: true
+                                nullable: true
                               paths:
                                 description: The path conditions, of which at least one must match.
                                 type: array
@@ -5178,10 +6219,14 @@ spec:
                                     value:
                                       description: The path or prefix to match, beginning with `/`.
                                       type: string
+                                      nullable: true
                                     type:
                                       description: 'How the path is matched. `PathPrefix` matches whole segments: `/v1` matches
                                         `/v1/users`, but not `/v10`. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
                                       type: string
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
                               claims:
                                 description: The claim conditions, all of which must match.
                                 type: array
@@ -5193,25 +6238,39 @@ spec:
                                     name:
                                       description: The claim's name.
                                       type: string
+                                      nullable: true
                                     values:
                                       description: The accepted values. The claim must be one of these strings or Booleans,
                                         or a list that contains one. The claims `scope` and `scp` are read as lists of words.
                                       type: array
                                       items:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     within:
                                       description: For a nested claim, the names of the objects that contain it, outermost
                                         first.
                                       type: array
                                       items:
                                         type: string
+                                        nullable: true
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
                               anonymous:
                                 description: Whether these requests are allowed without a token. It cannot be true together
                                   with `claims`.
                                 type: boolean
+                                nullable: true
+                            nullable: true
+                          nullable: true
                         disabled:
                           description: Whether to turn the verification of tokens off, whatever other policies say.
                           type: boolean
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -5299,36 +6358,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -5346,37 +6417,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The load-balancing algorithm, the inputs to its hash, and the locality preferences.
                       type: object
@@ -5391,6 +6474,7 @@ spec:
                               description: Whether to turn the preference off, so that the endpoints of all zones are treated
                                 equally.
                               type: boolean
+                              nullable: true
                             localZone:
                               description: The preferences among the endpoints in the client's own zone.
                               type: object
@@ -5409,11 +6493,16 @@ spec:
                                       key:
                                         description: The tag's name.
                                         type: string
+                                        nullable: true
                                       weight:
                                         description: The relative weight of these endpoints; those that match no tag have
                                           the weight 1 together. Set it for all tags or for none. By default, the first tag
                                           gets 90% of the traffic, the next one 90% of the rest, and so on.
                                         type: integer
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
                             crossZone:
                               description: The failover of traffic to other zones.
                               type: object
@@ -5439,6 +6528,9 @@ spec:
                                             type: array
                                             items:
                                               type: string
+                                              nullable: true
+                                            nullable: true
+                                        nullable: true
                                       to:
                                         description: The zones to which traffic fails over.
                                         type: object
@@ -5449,11 +6541,17 @@ spec:
                                               all zones (`Any`), or all but the listed ones (`AnyExcept`). One of: Any, AnyExcept,
                                               None, Only.'
                                             type: string
+                                            nullable: true
                                           zones:
                                             description: The names of the zones, for `Only` and `AnyExcept`.
                                             type: array
                                             items:
                                               type: string
+                                              nullable: true
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
                                 failoverThreshold:
                                   description: The level of health at which traffic starts to fail over.
                                   type: object
@@ -5464,6 +6562,10 @@ spec:
                                         an integer or a decimal string. It must be above 0 and at most 100. Without `failoverThreshold`,
                                         it is 50.
                                       x-kubernetes-preserve-unknown-fields: true
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
                         loadBalancer:
                           description: The load-balancing algorithm.
                           type: object
@@ -5473,10 +6575,12 @@ spec:
                               description: 'The name of the algorithm. The field of the same name holds its optional settings.
                                 One of: LeastRequest, Maglev, Random, RingHash, RoundRobin.'
                               type: string
+                              nullable: true
                             roundRobin:
                               description: The algorithm that chooses the endpoints in turn. It has no settings.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
                             leastRequest:
                               description: The algorithm that compares a few random endpoints, and chooses the one with the
                                 fewest active requests.
@@ -5486,11 +6590,14 @@ spec:
                                 choiceCount:
                                   description: The number of random endpoints to compare. By default, 2.
                                   type: integer
+                                  nullable: true
                                 activeRequestBias:
                                   description: How strongly active requests lower an endpoint's weight, if the endpoints have
                                     different weights. It is an integer or a decimal string; 0 ignores active requests. By
                                     default, 1.
                                   x-kubernetes-preserve-unknown-fields: true
+                                  nullable: true
+                              nullable: true
                             ringHash:
                               description: The algorithm that maps requests to endpoints by consistent hashing on a ring.
                               type: object
@@ -5500,13 +6607,16 @@ spec:
                                   description: 'The hash function that places the endpoints on the ring. By default, `XXHash`.
                                     One of: MurmurHash2, XXHash.'
                                   type: string
+                                  nullable: true
                                 minRingSize:
                                   description: The minimum number of entries in the ring. A larger ring spreads the load more
                                     evenly. By default, 1024.
                                   type: integer
+                                  nullable: true
                                 maxRingSize:
                                   description: The maximum number of entries in the ring. By default, about 8 million.
                                   type: integer
+                                  nullable: true
                                 hashPolicies:
                                   description: 'The inputs to the hash. Deprecated: use `hashPolicies` next to `loadBalancer`.'
                                   type: array
@@ -5520,10 +6630,12 @@ spec:
                                           is an older name for `Connection`. One of: Connection, Cookie, FilterState, Header,
                                           QueryParameter, SourceIP.'
                                         type: string
+                                        nullable: true
                                       terminal:
                                         description: Whether to skip the remaining hash policies if this one produces a hash.
                                           By default, false.
                                         type: boolean
+                                        nullable: true
                                       header:
                                         description: The request header whose value is hashed.
                                         type: object
@@ -5532,6 +6644,8 @@ spec:
                                           name:
                                             description: The name of the header or query parameter.
                                             type: string
+                                            nullable: true
+                                        nullable: true
                                       cookie:
                                         description: A cookie whose value is hashed.
                                         type: object
@@ -5540,13 +6654,17 @@ spec:
                                           name:
                                             description: The cookie's name.
                                             type: string
+                                            nullable: true
                                           ttl:
                                             description: The lifetime of the cookie that the proxy creates if a request has
                                               none. Without it, no cookie is created.
                                             type: string
+                                            nullable: true
                                           path:
                                             description: The `Path` attribute of a cookie that the proxy creates.
                                             type: string
+                                            nullable: true
+                                        nullable: true
                                       connection:
                                         description: The properties of the client's connection that are hashed.
                                         type: object
@@ -5555,6 +6673,8 @@ spec:
                                           sourceIP:
                                             description: Whether the source IP address is hashed. By default, true.
                                             type: boolean
+                                            nullable: true
+                                        nullable: true
                                       queryParameter:
                                         description: The query parameter whose value is hashed.
                                         type: object
@@ -5563,6 +6683,8 @@ spec:
                                           name:
                                             description: The name of the header or query parameter.
                                             type: string
+                                            nullable: true
+                                        nullable: true
                                       filterState:
                                         description: An object in Envoy's filter state whose value is hashed.
                                         type: object
@@ -5571,10 +6693,16 @@ spec:
                                           key:
                                             description: The key under which a filter has stored the object.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
                             random:
                               description: The algorithm that chooses an endpoint at random. It has no settings.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
                             maglev:
                               description: The algorithm that maps requests to endpoints by consistent hashing with a Maglev
                                 lookup table.
@@ -5584,6 +6712,7 @@ spec:
                                 tableSize:
                                   description: The number of entries in the table, which must be prime. By default, 65537.
                                   type: integer
+                                  nullable: true
                                 hashPolicies:
                                   description: 'The inputs to the hash. Deprecated: use `hashPolicies` next to `loadBalancer`.'
                                   type: array
@@ -5597,10 +6726,12 @@ spec:
                                           is an older name for `Connection`. One of: Connection, Cookie, FilterState, Header,
                                           QueryParameter, SourceIP.'
                                         type: string
+                                        nullable: true
                                       terminal:
                                         description: Whether to skip the remaining hash policies if this one produces a hash.
                                           By default, false.
                                         type: boolean
+                                        nullable: true
                                       header:
                                         description: The request header whose value is hashed.
                                         type: object
@@ -5609,6 +6740,8 @@ spec:
                                           name:
                                             description: The name of the header or query parameter.
                                             type: string
+                                            nullable: true
+                                        nullable: true
                                       cookie:
                                         description: A cookie whose value is hashed.
                                         type: object
@@ -5617,13 +6750,17 @@ spec:
                                           name:
                                             description: The cookie's name.
                                             type: string
+                                            nullable: true
                                           ttl:
                                             description: The lifetime of the cookie that the proxy creates if a request has
                                               none. Without it, no cookie is created.
                                             type: string
+                                            nullable: true
                                           path:
                                             description: The `Path` attribute of a cookie that the proxy creates.
                                             type: string
+                                            nullable: true
+                                        nullable: true
                                       connection:
                                         description: The properties of the client's connection that are hashed.
                                         type: object
@@ -5632,6 +6769,8 @@ spec:
                                           sourceIP:
                                             description: Whether the source IP address is hashed. By default, true.
                                             type: boolean
+                                            nullable: true
+                                        nullable: true
                                       queryParameter:
                                         description: The query parameter whose value is hashed.
                                         type: object
@@ -5640,6 +6779,8 @@ spec:
                                           name:
                                             description: The name of the header or query parameter.
                                             type: string
+                                            nullable: true
+                                        nullable: true
                                       filterState:
                                         description: An object in Envoy's filter state whose value is hashed.
                                         type: object
@@ -5648,6 +6789,12 @@ spec:
                                           key:
                                             description: The key under which a filter has stored the object.
                                             type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
                         hashPolicies:
                           type: array
                           items:
@@ -5660,10 +6807,12 @@ spec:
                                   is an older name for `Connection`. One of: Connection, Cookie, FilterState, Header, QueryParameter,
                                   SourceIP.'
                                 type: string
+                                nullable: true
                               terminal:
                                 description: Whether to skip the remaining hash policies if this one produces a hash. By default,
                                   false.
                                 type: boolean
+                                nullable: true
                               header:
                                 description: The request header whose value is hashed.
                                 type: object
@@ -5672,6 +6821,8 @@ spec:
                                   name:
                                     description: The name of the header or query parameter.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               cookie:
                                 description: A cookie whose value is hashed.
                                 type: object
@@ -5680,13 +6831,17 @@ spec:
                                   name:
                                     description: The cookie's name.
                                     type: string
+                                    nullable: true
                                   ttl:
                                     description: The lifetime of the cookie that the proxy creates if a request has none.
                                       Without it, no cookie is created.
                                     type: string
+                                    nullable: true
                                   path:
                                     description: The `Path` attribute of a cookie that the proxy creates.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               connection:
                                 description: The properties of the client's connection that are hashed.
                                 type: object
@@ -5695,6 +6850,8 @@ spec:
                                   sourceIP:
                                     description: Whether the source IP address is hashed. By default, true.
                                     type: boolean
+                                    nullable: true
+                                nullable: true
                               queryParameter:
                                 description: The query parameter whose value is hashed.
                                 type: object
@@ -5703,6 +6860,8 @@ spec:
                                   name:
                                     description: The name of the header or query parameter.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               filterState:
                                 description: An object in Envoy's filter state whose value is hashed.
                                 type: object
@@ -5711,6 +6870,13 @@ spec:
                                   key:
                                     description: The key under which a filter has stored the object.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -5798,36 +6964,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               default:
                 description: The metrics to publish, and their destinations.
                 type: object
@@ -5855,6 +7033,9 @@ spec:
                                   description: 'The name of the set: `All` metrics, a `Basic` selection, or `None`. One of:
                                     All, Basic, None.'
                                   type: string
+                                  nullable: true
+                              nullable: true
+                            nullable: true
                           exclude:
                             description: The metrics to remove from the set.
                             type: array
@@ -5867,9 +7048,13 @@ spec:
                                   description: 'How a metric''s name is compared with `match`. One of: Contains, Exact, Prefix,
                                     Regex.'
                                   type: string
+                                  nullable: true
                                 match:
                                   description: The prefix, regular expression, exact name or substring to look for.
                                   type: string
+                                  nullable: true
+                              nullable: true
+                            nullable: true
                           include:
                             description: The metrics to publish in any case, even if they are not in the set or are excluded.
                             type: array
@@ -5882,12 +7067,19 @@ spec:
                                   description: 'How a metric''s name is compared with `match`. One of: Contains, Exact, Prefix,
                                     Regex.'
                                   type: string
+                                  nullable: true
                                 match:
                                   description: The prefix, regular expression, exact name or substring to look for.
                                   type: string
+                                  nullable: true
+                              nullable: true
+                            nullable: true
+                        nullable: true
                       includeUnused:
                         description: Whether to also publish the metrics that Envoy has never updated. By default, false.
                         type: boolean
+                        nullable: true
+                    nullable: true
                   applications:
                     type: array
                     items:
@@ -5899,15 +7091,21 @@ spec:
                         name:
                           description: A name that identifies the application.
                           type: string
+                          nullable: true
                         path:
                           description: 'The HTTP path of the application''s metrics. Default: ''/metrics''.'
                           type: string
+                          nullable: true
                         address:
                           description: The address on which the application serves its metrics. By default, the proxy's address.
                           type: string
+                          nullable: true
                         port:
                           description: The port on which the application serves its metrics.
                           type: integer
+                          nullable: true
+                      nullable: true
+                    nullable: true
                   backends:
                     type: array
                     items:
@@ -5919,6 +7117,7 @@ spec:
                           description: 'The type of destination. The field of the same name holds its settings. One of: OpenTelemetry,
                             Prometheus.'
                           type: string
+                          nullable: true
                         prometheus:
                           description: An endpoint on each proxy that Prometheus scrapes.
                           type: object
@@ -5928,12 +7127,15 @@ spec:
                               description: The client ID of the only Prometheus that discovers this endpoint. Without it,
                                 every Prometheus whose ID no MeshMetric names does.
                               type: string
+                              nullable: true
                             port:
                               description: 'The port on which the proxy serves the metrics. Default: 5670.'
                               type: integer
+                              nullable: true
                             path:
                               description: 'The HTTP path at which the proxy serves the metrics. Default: ''/metrics''.'
                               type: string
+                              nullable: true
                             tls:
                               description: The TLS settings of the metrics endpoint.
                               type: object
@@ -5945,6 +7147,9 @@ spec:
                                     needs a mesh with `compatibility` 3.0, and otherwise results in plain HTTP. One of: ActiveMTLSBackend,
                                     Disabled, ProvidedTLS. Default: ''Disabled''.'
                                   type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
                         openTelemetry:
                           description: An OpenTelemetry collector to which the proxy pushes metrics. Set either `endpoint`
                             or `backendRef`.
@@ -5955,6 +7160,7 @@ spec:
                               description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
                                 Default: ''''.'
                               type: string
+                              nullable: true
                             backendRef:
                               description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                               type: object
@@ -5963,15 +7169,24 @@ spec:
                                 kind:
                                   description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                   type: string
+                                  nullable: true
                                 labels:
                                   description: The labels that the resource must have. If several resources match, the first
                                     by name is used.
                                   type: object
                                   additionalProperties:
                                     type: string
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
                             refreshInterval:
                               description: The time between two pushes. By default, 1m.
                               type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -6076,6 +7291,10 @@ spec:
                         type: object
                         additionalProperties:
                           type: string
+                          nullable: true
+                        nullable: true
+                    nullable: true
+                nullable: true
               ports:
                 type: array
                 items:
@@ -6086,12 +7305,17 @@ spec:
                     name:
                       description: The name by which a policy's `sectionName` refers to the port.
                       type: string
+                      nullable: true
                     port:
                       description: The port number that clients call.
                       type: integer
+                      nullable: true
                     appProtocol:
                       description: 'The application protocol: `tcp`, `http`, `http2`, `grpc` or `kafka`. Default: ''tcp''.'
                       type: string
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -6285,36 +7509,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               default:
                 description: The Rego modules that authorize requests, and the settings of OPA.
                 type: object
@@ -6337,16 +7573,20 @@ spec:
                             inlineString:
                               description: The text itself.
                               type: string
+                              nullable: true
                             inline:
                               description: The text itself, base64-encoded.
                               type: string
+                              nullable: true
                             secret:
                               description: The name of a Secret in the same mesh that holds the text.
                               type: string
+                              nullable: true
                             type:
                               description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kong Mesh
                                 3.0. One of: InsecureInline, Secret.'
                               type: string
+                              nullable: true
                             insecureInline:
                               description: Text that is stored in the policy itself, where every reader of the policy can
                                 see it.
@@ -6356,6 +7596,8 @@ spec:
                                 value:
                                   description: The text, without any encoding.
                                   type: string
+                                  nullable: true
+                              nullable: true
                             secretRef:
                               description: A reference to a Secret in the same mesh.
                               type: object
@@ -6364,13 +7606,20 @@ spec:
                                 kind:
                                   description: 'The kind of the referenced resource. One of: Secret.'
                                   type: string
+                                  nullable: true
                                 name:
                                   description: The name of the Secret.
                                   type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
                         ignoreDecision:
                           description: Whether the module is only a library, whose `allow` and `deny` rules do not take part
                             in the decision. By default, false.
                           type: boolean
+                          nullable: true
+                      nullable: true
+                    nullable: true
                   agentConfig:
                     description: OPA's own configuration in YAML, such as for decision logs and bundles. Only that of the
                       most specific policy applies.
@@ -6380,16 +7629,20 @@ spec:
                       inlineString:
                         description: The text itself.
                         type: string
+                        nullable: true
                       inline:
                         description: The text itself, base64-encoded.
                         type: string
+                        nullable: true
                       secret:
                         description: The name of a Secret in the same mesh that holds the text.
                         type: string
+                        nullable: true
                       type:
                         description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kong Mesh 3.0.
                           One of: InsecureInline, Secret.'
                         type: string
+                        nullable: true
                       insecureInline:
                         description: Text that is stored in the policy itself, where every reader of the policy can see it.
                         type: object
@@ -6398,6 +7651,8 @@ spec:
                           value:
                             description: The text, without any encoding.
                             type: string
+                            nullable: true
+                        nullable: true
                       secretRef:
                         description: A reference to a Secret in the same mesh.
                         type: object
@@ -6406,9 +7661,13 @@ spec:
                           kind:
                             description: 'The kind of the referenced resource. One of: Secret.'
                             type: string
+                            nullable: true
                           name:
                             description: The name of the Secret.
                             type: string
+                            nullable: true
+                        nullable: true
+                    nullable: true
                   authConfig:
                     description: The settings for the proxy's authorization requests to OPA.
                     type: object
@@ -6418,12 +7677,15 @@ spec:
                         description: 'Whether a request is allowed or denied if OPA is absent, times out or fails. By default,
                           `Deny`. One of: Allow, Deny.'
                         type: string
+                        nullable: true
                       statusOnError:
                         description: The HTTP status of a request that is denied because OPA failed. By default, 403.
                         type: integer
+                        nullable: true
                       timeout:
                         description: The timeout of one decision, from 1ms to 1m. By default, 1s.
                         type: string
+                        nullable: true
                       requestBody:
                         description: The part of the request body that is sent to OPA.
                         type: object
@@ -6433,10 +7695,15 @@ spec:
                             description: The maximum number of bytes to send. A longer body is truncated. The default, 0,
                               sends no body.
                             type: integer
+                            nullable: true
                           sendRawBody:
                             description: Whether OPA gets the body base64-encoded in `rawBody`, instead of as text in `body`.
                               By default, false.
                             type: boolean
+                            nullable: true
+                        nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -6512,15 +7779,20 @@ spec:
                   address:
                     description: The collector's IP address or DNS name.
                     type: string
+                    nullable: true
                   port:
                     description: The collector's OTLP port. By default, 4317.
                     type: integer
+                    nullable: true
                   path:
                     description: The prefix of the OTLP request paths, beginning with `/`. Only for the protocol `http`.
                     type: string
+                    nullable: true
+                nullable: true
               protocol:
                 description: 'The OTLP transport. By default, `grpc`. One of: grpc, http.'
                 type: string
+                nullable: true
               env:
                 description: The use of the `OTEL_EXPORTER_OTLP_*` environment variables on a proxy's host. It only applies
                   to gRPC.
@@ -6531,14 +7803,18 @@ spec:
                     description: 'Whether the variables are ignored (`Disabled`), used if they are set (`Optional`), or `Required`.
                       One of: Disabled, Optional, Required. Default: ''Optional''.'
                     type: string
+                    nullable: true
                   precedence:
                     description: 'Whether this resource (`ExplicitFirst`) or the variables (`EnvFirst`) win if both have a
                       value. One of: EnvFirst, ExplicitFirst. Default: ''EnvFirst''.'
                     type: string
+                    nullable: true
                   allowSignalOverrides:
                     description: Whether the variables for a single signal (traces, logs or metrics) are used too. By default,
                       true.
                     type: boolean
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -6646,36 +7922,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               default:
                 description: The traffic that may leave the mesh for destinations that it does not know.
                 type: object
@@ -6685,6 +7973,7 @@ spec:
                     description: 'Whether `All` such traffic is allowed, only the destinations in `appendMatch` (`Matched`,
                       the default), or `None`. One of: All, Matched, None.'
                     type: string
+                    nullable: true
                   appendMatch:
                     description: The allowed destinations for the mode `Matched`. The lists of all MeshPassthroughs that select
                       a proxy are concatenated.
@@ -6698,17 +7987,24 @@ spec:
                           description: 'Whether `value` is a domain name, an IP address or a CIDR range. One of: CIDR, Domain,
                             IP.'
                           type: string
+                          nullable: true
                         value:
                           description: The domain name, IP address or CIDR range. A domain may begin with the wildcard `*.`.
                           type: string
+                          nullable: true
                         port:
                           description: The destination port. By default, all ports. It is required for `mysql`, for a wildcard
                             domain with an HTTP protocol, and for every domain in a mesh with `compatibility` 3.0.
                           type: integer
+                          nullable: true
                         protocol:
                           description: 'The protocol that the application speaks. A domain cannot have `tcp` or `mysql`. One
                             of: grpc, http, http2, mysql, tcp, tls. Default: ''tcp''.'
                           type: string
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -6796,36 +8092,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               default:
                 description: The changes to a proxy's Envoy configuration.
                 type: object
@@ -6853,16 +8161,21 @@ spec:
                                 origin:
                                   description: The purpose for which the cluster was generated, such as `inbound` or `outbound`.
                                   type: string
+                                  nullable: true
                                 name:
                                   description: The cluster's name in Envoy.
                                   type: string
+                                  nullable: true
+                              nullable: true
                             operation:
                               description: 'The change to make. `Patch` requires either `value` or `jsonPatches`. One of:
                                 Add, Patch, Remove.'
                               type: string
+                              nullable: true
                             value:
                               description: An Envoy Cluster in YAML, to add or to merge into the matching clusters.
                               type: string
+                              nullable: true
                             jsonPatches:
                               description: JSON Patch operations to apply to each matching cluster.
                               type: array
@@ -6875,15 +8188,22 @@ spec:
                                     description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
                                       remove, replace.'
                                     type: string
+                                    nullable: true
                                   path:
                                     description: A JSON Pointer to the field to change.
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   from:
                                     description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                              nullable: true
+                          nullable: true
                         listener:
                           description: A modification that adds, removes or patches Envoy listeners.
                           type: object
@@ -6897,21 +8217,28 @@ spec:
                                 origin:
                                   description: The purpose for which the listener was generated, such as `inbound` or `outbound`.
                                   type: string
+                                  nullable: true
                                 name:
                                   description: The listener's name in Envoy.
                                   type: string
+                                  nullable: true
                                 tags:
                                   description: The tags that the listener must have in its `io.kuma.tags` metadata.
                                   type: object
                                   additionalProperties:
                                     type: string
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
                             operation:
                               description: 'The change to make. `Patch` requires either `value` or `jsonPatches`. One of:
                                 Add, Patch, Remove.'
                               type: string
+                              nullable: true
                             value:
                               description: An Envoy Listener in YAML, to add or to merge into the matching listeners.
                               type: string
+                              nullable: true
                             jsonPatches:
                               description: JSON Patch operations to apply to each matching listener.
                               type: array
@@ -6924,15 +8251,22 @@ spec:
                                     description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
                                       remove, replace.'
                                     type: string
+                                    nullable: true
                                   path:
                                     description: A JSON Pointer to the field to change.
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   from:
                                     description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                              nullable: true
+                          nullable: true
                         networkFilter:
                           description: Adds, removes or patches the network filters in the filter chains of listeners.
                           type: object
@@ -6947,26 +8281,34 @@ spec:
                                 origin:
                                   description: The purpose for which the listener was generated, such as `inbound` or `outbound`.
                                   type: string
+                                  nullable: true
                                 name:
                                   description: The filter's name in Envoy. `Patch`, `AddBefore` and `AddAfter` require it;
                                     without it, `Remove` removes all filters.
                                   type: string
+                                  nullable: true
                                 listenerName:
                                   description: The listener's name in Envoy.
                                   type: string
+                                  nullable: true
                                 listenerTags:
                                   description: The tags that the listener must have in its `io.kuma.tags` metadata.
                                   type: object
                                   additionalProperties:
                                     type: string
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
                             operation:
                               description: 'The change to make. `AddBefore` and `AddAfter` insert next to the filter in `match.name`.
                                 `Patch` requires either `value` or `jsonPatches`. One of: AddAfter, AddBefore, AddFirst, AddLast,
                                 Patch, Remove.'
                               type: string
+                              nullable: true
                             value:
                               description: An Envoy filter in YAML, to add or to merge into the matching filters.
                               type: string
+                              nullable: true
                             jsonPatches:
                               description: JSON Patch operations to apply to the `typedConfig` of each matching filter.
                               type: array
@@ -6979,15 +8321,22 @@ spec:
                                     description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
                                       remove, replace.'
                                     type: string
+                                    nullable: true
                                   path:
                                     description: A JSON Pointer to the field to change.
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   from:
                                     description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                              nullable: true
+                          nullable: true
                         httpFilter:
                           description: Adds, removes or patches the HTTP filters of HTTP connection managers.
                           type: object
@@ -7002,26 +8351,34 @@ spec:
                                 origin:
                                   description: The purpose for which the listener was generated, such as `inbound` or `outbound`.
                                   type: string
+                                  nullable: true
                                 name:
                                   description: The filter's name in Envoy. `Patch`, `AddBefore` and `AddAfter` require it;
                                     without it, `Remove` removes all filters.
                                   type: string
+                                  nullable: true
                                 listenerName:
                                   description: The listener's name in Envoy.
                                   type: string
+                                  nullable: true
                                 listenerTags:
                                   description: The tags that the listener must have in its `io.kuma.tags` metadata.
                                   type: object
                                   additionalProperties:
                                     type: string
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
                             operation:
                               description: 'The change to make. `AddBefore` and `AddAfter` insert next to the filter in `match.name`.
                                 `Patch` requires either `value` or `jsonPatches`. One of: AddAfter, AddBefore, AddFirst, AddLast,
                                 Patch, Remove.'
                               type: string
+                              nullable: true
                             value:
                               description: An Envoy filter in YAML, to add or to merge into the matching filters.
                               type: string
+                              nullable: true
                             jsonPatches:
                               description: JSON Patch operations to apply to the `typedConfig` of each matching filter.
                               type: array
@@ -7034,15 +8391,22 @@ spec:
                                     description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
                                       remove, replace.'
                                     type: string
+                                    nullable: true
                                   path:
                                     description: A JSON Pointer to the field to change.
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   from:
                                     description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                              nullable: true
+                          nullable: true
                         virtualHost:
                           description: A modification that adds, removes or patches Envoy virtual hosts.
                           type: object
@@ -7057,19 +8421,25 @@ spec:
                                   description: The purpose for which the route configuration was generated, such as `inbound`
                                     or `outbound`.
                                   type: string
+                                  nullable: true
                                 name:
                                   description: The virtual host's name in Envoy. It must be absent for `Add`.
                                   type: string
+                                  nullable: true
                                 routeConfigurationName:
                                   description: The name of the route configuration that contains the virtual host.
                                   type: string
+                                  nullable: true
+                              nullable: true
                             operation:
                               description: 'The change to make. `Patch` requires either `value` or `jsonPatches`. One of:
                                 Add, Patch, Remove.'
                               type: string
+                              nullable: true
                             value:
                               description: An Envoy VirtualHost in YAML, to add or to merge into the matching virtual hosts.
                               type: string
+                              nullable: true
                             jsonPatches:
                               description: JSON Patch operations to apply to each matching virtual host.
                               type: array
@@ -7082,15 +8452,25 @@ spec:
                                     description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
                                       remove, replace.'
                                     type: string
+                                    nullable: true
                                   path:
                                     description: A JSON Pointer to the field to change.
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   from:
                                     description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -7178,36 +8558,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -7225,37 +8617,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The rate limits to enforce.
                       type: object
@@ -7275,6 +8679,7 @@ spec:
                                 disabled:
                                   description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
+                                  nullable: true
                                 requestRate:
                                   description: The maximum rate of requests.
                                   type: object
@@ -7283,9 +8688,12 @@ spec:
                                     num:
                                       description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
+                                      nullable: true
                                     interval:
                                       description: The length of the interval, which must be more than 50ms.
                                       type: string
+                                      nullable: true
+                                  nullable: true
                                 onRateLimit:
                                   description: The response to requests that exceed the limit.
                                   type: object
@@ -7295,6 +8703,7 @@ spec:
                                       description: The HTTP status of the response, which should be 400 or higher. By default,
                                         429.
                                       type: integer
+                                      nullable: true
                                     headers:
                                       description: The headers to add to the response.
                                       type: object
@@ -7311,9 +8720,13 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
                                         add:
                                           description: Headers to add, keeping any existing values.
                                           type: array
@@ -7325,9 +8738,16 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
                             tcp:
                               description: The limit for new TCP connections.
                               type: object
@@ -7336,6 +8756,7 @@ spec:
                                 disabled:
                                   description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
+                                  nullable: true
                                 connectionRate:
                                   description: The maximum rate of new connections.
                                   type: object
@@ -7344,9 +8765,17 @@ spec:
                                     num:
                                       description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
+                                      nullable: true
                                     interval:
                                       description: The length of the interval, which must be more than 50ms.
                                       type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -7364,37 +8793,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The rate limits to enforce.
                       type: object
@@ -7414,6 +8855,7 @@ spec:
                                 disabled:
                                   description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
+                                  nullable: true
                                 requestRate:
                                   description: The maximum rate of requests.
                                   type: object
@@ -7422,9 +8864,12 @@ spec:
                                     num:
                                       description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
+                                      nullable: true
                                     interval:
                                       description: The length of the interval, which must be more than 50ms.
                                       type: string
+                                      nullable: true
+                                  nullable: true
                                 onRateLimit:
                                   description: The response to requests that exceed the limit.
                                   type: object
@@ -7434,6 +8879,7 @@ spec:
                                       description: The HTTP status of the response, which should be 400 or higher. By default,
                                         429.
                                       type: integer
+                                      nullable: true
                                     headers:
                                       description: The headers to add to the response.
                                       type: object
@@ -7450,9 +8896,13 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
                                         add:
                                           description: Headers to add, keeping any existing values.
                                           type: array
@@ -7464,9 +8914,16 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
                             tcp:
                               description: The limit for new TCP connections.
                               type: object
@@ -7475,6 +8932,7 @@ spec:
                                 disabled:
                                   description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
+                                  nullable: true
                                 connectionRate:
                                   description: The maximum rate of new connections.
                                   type: object
@@ -7483,9 +8941,17 @@ spec:
                                     num:
                                       description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
+                                      nullable: true
                                     interval:
                                       description: The length of the interval, which must be more than 50ms.
                                       type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -7509,9 +8975,12 @@ spec:
                               type:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
+                                nullable: true
                               value:
                                 description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
+                                nullable: true
+                            nullable: true
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
@@ -7520,9 +8989,14 @@ spec:
                               type:
                                 description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
+                                nullable: true
                               value:
                                 description: The server name.
                                 type: string
+                                nullable: true
+                            nullable: true
+                        nullable: true
+                      nullable: true
                     default:
                       description: The rate limits to enforce.
                       type: object
@@ -7542,6 +9016,7 @@ spec:
                                 disabled:
                                   description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
+                                  nullable: true
                                 requestRate:
                                   description: The maximum rate of requests.
                                   type: object
@@ -7550,9 +9025,12 @@ spec:
                                     num:
                                       description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
+                                      nullable: true
                                     interval:
                                       description: The length of the interval, which must be more than 50ms.
                                       type: string
+                                      nullable: true
+                                  nullable: true
                                 onRateLimit:
                                   description: The response to requests that exceed the limit.
                                   type: object
@@ -7562,6 +9040,7 @@ spec:
                                       description: The HTTP status of the response, which should be 400 or higher. By default,
                                         429.
                                       type: integer
+                                      nullable: true
                                     headers:
                                       description: The headers to add to the response.
                                       type: object
@@ -7578,9 +9057,13 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
                                         add:
                                           description: Headers to add, keeping any existing values.
                                           type: array
@@ -7592,9 +9075,16 @@ spec:
                                               name:
                                                 description: The header's name, in lower case.
                                                 type: string
+                                                nullable: true
                                               value:
                                                 description: The header's value. Separate several values with commas.
                                                 type: string
+                                                nullable: true
+                                            nullable: true
+                                          nullable: true
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
                             tcp:
                               description: The limit for new TCP connections.
                               type: object
@@ -7603,6 +9093,7 @@ spec:
                                 disabled:
                                   description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
+                                  nullable: true
                                 connectionRate:
                                   description: The maximum rate of new connections.
                                   type: object
@@ -7611,9 +9102,17 @@ spec:
                                     num:
                                       description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
+                                      nullable: true
                                     interval:
                                       description: The length of the interval, which must be more than 50ms.
                                       type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -7701,36 +9200,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -7748,37 +9259,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The retry settings for each protocol. At least one must be set.
                       type: object
@@ -7792,6 +9315,8 @@ spec:
                             maxConnectAttempt:
                               description: The maximum number of connection attempts, including the first. By default, 1.
                               type: integer
+                              nullable: true
+                          nullable: true
                         http:
                           description: The retries of HTTP requests.
                           type: object
@@ -7801,9 +9326,11 @@ spec:
                               description: The maximum number of retries after the first attempt; 0 disables retries. By default,
                                 1.
                               type: integer
+                              nullable: true
                             perTryTimeout:
                               description: The timeout of each attempt. By default, only the request timeout applies.
                               type: string
+                              nullable: true
                             backOff:
                               description: The exponential back-off between attempts. Each delay is random, below a bound
                                 that grows with each retry.
@@ -7813,9 +9340,12 @@ spec:
                                 baseInterval:
                                   description: The bound for the delay before the first retry. By default, 25ms.
                                   type: string
+                                  nullable: true
                                 maxInterval:
                                   description: The longest delay between two attempts. By default, ten times `baseInterval`.
                                   type: string
+                                  nullable: true
+                              nullable: true
                             rateLimitedBackOff:
                               description: The back-off that replaces `backOff` if a response header says when the client
                                 may retry.
@@ -7833,21 +9363,30 @@ spec:
                                       name:
                                         description: The header's name, in lower case.
                                         type: string
+                                        nullable: true
                                       format:
                                         description: 'Whether the value is a delay in `Seconds` or a `UnixTimestamp`. One
                                           of: Seconds, UnixTimestamp.'
                                         type: string
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
                                 maxInterval:
                                   description: The longest delay that a header may ask for. By default, 5m.
                                   type: string
+                                  nullable: true
+                              nullable: true
                             retryOn:
                               description: 'The failures to retry: the conditions `5xx`, `GatewayError`, `Reset`, `Retriable4xx`,
                                 `ConnectFailure`, `EnvoyRatelimited`, `RefusedStream` and `Http3PostConnectFailure`, and statuses
-                                such as `"503"`. If no condition is listed, `GatewayError`, `ConnectFailure` and `RefusedStream`
-                                apply. Entries such as `HttpMethodGet` limit retries to these methods.'
+                                such as `"503"`. If no condition is listed, `ConnectFailure` and `RefusedStream` apply, under
+                                which no server has got the request; without a status either, so does `GatewayError`. Entries
+                                such as `HttpMethodGet` limit retries to these methods.'
                               type: array
                               items:
                                 type: string
+                                nullable: true
+                              nullable: true
                             retriableResponseHeaders:
                               description: Conditions on response headers. A response that matches any of them is retried.
                               type: array
@@ -7860,12 +9399,17 @@ spec:
                                     description: 'How the header is matched. `Present` and `Absent` take no `value`. One of:
                                       Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
                                     type: string
+                                    nullable: true
                                   name:
                                     description: The header's name, in lower case.
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The exact value, prefix or RE2 regular expression to match.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                              nullable: true
                             retriableRequestHeaders:
                               description: Conditions on request headers. Only a request that matches one of them, or one
                                 of the methods in `retryOn`, is retried.
@@ -7879,12 +9423,17 @@ spec:
                                     description: 'How the header is matched. `Present` and `Absent` take no `value`. One of:
                                       Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
                                     type: string
+                                    nullable: true
                                   name:
                                     description: The header's name, in lower case.
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The exact value, prefix or RE2 regular expression to match.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                              nullable: true
                             hostSelection:
                               type: array
                               items:
@@ -7897,19 +9446,27 @@ spec:
                                       those with `tags` (`OmitHostsWithTags`), or the priority levels that were already tried
                                       (`OmitPreviousPriorities`). One of: OmitHostsWithTags, OmitPreviousHosts, OmitPreviousPriorities.'
                                     type: string
+                                    nullable: true
                                   tags:
                                     description: The tags of the endpoints to avoid, for `OmitHostsWithTags`.
                                     type: object
                                     additionalProperties:
                                       type: string
+                                      nullable: true
+                                    nullable: true
                                   updateFrequency:
                                     description: 'The number of attempts before the tried priority levels are excluded, for
                                       `OmitPreviousPriorities`. Default: 2.'
                                     type: integer
+                                    nullable: true
+                                nullable: true
+                              nullable: true
                             hostSelectionMaxAttempts:
                               description: How many times another endpoint is chosen if `hostSelection` rejects one, before
                                 the last choice is used anyway. By default, 1.
                               type: integer
+                              nullable: true
+                          nullable: true
                         grpc:
                           description: The retries of gRPC calls.
                           type: object
@@ -7919,9 +9476,11 @@ spec:
                               description: The maximum number of retries after the first attempt; 0 disables retries. By default,
                                 1.
                               type: integer
+                              nullable: true
                             perTryTimeout:
                               description: The timeout of each attempt. By default, only the request timeout applies.
                               type: string
+                              nullable: true
                             backOff:
                               description: The exponential back-off between attempts. Each delay is random, below a bound
                                 that grows with each retry.
@@ -7931,9 +9490,12 @@ spec:
                                 baseInterval:
                                   description: The bound for the delay before the first retry. By default, 25ms.
                                   type: string
+                                  nullable: true
                                 maxInterval:
                                   description: The longest delay between two attempts. By default, ten times `baseInterval`.
                                   type: string
+                                  nullable: true
+                              nullable: true
                             rateLimitedBackOff:
                               description: The back-off that replaces `backOff` if a response header says when the client
                                 may retry.
@@ -7951,13 +9513,19 @@ spec:
                                       name:
                                         description: The header's name, in lower case.
                                         type: string
+                                        nullable: true
                                       format:
                                         description: 'Whether the value is a delay in `Seconds` or a `UnixTimestamp`. One
                                           of: Seconds, UnixTimestamp.'
                                         type: string
+                                        nullable: true
+                                    nullable: true
+                                  nullable: true
                                 maxInterval:
                                   description: The longest delay that a header may ask for. By default, 5m.
                                   type: string
+                                  nullable: true
+                              nullable: true
                             retryOn:
                               description: The gRPC statuses to retry. By default, `Canceled`, `ResourceExhausted` and `Unavailable`,
                                 as well as connection failures, resets, refused streams and gateway errors.
@@ -7965,6 +9533,12 @@ spec:
                               items:
                                 description: 'One of: Canceled, DeadlineExceeded, Internal, ResourceExhausted, Unavailable.'
                                 type: string
+                                nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -8037,6 +9611,8 @@ spec:
                 type: array
                 items:
                   type: integer
+                  nullable: true
+                nullable: true
               expectedGrpcStatuses:
                 description: The gRPC statuses that count as successes if the application sends them. At most 32.
                 type: array
@@ -8045,14 +9621,18 @@ spec:
                     INTERNAL, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAUTHENTICATED,
                     UNAVAILABLE, UNIMPLEMENTED, UNKNOWN.'
                   type: string
+                  nullable: true
+                nullable: true
               errorPercentage:
                 description: The percentage of calls that may fail, for any reason, without being a problem. From 0, the default,
                   to 50.
                 type: number
+                nullable: true
               latencyP95:
                 description: The acceptable 95th percentile of the latency. The service is not reported as slow while 95%
                   of its requests take at most this long.
                 type: string
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -8126,6 +9706,7 @@ spec:
                 description: 'Whether at least one proxy is ready on all ports of the service. The control plane maintains
                   it. One of: Available, Unavailable. Default: ''Unavailable''.'
                 type: string
+                nullable: true
               selector:
                 description: The proxies that serve the service. Set at most one of the fields.
                 type: object
@@ -8136,6 +9717,8 @@ spec:
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   dataplaneRef:
                     description: A reference to a single Dataplane.
                     type: object
@@ -8144,6 +9727,8 @@ spec:
                       name:
                         description: The name of the Dataplane.
                         type: string
+                        nullable: true
+                    nullable: true
                   dataplaneLabels:
                     description: Selects the Dataplanes that have all of these labels. An empty selector selects none.
                     type: object
@@ -8154,6 +9739,10 @@ spec:
                         type: object
                         additionalProperties:
                           type: string
+                          nullable: true
+                        nullable: true
+                    nullable: true
+                nullable: true
               ports:
                 type: array
                 items:
@@ -8164,16 +9753,22 @@ spec:
                     name:
                       description: The name by which a policy's `sectionName` refers to the port.
                       type: string
+                      nullable: true
                     port:
                       description: The port number that clients call.
                       type: integer
+                      nullable: true
                     targetPort:
                       description: The port number or the name of the inbound that receives the traffic. By default, `port`.
                       x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
                     appProtocol:
                       description: 'The application protocol: `tcp`, `http`, `http2`, `grpc` or `kafka`. Any other, such as
                         `https` or `kubernetes.io/ws`, is proxied as TCP. Default: ''tcp''.'
                       type: string
+                      nullable: true
+                  nullable: true
+                nullable: true
               identities:
                 description: The identities that clients accept from the service's proxies. The control plane maintains them.
                 type: array
@@ -8185,15 +9780,21 @@ spec:
                     type:
                       description: 'Whether `value` is a `kuma.io/service` tag or a SPIFFE ID. One of: ServiceTag, SpiffeID.'
                       type: string
+                      nullable: true
                     value:
                       description: The service tag or the SPIFFE ID.
                       type: string
+                      nullable: true
+                  nullable: true
+                nullable: true
               floatingAddresses:
                 description: Up to 16 IP addresses that move between the service's hosts, as with keepalived. Callers that
                   use them get mTLS, and verify the service's identity. The hosts need transparent proxying.
                 type: array
                 items:
                   type: string
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -8378,36 +9979,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -8426,37 +10039,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     rules:
                       type: array
                       items:
@@ -8484,41 +10109,61 @@ spec:
                                         Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService,
                                         MeshServiceSubset, MeshSubset.'
                                       type: string
+                                      nullable: true
                                     name:
                                       description: The name of the service.
                                       type: string
+                                      nullable: true
                                     tags:
                                       description: The tags that the service's instances must have. Only for `MeshServiceSubset`.
                                       type: object
                                       additionalProperties:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     mesh:
                                       description: Must not be set. The destination is always in the route's own mesh.
                                       type: string
+                                      nullable: true
                                     proxyTypes:
                                       description: Must not be set for a destination.
                                       type: array
                                       items:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     namespace:
                                       description: The Kubernetes namespace of the service in `name`.
                                       type: string
+                                      nullable: true
                                     labels:
                                       description: Selects the service by its labels. It cannot be combined with `name` or
                                         `namespace`.
                                       type: object
                                       additionalProperties:
                                         type: string
+                                        nullable: true
+                                      nullable: true
                                     sectionName:
                                       description: The name of the service's port.
                                       type: string
+                                      nullable: true
                                     weight:
                                       description: 'The destination''s share of the traffic, relative to the sum of all weights
                                         in the rule. Default: 1.'
                                       type: integer
+                                      nullable: true
                                     port:
                                       description: The number of the service's port. A MeshMultiZoneService requires it.
                                       type: integer
+                                      nullable: true
+                                  nullable: true
+                                nullable: true
+                            nullable: true
+                        nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -8606,36 +10251,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               to:
                 type: array
                 items:
@@ -8653,37 +10310,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The timeouts of connections and of HTTP requests. The defaults are for fields that none
                         of the applicable MeshTimeouts sets. The mesh's default policies may set other values.
@@ -8693,11 +10362,13 @@ spec:
                         connectionTimeout:
                           description: The time in which a connection must be established. By default, 5s.
                           type: string
+                          nullable: true
                         idleTimeout:
                           description: The time after which a connection without traffic is closed; `0s` disables it. By default,
                             1h, or 5m at the listeners of a builtin gateway. A proxy may close its own pooled HTTP connections
                             earlier.
                           type: string
+                          nullable: true
                         http:
                           description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
                             are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may
@@ -8709,22 +10380,31 @@ spec:
                               description: The time allowed from the end of a request to the end of its response, including
                                 all retries. By default, 15s.
                               type: string
+                              nullable: true
                             streamIdleTimeout:
                               description: The time for which a request and its response may have no activity. By default,
                                 30m, or 5s at the listeners of a builtin gateway.
                               type: string
+                              nullable: true
                             maxStreamDuration:
                               description: The maximum total duration of a request and its response. By default, there is
                                 no limit. Proxies do not apply it to the protocol `grpc`.
                               type: string
+                              nullable: true
                             maxConnectionDuration:
                               description: The age at which a connection is drained and closed. By default, there is no limit.
                                 It does not apply to the protocol `grpc`.
                               type: string
+                              nullable: true
                             requestHeadersTimeout:
                               description: The time in which all headers of a request must arrive. By default, there is no
                                 limit, or 500ms at the listeners of a builtin gateway.
                               type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -8742,37 +10422,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The timeouts of connections and of HTTP requests. The defaults are for fields that none
                         of the applicable MeshTimeouts sets. The mesh's default policies may set other values.
@@ -8782,11 +10474,13 @@ spec:
                         connectionTimeout:
                           description: The time in which a connection must be established. By default, 5s.
                           type: string
+                          nullable: true
                         idleTimeout:
                           description: The time after which a connection without traffic is closed; `0s` disables it. By default,
                             1h, or 5m at the listeners of a builtin gateway. A proxy may close its own pooled HTTP connections
                             earlier.
                           type: string
+                          nullable: true
                         http:
                           description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
                             are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may
@@ -8798,22 +10492,31 @@ spec:
                               description: The time allowed from the end of a request to the end of its response, including
                                 all retries. By default, 15s.
                               type: string
+                              nullable: true
                             streamIdleTimeout:
                               description: The time for which a request and its response may have no activity. By default,
                                 30m, or 5s at the listeners of a builtin gateway.
                               type: string
+                              nullable: true
                             maxStreamDuration:
                               description: The maximum total duration of a request and its response. By default, there is
                                 no limit. Proxies do not apply it to the protocol `grpc`.
                               type: string
+                              nullable: true
                             maxConnectionDuration:
                               description: The age at which a connection is drained and closed. By default, there is no limit.
                                 It does not apply to the protocol `grpc`.
                               type: string
+                              nullable: true
                             requestHeadersTimeout:
                               description: The time in which all headers of a request must arrive. By default, there is no
                                 limit, or 500ms at the listeners of a builtin gateway.
                               type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -8838,9 +10541,12 @@ spec:
                               type:
                                 description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
+                                nullable: true
                               value:
                                 description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                 type: string
+                                nullable: true
+                            nullable: true
                           sni:
                             description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
@@ -8849,9 +10555,14 @@ spec:
                               type:
                                 description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
+                                nullable: true
                               value:
                                 description: The server name.
                                 type: string
+                                nullable: true
+                            nullable: true
+                        nullable: true
+                      nullable: true
                     default:
                       description: The timeouts of connections and of HTTP requests. The defaults are for fields that none
                         of the applicable MeshTimeouts sets. The mesh's default policies may set other values.
@@ -8861,11 +10572,13 @@ spec:
                         connectionTimeout:
                           description: The time in which a connection must be established. By default, 5s.
                           type: string
+                          nullable: true
                         idleTimeout:
                           description: The time after which a connection without traffic is closed; `0s` disables it. By default,
                             1h, or 5m at the listeners of a builtin gateway. A proxy may close its own pooled HTTP connections
                             earlier.
                           type: string
+                          nullable: true
                         http:
                           description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
                             are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may
@@ -8877,22 +10590,31 @@ spec:
                               description: The time allowed from the end of a request to the end of its response, including
                                 all retries. By default, 15s.
                               type: string
+                              nullable: true
                             streamIdleTimeout:
                               description: The time for which a request and its response may have no activity. By default,
                                 30m, or 5s at the listeners of a builtin gateway.
                               type: string
+                              nullable: true
                             maxStreamDuration:
                               description: The maximum total duration of a request and its response. By default, there is
                                 no limit. Proxies do not apply it to the protocol `grpc`.
                               type: string
+                              nullable: true
                             maxConnectionDuration:
                               description: The age at which a connection is drained and closed. By default, there is no limit.
                                 It does not apply to the protocol `grpc`.
                               type: string
+                              nullable: true
                             requestHeadersTimeout:
                               description: The time in which all headers of a request must arrive. By default, there is no
                                 limit, or 500ms at the listeners of a builtin gateway.
                               type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -8980,36 +10702,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -9027,37 +10761,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The mTLS mode of inbounds, and the TLS versions and ciphers that a proxy uses in both directions.
                       type: object
@@ -9073,21 +10819,30 @@ spec:
                               description: 'The oldest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
                                 TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
+                              nullable: true
                             max:
                               description: 'The newest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
                                 TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
+                              nullable: true
+                          nullable: true
                         tlsCiphers:
                           description: The allowed cipher suites for TLS 1.2, such as `ECDHE-RSA-AES128-GCM-SHA256`. They
                             require a top-level `targetRef` of the kind `Mesh`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         mode:
                           description: 'Whether inbounds require mTLS (`Strict`) or also accept plaintext (`Permissive`).
                             By default, the `mode` of the Mesh''s enabled CA backend, or else `Strict`. One of: Permissive,
                             Strict.'
                           type: string
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -9110,21 +10865,30 @@ spec:
                               description: 'The oldest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
                                 TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
+                              nullable: true
                             max:
                               description: 'The newest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
                                 TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
+                              nullable: true
+                          nullable: true
                         tlsCiphers:
                           description: The allowed cipher suites for TLS 1.2, such as `ECDHE-RSA-AES128-GCM-SHA256`. They
                             require a top-level `targetRef` of the kind `Mesh`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         mode:
                           description: 'Whether inbounds require mTLS (`Strict`) or also accept plaintext (`Permissive`).
                             By default, the `mode` of the Mesh''s enabled CA backend, or else `Strict`. One of: Permissive,
                             Strict.'
                           type: string
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -9212,36 +10976,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               default:
                 description: The tracing settings.
                 type: object
@@ -9259,6 +11035,7 @@ spec:
                           description: 'The type of collector. The field of the same name holds its settings. One of: Datadog,
                             OpenTelemetry, Zipkin.'
                           type: string
+                          nullable: true
                         zipkin:
                           description: A Zipkin collector.
                           type: object
@@ -9267,16 +11044,21 @@ spec:
                             url:
                               description: The URL to which spans are sent, such as `http://zipkin:9411/api/v2/spans`.
                               type: string
+                              nullable: true
                             traceId128bit:
                               description: Whether new trace IDs have 128 bits instead of 64. By default, false.
                               type: boolean
+                              nullable: true
                             apiVersion:
                               description: 'The encoding of spans: JSON or Protobuf. One of: httpJson, httpProto. Default:
                                 ''httpJson''.'
                               type: string
+                              nullable: true
                             sharedSpanContext:
                               description: 'Whether the client and server spans of a request share one span ID. Default: True.'
                               type: boolean
+                              nullable: true
+                          nullable: true
                         datadog:
                           description: A Datadog agent.
                           type: object
@@ -9285,10 +11067,13 @@ spec:
                             url:
                               description: The agent's URL, as `http://host:port`.
                               type: string
+                              nullable: true
                             splitService:
                               description: 'Whether the Datadog service name includes the direction and the destination, as
                                 in `web_INBOUND` and `web_OUTBOUND_backend`. Default: False.'
                               type: boolean
+                              nullable: true
+                          nullable: true
                         openTelemetry:
                           description: An OpenTelemetry collector. Set exactly one of the fields.
                           type: object
@@ -9298,6 +11083,7 @@ spec:
                               description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
                                 Default: ''''.'
                               type: string
+                              nullable: true
                             backendRef:
                               description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                               type: object
@@ -9306,12 +11092,19 @@ spec:
                                 kind:
                                   description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                   type: string
+                                  nullable: true
                                 labels:
                                   description: The labels that the resource must have. If several resources match, the first
                                     by name is used.
                                   type: object
                                   additionalProperties:
                                     type: string
+                                    nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
                   sampling:
                     description: The percentages of requests to trace. Each is an integer or a decimal string, from 0 to 100.
                       A sampling decision that the caller has already made is kept.
@@ -9322,13 +11115,17 @@ spec:
                         description: The upper limit on the percentage of traced requests, applied after `client` and `random`.
                           By default, 100.
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
                       client:
                         description: The percentage to trace of the requests that have the header `x-client-trace-id`. By
                           default, 100.
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
                       random:
                         description: The percentage to trace of all other requests. By default, 100.
                         x-kubernetes-preserve-unknown-fields: true
+                        nullable: true
+                    nullable: true
                   tags:
                     type: array
                     items:
@@ -9339,9 +11136,11 @@ spec:
                         name:
                           description: The tag's name.
                           type: string
+                          nullable: true
                         literal:
                           description: A fixed value for the tag.
                           type: string
+                          nullable: true
                         header:
                           description: A request header that supplies the tag's value.
                           type: object
@@ -9350,9 +11149,15 @@ spec:
                             name:
                               description: The header's name.
                               type: string
+                              nullable: true
                             default:
                               description: The value to use if the request does not have the header.
                               type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -9460,36 +11265,48 @@ spec:
                       kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                       MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
+                    nullable: true
                   name:
                     description: The name of the resource or service to select.
                     type: string
+                    nullable: true
                   tags:
                     description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                       and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   mesh:
                     description: Must not be set. The target is always in the policy's own mesh.
                     type: string
+                    nullable: true
                   proxyTypes:
                     description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
                       `MeshSubset`.
                     type: array
                     items:
                       type: string
+                      nullable: true
+                    nullable: true
                   namespace:
                     description: The Kubernetes namespace of the resource in `name`.
                     type: string
+                    nullable: true
                   labels:
                     description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
+                      nullable: true
+                    nullable: true
                   sectionName:
                     description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
                       no name.
                     type: string
+                    nullable: true
+                nullable: true
               from:
                 type: array
                 items:
@@ -9508,37 +11325,49 @@ spec:
                             of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
                             MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
+                          nullable: true
                         name:
                           description: The name of the resource or service to select.
                           type: string
+                          nullable: true
                         tags:
                           description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
                             and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         mesh:
                           description: Must not be set. The target is always in the policy's own mesh.
                           type: string
+                          nullable: true
                         proxyTypes:
                           description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
                             and `MeshSubset`.
                           type: array
                           items:
                             type: string
+                            nullable: true
+                          nullable: true
                         namespace:
                           description: The Kubernetes namespace of the resource in `name`.
                           type: string
+                          nullable: true
                         labels:
                           description: Selects all resources that have these labels. It cannot be combined with `name` or
                             `namespace`.
                           type: object
                           additionalProperties:
                             type: string
+                            nullable: true
+                          nullable: true
                         sectionName:
                           description: Selects a single service port or Dataplane inbound by its name, or by its number if
                             it has no name.
                           type: string
+                          nullable: true
+                      nullable: true
                     default:
                       description: The decision about the selected clients' traffic.
                       type: object
@@ -9549,6 +11378,10 @@ spec:
                             it in the statistics as traffic that `Deny` would reject. One of: Allow, AllowWithShadowDeny,
                             Deny.'
                           type: string
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
               rules:
                 type: array
                 items:
@@ -9577,9 +11410,12 @@ spec:
                                   type:
                                     description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
+                                    nullable: true
                                   value:
                                     description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               sni:
                                 description: A condition on the server name (SNI) in the client's TLS handshake.
                                 type: object
@@ -9588,9 +11424,14 @@ spec:
                                   type:
                                     description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The server name.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
                         allowWithShadowDeny:
                           description: The clients to allow, but to count in the statistics as if they were denied. Use it
                             to try out a denial.
@@ -9608,9 +11449,12 @@ spec:
                                   type:
                                     description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
+                                    nullable: true
                                   value:
                                     description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               sni:
                                 description: A condition on the server name (SNI) in the client's TLS handshake.
                                 type: object
@@ -9619,9 +11463,14 @@ spec:
                                   type:
                                     description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The server name.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
                         allow:
                           description: The clients to allow, unless a `deny` list matches them.
                           type: array
@@ -9638,9 +11487,12 @@ spec:
                                   type:
                                     description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
+                                    nullable: true
                                   value:
                                     description: A SPIFFE ID or a prefix of one, such as `spiffe://default.east.mesh.local/service/web`.
                                     type: string
+                                    nullable: true
+                                nullable: true
                               sni:
                                 description: A condition on the server name (SNI) in the client's TLS handshake.
                                 type: object
@@ -9649,9 +11501,17 @@ spec:
                                   type:
                                     description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                     type: string
+                                    nullable: true
                                   value:
                                     description: The server name.
                                     type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -9726,9 +11586,12 @@ spec:
                   kri:
                     description: The KRI (Kuma resource identifier) of the MeshIdentity.
                     type: string
+                    nullable: true
+                nullable: true
               trustDomain:
                 description: 'The trust domain: the part of a SPIFFE ID between `spiffe://` and the path.'
                 type: string
+                nullable: true
               caBundles:
                 type: array
                 items:
@@ -9739,6 +11602,7 @@ spec:
                     type:
                       description: 'The format of the certificates. Only `Pem` is supported. One of: Pem.'
                       type: string
+                      nullable: true
                     pem:
                       description: CA certificates in PEM format.
                       type: object
@@ -9747,6 +11611,10 @@ spec:
                         value:
                           description: One or more PEM-encoded certificates.
                           type: string
+                          nullable: true
+                      nullable: true
+                  nullable: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -9825,9 +11693,11 @@ spec:
               address:
                 description: The IP address or DNS name that other zones connect to.
                 type: string
+                nullable: true
               port:
                 description: The port that other zones connect to.
                 type: integer
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object
@@ -9976,6 +11846,7 @@ spec:
               enabled:
                 description: Whether the zone's services are offered to the other zones. By default, true.
                 x-kubernetes-preserve-unknown-fields: true
+                nullable: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
             type: object

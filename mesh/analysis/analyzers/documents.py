@@ -1,4 +1,4 @@
-"""Analyzers of a single document: deprecations, unknown fields, regular expressions and access roles."""
+"""Analyzers of a single document: deprecations, regular expressions and access roles."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from mesh.admission.removed_forms import find_removed_forms
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Category, Needs, analyzer, verbatim
-from mesh.documents.codec import unknown_fields
 from mesh.kinds.base import no_warnings, required
 from mesh.kinds.security.accessrole import AccessRole
 from mesh.kinds.traffic import meshglobalratelimit
@@ -24,15 +23,6 @@ def check_deprecations(resource: Resource, context: AnalysisContext) -> Iterator
     """Report deprecated fields and values with Kuma's messages, and other warnings specific to the resource kind."""
     for warning in validation.warnings(resource):
         yield about(resource, "deprecated", "uses a discouraged form", warning)
-
-
-@analyzer("unknown-field", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
-def check_unknown_fields(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report the fields that a kind does not have, and that are therefore not stored."""
-    for path in unknown_fields(required(context.write).sent[resource.key].document):
-        yield about(
-            resource, "unknown-field", "has an unknown field", f"{path}: {kuma_versions.WITHOUT_EFFECT}"
-        )
 
 
 @analyzer("deprecated", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)

@@ -249,7 +249,7 @@ def trust_zones(mesh: str, yes: bool, output: str, connection: Connection) -> No
 
 
 def _identity_in(source: str, mesh: str) -> Document:
-    documents = read([source], {})
+    documents = read([source], None)
     resources = [
         decode_document(position, {"mesh": mesh, **document}) for position, document in enumerate(documents)
     ]

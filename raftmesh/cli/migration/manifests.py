@@ -29,7 +29,7 @@ def add_manifests(inventory: GlobalInventory, files: Sequence[str]) -> None:
         for documents in (inventory.own.documents, *inventory.copies.values())
         for document in documents
     }
-    for manifest in _items(read(files, {})):
+    for manifest in _items(read(files, None)):
         if manifest.get("kind") == "ConfigMap" and at(manifest, "metadata").get("name") == CLUSTER_ID.name:
             inventory.cluster_id = inventory.cluster_id or str(at(manifest, "data").get("config", ""))
         document = _document(manifest)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
+from mesh.admission.mistakes import may_have_mistakes
 from mesh.kinds.base import Kds
 from mesh.proxies.self_registration import FOR_PROXY
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -156,13 +157,18 @@ def copy_document(document: Document, present: Mapping[str, Mapping[str, Any]]) 
 def copy_operation(document: Document) -> Document:
     """Return the operation that copies a document, even if it is a policy that proxies cannot enforce (ADR 162)."""
     as_it_was = {"initialPolicies": False} if document["type"] in POLICY_KINDS else {}
-    return {"op": "put", "resource": document, **as_it_was}
+    return {"op": "put", "resource": document, **as_it_was, **_leniency(document)}
 
 
 def takeover_operation(document: Document) -> Document:
     """Return the operation that writes a document as zones know it, without adding labels or default policies."""
     copy = {name: value for name, value in document.items() if name not in _NOT_COPIED}
-    return {"op": "put", "resource": copy, "initialPolicies": False, "addLabels": False}
+    return {"op": "put", "resource": copy, "initialPolicies": False, "addLabels": False, **_leniency(copy)}
+
+
+def _leniency(document: Document) -> Document:
+    """Return the flag with which a copy is accepted as its source accepted it. An older Global rejects the flag."""
+    return {"lenient": True} if may_have_mistakes(document) else {}
 
 
 # --- dry runs -------------------------------------------------------------------------------

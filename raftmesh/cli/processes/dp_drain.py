@@ -24,7 +24,7 @@ from dp.linux.sockets import sockets_of
 from dp.options import POD_WORK_DIR, default_work_dir
 from dp.transparent_proxy.connections import describe_links
 from dp.workdir import BOOTSTRAP, runner_process
-from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import mesh_option
@@ -45,7 +45,7 @@ _CALLS = re.compile(
 )
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument("name", required=False, help="the name of a Dataplane (default: the proxy of this host)")
 @click.option(
     "--reason", default="", help="an explanation that `get`, `inspect`, `doctor` and the web UI show"

@@ -10,10 +10,11 @@ from http import HTTPStatus
 import click
 import msgspec
 
+from mesh.admission.mistakes import find_mistakes
 from mesh.kinds.base import Kind
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
-from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import (
@@ -30,11 +31,13 @@ from raftmesh.cli.names import (
 from raftmesh.cli.parameters import FILE, exclusive, output_option, reason_option
 from raftmesh.cli.resources.apply import OUTPUTS
 from raftmesh.cli.resources.documents import (
+    Input,
     read_input,
     recursive_option,
     var_option,
     variables,
 )
+from raftmesh.cli.resources.locations import field_lines
 from raftmesh.cli.resources.plan import Key
 from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.resources.writing.preconditions import (
@@ -48,7 +51,7 @@ from raftmesh_api.guards import Guard
 from raftmesh_api.transactions import Delete, Plan, Result
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "kind_name",
     metavar="[TYPE]",
@@ -105,10 +108,7 @@ def delete(
     exclusive({"TYPE": kind_name, "-f": files}, required=True)
     if files:
         exclusive({"-f": files, "--mesh": is_mesh_given()})
-        keys: list[Key] = [
-            resource.key
-            for resource, _ in read_input(files, variables(pairs), recursive=recursive).writable()
-        ]
+        keys: list[Key] = _declared_keys(read_input(files, variables(pairs), recursive=recursive))
     elif recursive or pairs:
         raise CommandError("-R and -v: require -f")
     else:
@@ -207,3 +207,12 @@ class _Deleter:
             return ()
         warnings = planned.results[0].warnings if planned.results else ()
         return (Result(kind.name, mesh, name, "deleted", warnings=warnings),)
+
+
+def _declared_keys(given: Input) -> list[Key]:
+    """Return the keys of the documents. Raises CommandError for a mistake that may name another resource."""
+    writable = given.writable()
+    for _, document in writable:
+        if mistakes := [each for each in find_mistakes(document) if not each.field.startswith("spec.")]:
+            raise CommandError(f"resource[{document.position}] is not valid{field_lines(document, mistakes)}")
+    return [resource.key for resource, _ in writable]

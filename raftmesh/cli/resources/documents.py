@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import click
 
 from mesh.documents.codec import decode
-from mesh.errors import BadRequest, Invalid
+from mesh.errors import BadRequest, Invalid, closest
 from mesh.formats.yaml_loader import YamlError, load_all
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -22,6 +22,7 @@ from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import FILE
 from raftmesh.cli.resources.locations import Loaded, Steps, annotation, field_lines
+from raftmesh.cli.template_variables import VARIABLE
 from raftmesh.client.transport import RequestFailed, download
 
 FILE_BYTES_MAX = 64 << 20
@@ -32,7 +33,7 @@ _NAMED_MAX = 10
 _SEARCHED_FILES_MAX = 10_000  # in a folder that is skipped
 # A comma separates two variables only where another name and "=" follow: values may hold commas.
 _PAIRS = re.compile(r",(?=[A-Za-z_][\w.-]*=)")
-_VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
+_COMMENT_LINE = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _DECLARED_KIND = re.compile(rb"""\b(?:type|kind)["']?\s*:\s*["']?(\w+)""")
 
 file_option = click.option(
@@ -63,7 +64,7 @@ class Input(NamedTuple):
     """The documents that a command has read.
 
     Attributes:
-        documents: Send these, not the decoded resources: the control plane warns about unknown fields.
+        documents: Send these, not the decoded resources: the control plane rejects unknown fields.
         gaps: One sentence for each place that may hold more documents, but was not read.
     """
 
@@ -129,23 +130,22 @@ def type_annotation(document: Mapping[str, Any], reason: str) -> str:
     return annotation(document, "kind" if "apiVersion" in document else "type", reason)
 
 
-def read(sources: Sequence[str], values: Mapping[str, str]) -> list[dict[str, Any]]:
+def read(sources: Sequence[str], values: Mapping[str, str] | None) -> list[dict[str, Any]]:
     """Return the documents of all sources, in order. Raises CommandError, which names the source."""
     return [*read_input(sources, values).documents]
 
 
 def read_input(
     sources: Sequence[str],
-    values: Mapping[str, str],
+    values: Mapping[str, str] | None,
     *,
     recursive: bool = False,
     allow_empty: bool = False,
-    require_values: bool = False,
 ) -> Input:
     """Read documents from the sources, by default standard input, and warn about skipped input. Raises CommandError.
 
     Args:
-        require_values: Fail if a template variable is unset or empty, instead of keeping or blanking it.
+        values: The template variables; None if the sources are no templates.
     """
     result, folders = Input([], []), _Folders(recursive)
     for source in sources or ["-"]:
@@ -155,9 +155,10 @@ def read_input(
             raise Unreadable(f"{source}: no *.yaml, *.yml or *.json file in this directory{remedy}")
         for name in names:
             folders.visited.add(os.path.realpath(name))
-            _add_rendered(
-                result, "standard input" if name == "-" else name, _text(name), values, require_values
-            )
+            shown, text = "standard input" if name == "-" else name, _text(name)
+            parsed = parse(shown, text if values is None else _rendered(shown, text, values))
+            result.documents.extend(parsed.documents)
+            result.gaps.extend(parsed.gaps)
     for position, document in enumerate(result.documents):
         document.position = position
     result.gaps.extend(folders.gaps())
@@ -265,35 +266,20 @@ def _text(name: str) -> str:
         raise CommandError(f"{name}: not valid UTF-8 at byte {error.start}") from None
 
 
-def _add_rendered(
-    result: Input, name: str, text: str, values: Mapping[str, str], require_values: bool
-) -> None:
-    """Replace mustache variables, and add the documents. A variable without a value becomes empty, as in kumactl."""
+def _rendered(name: str, text: str, values: Mapping[str, str]) -> str:
+    """Replace each `{{ NAME }}`. Raises CommandError if one outside of a comment line has no value."""
     # An empty value counts as none: `-v key=$KEY` would erase a Secret if the shell has no KEY.
-    missing = list(dict.fromkeys(var for var in _VARIABLE.findall(text) if not values.get(var)))[:_NAMED_MAX]
-    problem = f"no value for {', '.join(f'{{{{ {var} }}}}' for var in missing)}"
-    remedy = f"set {' '.join(f'-v {var}=VALUE' for var in missing)}"
-    if missing and require_values:
+    used = VARIABLE.findall(_COMMENT_LINE.sub("", text)) if "{{" in text else ()
+    if missing := list(dict.fromkeys(var for var in used if not values.get(var)))[:_NAMED_MAX]:
+        problem = f"no value for {', '.join(f'{{{{ {var} }}}}' for var in missing)}"
+        hints = (
+            f" (did you mean {var}, not {similar}?)"
+            for var in missing
+            if (similar := closest(var, values.keys() - used))
+        )
+        remedy = f"set {' '.join(f'-v {var}=VALUE' for var in missing)}{''.join(hints)}"
         raise CommandError(f"{name}: {problem}; {remedy}")
-    try:
-        parsed = parse(name, _VARIABLE.sub(lambda match: values.get(match[1], ""), text) if values else text)
-    except CommandError as error:
-        if not missing:
-            raise
-        reason = str(error).removeprefix(f"{name}: ")
-        raise CommandError(f"{name}: {problem}; {remedy}. Without it: {reason}") from None
-    if missing and values:
-        if any(map(_lacks_mesh_or_key, parsed.documents)):
-            raise CommandError(f"{name}: {problem}; {remedy}")
-        warn(f"{name}: {problem}, so it is replaced with an empty string; {remedy}")
-    result.documents.extend(parsed.documents)
-    result.gaps.extend(parsed.gaps)
-
-
-def _lacks_mesh_or_key(document: Loaded) -> bool:
-    """Return whether an empty variable may have moved a document to the default mesh, or erased a key."""
-    is_secret = document.get("type") in ("Secret", "GlobalSecret")
-    return not document.get("mesh", True) or (is_secret and not document.get("data"))
+    return VARIABLE.sub(lambda match: values.get(match[1], match[0]), text)
 
 
 def parse(name: str, text: str) -> Input:

@@ -18,7 +18,7 @@ import orjson
 
 from mesh.documents.field_diff import field_changes, of_document
 from mesh.registry import Kind
-from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kinds import kind_of
@@ -48,7 +48,7 @@ _since_option = click.option(
 )
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "kind_name",
     metavar="[KIND]",
@@ -200,7 +200,7 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
         print("No changes by users were found; --all includes those of the control plane", file=sys.stderr)
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "kind_name",
     metavar="KIND",
@@ -241,7 +241,7 @@ def _document(client: Client, kind: Kind, mesh: str, name: str) -> Any:
     return None if response.status == 404 else response.body
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "kind_name",
     metavar="[KIND]",

@@ -25,6 +25,7 @@ Steps = tuple[str | int, ...]
 _VALUE_CHARS_MAX = 40
 _WRONG_TYPE = re.compile(r'must be of type ([a-z ]+): "(\w+)"')
 _ONE_OF = re.compile(r"should be one of \[(.*)\]")
+_DID_YOU_MEAN = re.compile(r"; (did you mean \S+)$")
 _POSITION = re.compile(r"\[(\d+)\]")
 _TYPE_NAMES = {
     "integer": "an integer",
@@ -73,7 +74,11 @@ def annotation(document: object, field: str = "", reason: str = "") -> str:
 
 def field_lines(document: object, errors: Iterable[tuple[str, str]]) -> str:
     """Return kumactl's line for each invalid field, each followed by its annotation."""
-    return "".join(f"\n* {field}: {reason}{annotation(document, field, reason)}" for field, reason in errors)
+    lines = []
+    for field, reason in errors:
+        note = annotation(document, field, reason)
+        lines.append(f"\n* {field}: {_DID_YOU_MEAN.sub('', reason) if note else reason}{note}")
+    return "".join(lines)
 
 
 def annotated_warning(document: object, warning: str) -> str:
@@ -130,9 +135,8 @@ def _resolve(value: Any, field: str) -> tuple[Steps, Any, str]:
 def _suggestion(document: Loaded, field: str, reason: str, value: Any, rest: str) -> str:
     if reason.startswith("invalid resource type"):
         return _did_you_mean(str(value), [kind.name for kind in KINDS.values() if kind.path])
-    if reason.startswith("unknown field"):
-        parent, _, name = field.rpartition(".")
-        return _did_you_mean(name, _known_fields(document, parent))
+    if match := _DID_YOU_MEAN.search(reason):
+        return match[1]
     if reason.startswith("the origin label must be set to") and value in ("global", "zone"):
         return f"if this is a copy from {'Global' if value == 'global' else 'a zone'}, change it there"
     if reason == "in body is required" and isinstance(value, dict):

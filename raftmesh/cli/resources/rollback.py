@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from mesh.registry import CREDENTIAL_KINDS
-from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, complete_references, mesh_option, named_resource, stored_name
@@ -33,7 +33,7 @@ from raftmesh.client.client import Client, reason_headers
 from raftmesh_api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, REVERTED_STATES, CommitSummary
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "kind_name",
     metavar="[KIND]",
@@ -82,7 +82,7 @@ def rollback(
     return _restore(client, query, to, safeguards, reason or f"rollback to {to}", output)
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "index",
     type=click.IntRange(1),

@@ -16,7 +16,7 @@ import click
 import msgspec
 
 from mesh.resource import ResourceKey
-from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
@@ -42,7 +42,7 @@ _DIGEST_PATHS = (f"labels.{DIGEST}", f"labels.{KEY}")
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the value of a label
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument("folder", metavar="DIR", type=PATH, help="the folder; its subfolders are also read")
 @click.option(
     "--name",
@@ -89,7 +89,6 @@ def sync(
         variables(pairs),
         recursive=True,
         allow_empty=flags.allow_mass_deletion,
-        require_values=True,
     )
     client, declared = connection.client(), _declared(given, name)
     with Progress() as progress:

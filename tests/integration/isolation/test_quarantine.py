@@ -23,8 +23,9 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.view.live import LiveView
 from cp.services import controller as generators
+from mesh.admission.mistakes import find_mistakes
 from mesh.analysis.proxy_state import failed_resources
-from mesh.documents.codec import to_json, unknown_fields
+from mesh.documents.codec import to_json
 from mesh.limits import ORDINARY_PORTS, WORK_MAX
 from mesh.quarantine.failures import failures, recorded_failures
 from mesh.quarantine.substitutes import EffectiveView, effective
@@ -143,7 +144,7 @@ async def test_a_quarantined_resource_appears_in_its_status_the_problems_and_a_m
     assert effective(world.live.view).get(*failure.key) is None
     document = orjson.loads(with_failure(to_json(stored), failure))
     assert document["status"]["conditions"][0]["reason"] == "Quarantined"
-    assert not unknown_fields(document), "what was read can be applied again"
+    assert not find_mistakes(document), "what was read can be applied again"
     assert [(each.code, each.name) for each in failed_resources(world.live.view)] == [("quarantined", "t")]
     assert (
         b'resource_failures{mesh="default",reason="Quarantined",resource_type="MeshTimeout"} 1'

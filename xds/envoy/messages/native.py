@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from mesh.formats.durations import parse_ns
@@ -12,29 +12,32 @@ from xds import proto
 
 _ANY, _DURATION, _WELL_KNOWN = "google.protobuf.Any", "google.protobuf.Duration", "google.protobuf."
 
+Unknown = tuple[str, Collection[str]]
+
 
 class Native(NamedTuple):
     """An Envoy message that was parsed from a user's YAML or JSON.
 
     Attributes:
-        unknown: The paths of the fields that were dropped because the message type does not define them.
+        unknown: The path of each field that was dropped because the message type does not define it, and the names
+            that it does define.
         size: The number of JSON values in the input.
     """
 
     message: Any
-    unknown: tuple[str, ...]
+    unknown: tuple[Unknown, ...]
     size: int
 
 
-def read(full_name: str, text: str, values_max: int = YAML_VALUES_MAX) -> Native:
+def read(full_name: str, text: str, values_max: int = YAML_VALUES_MAX, size_max: int = 0) -> Native:
     """Parse YAML or JSON into an Envoy message of the named type. Raises ValueError with the reason."""
     try:
-        value = load(text, values_max=values_max) if text.strip() else {}
+        value = load(text, values_max=values_max, size_max=size_max) if text.strip() else {}
     except YamlError as error:
         raise ValueError(str(error)) from None
     if not isinstance(value, dict):
         raise ValueError("it must be an object, in YAML or JSON")
-    unknown: list[str] = []
+    unknown: list[Unknown] = []
     try:
         known = _known(full_name, value, "", unknown)
         return Native(proto.from_json(full_name, known), tuple(unknown), _size(value))
@@ -48,7 +51,7 @@ def _size(value: Any) -> int:
     return 1 + sum(map(_size, value)) if isinstance(value, list) else 1
 
 
-def _known(full_name: str, value: Any, path: str, unknown: list[str]) -> Any:
+def _known(full_name: str, value: Any, path: str, unknown: list[Unknown]) -> Any:
     """Return a message's JSON without unknown fields, and append their paths to `unknown`."""
     if full_name == _DURATION and isinstance(value, str):
         return _seconds(value)
@@ -69,11 +72,11 @@ def _known(full_name: str, value: Any, path: str, unknown: list[str]) -> Any:
         if name in by_name:
             known[name] = _field(by_name[name], inner, at, unknown)
         elif name != "@type":
-            unknown.append(at)
+            unknown.append((at, by_name.keys()))
     return known
 
 
-def _field(field: Any, value: Any, path: str, unknown: list[str]) -> Any:
+def _field(field: Any, value: Any, path: str, unknown: list[Unknown]) -> Any:
     declared = field.message_type
     if declared is not None and declared.GetOptions().map_entry:
         declared = declared.fields_by_name["value"].message_type

@@ -6,12 +6,14 @@ all further changes of that resource.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from mesh.admission.mistakes import UNKNOWN, remedy_for
 from mesh.errors import FieldError
 from mesh.kinds.base import required
 from mesh.kinds.proxies.meshproxypatch import AnyMod, MeshProxyPatch
+from mesh.limits import ERRORS_MAX
 from xds.constraints import violations
 from xds.envoy.messages.native import Native, read
 from xds.envoy.policies.proxypatch import (
@@ -39,8 +41,14 @@ class Budget:
     left: int = PATCH_VALUES_WRITTEN_MAX
 
 
-def validation_errors(patch: MeshProxyPatch, budget: Budget | None = None) -> Iterator[FieldError]:
-    """Yield an error for each MeshProxyPatch `value` that is malformed, too large, or invalid for Envoy."""
+def validation_errors(
+    patch: MeshProxyPatch, budget: Budget | None = None, *, strict: bool = False
+) -> Iterator[FieldError]:
+    """Yield an error for each MeshProxyPatch `value` that is malformed, too large, or invalid for Envoy.
+
+    Args:
+        strict: Whether a field that Envoy's API does not define is an error, too.
+    """
     budget = budget or Budget()
     if budget.left <= 0:
         limit = f"the patches of one transaction may have at most {PATCH_VALUES_WRITTEN_MAX} values"
@@ -53,6 +61,8 @@ def validation_errors(patch: MeshProxyPatch, budget: Budget | None = None) -> It
         else:
             errors = list(violations(value.message, partial=mod.operation == "Patch"))
             budget.left -= value.size
+            if strict and value.unknown:
+                yield FieldError(path, _unknown_field(*value.unknown[0]))
         if errors:
             yield FieldError(path, f"native Envoy resource is not valid: {'; '.join(errors)}")
 
@@ -61,8 +71,11 @@ def warnings(patch: MeshProxyPatch) -> Iterator[str]:
     """Yield a warning for each field in a MeshProxyPatch `value` that Envoy's API does not define."""
     for path, _, value in _values(patch):
         if not isinstance(value, str):
-            for field in value.unknown:
-                yield f"{path}: unknown field {field}: it has no effect; check its name and its indentation"
+            yield from (f"{path}: {_unknown_field(*field)}" for field in value.unknown[:ERRORS_MAX])
+
+
+def _unknown_field(path: str, known: Collection[str]) -> str:
+    return f"{UNKNOWN} {path[:200]}; {remedy_for(path.rpartition('.')[2], known)}"
 
 
 def _values(patch: MeshProxyPatch) -> Iterator[tuple[str, AnyMod, Native | str]]:
@@ -86,7 +99,7 @@ def _values(patch: MeshProxyPatch) -> Iterator[tuple[str, AnyMod, Native | str]]
                     raise ValueError(
                         f"at most {PATCH_CHARS_MAX} characters are allowed, not {len(mod.value)}"
                     )
-                value = read(message, mod.value, left)
+                value = read(message, mod.value, left, PATCH_CHARS_MAX)
             except ValueError as error:
                 left -= len(mod.value) // 4  # an estimate of the values read before the error
                 yield path, mod, str(error)

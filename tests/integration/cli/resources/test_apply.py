@@ -204,17 +204,3 @@ async def test_insights_are_skipped_with_a_warning(api: Api, cli: Cli, tmp_path:
     ran = await cli("apply", "-f", write(tmp_path / "f.yaml", insight, timeout("t1")), api=api)
     assert (ran.status, await names(api)) == (0, ["t1"])
     assert ran.err == "Warning: MeshInsight has no effect: the control plane computes it itself\n"
-
-
-async def test_plan_and_apply_warn_of_an_unknown_field_but_accept_the_resource(
-    api: Api, cli: Cli, tmp_path: Path
-) -> None:
-    await api.mesh()
-    document = yaml.safe_load(timeout("t"))
-    document["spec"]["to"][0]["default"] = {"idleTimeout": "1m", "conectionTimeout": "7s"}
-    file, path = write(tmp_path / "f.yaml", yaml.safe_dump(document)), "spec.to[0].default.conectionTimeout"
-    planned = await cli("plan", "-f", file, api=api)
-    assert f"    warning: {path}: unknown field" in planned.out
-    applied = await cli("apply", "-f", file, api=api)
-    assert (applied.status, await names(api)) == (0, ["t"])
-    assert applied.err.startswith(f"Warning: {path}: unknown field")

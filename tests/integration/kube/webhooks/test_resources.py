@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
@@ -88,7 +89,8 @@ async def test_the_webhook_returns_the_same_errors_and_warnings_as_the_rest_api(
     await webhook.api.call("POST", "/transactions", [dataplane("web")])
     for default in (
         {"idleTimeout": "-1s", "http": {}},
-        {"http": {"requestTimeout": "0s"}, "conectionTimeout": "1s"},
+        {"idleTimeout": "-1s", "conectionTimeout": "1s"},
+        {"http": {"requestTimeout": "0s"}},
     ):
         spec = {"targetRef": {"kind": "Dataplane", "labels": {"a": "b"}}, "rules": [{"default": default}]}
         response = await webhook.review(custom("MeshTimeout", "slow", SYSTEM, **spec))
@@ -96,8 +98,31 @@ async def test_the_webhook_returns_the_same_errors_and_warnings_as_the_rest_api(
         document = {"type": "MeshTimeout", "mesh": "default", "name": "slow", "spec": spec}
         body = (await webhook.api.put("/meshes/default/meshtimeouts/slow", document)).json
         errors = [f"{each['field']}: {each['reason']}" for each in body.get("invalid_parameters", ())]
-        assert len(errors or body["warnings"]) == 2
+        assert len(errors) == 2 or body["warnings"]
         assert response == Response(422 if errors else 200, "; ".join(errors), body.get("warnings", ()))
+
+
+async def test_a_mistake_is_denied_but_a_stored_object_stays_in_effect(webhook: Webhook) -> None:
+    def policy(**selector: Any) -> Json:
+        rules = [{"default": {"idleTimeout": "1s"}}]
+        return custom("MeshTimeout", "slow", SYSTEM, targetRef={"kind": "Dataplane", **selector}, rules=rules)
+
+    misspelt, empty = policy(lables={"app": "web"}), policy(labels={"app": None})
+    assert await webhook.review(misspelt) == Response(
+        422, "spec.targetRef.lables: unknown field; did you mean labels?"
+    )
+    pruned = policy(labels={})
+    applied_by_kubectl = policy(labels={})
+    applied_by_kubectl["metadata"]["annotations"] = {
+        "kubectl.kubernetes.io/last-applied-configuration": json.dumps(empty)
+    }
+    for new, old in ((empty, None), (applied_by_kubectl, None), (applied_by_kubectl, pruned)):
+        assert 'labels["app"]: must not be empty' in (await webhook.review(new, old)).message
+    for stored in (misspelt, empty):
+        admitted = admit(stored, webhook.api.worker.config, webhook.api.worker.live.view)
+        assert admitted.resource and admitted.warnings[0].startswith("spec.targetRef.la")
+        finalized = stored | {"metadata": stored["metadata"] | {"finalizers": ["example.com/f"]}}
+        assert (await webhook.review(finalized, stored)).code == 200
 
 
 async def test_webhook_warnings_name_the_affected_callers_only_for_verified_requests(

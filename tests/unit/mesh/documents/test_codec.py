@@ -20,7 +20,6 @@ from mesh.documents.codec import (
     to_document,
     to_json,
     to_kubernetes,
-    unknown_fields,
 )
 from mesh.errors import BadRequest, FieldError, Invalid, Undecodable
 from mesh.registry import KINDS
@@ -247,13 +246,12 @@ def test_schema_defaults_are_filled_in_and_written() -> None:
     }
 
 
-def test_unknown_fields_are_dropped_and_can_be_named() -> None:
+def test_unknown_fields_are_dropped() -> None:
     document = {
         "type": "Dataplane",
         "name": "a",
         "networking": {"adress": "1.1.1.1", "inbound": [{"prot": 1}]},
     }
-    assert unknown_fields(document) == ["networking.adress", "networking.inbound[0].prot"]
     assert to_document(decode(document))["networking"] == {"inbound": [{}]}
 
 

@@ -108,11 +108,6 @@ def test_the_number_of_validation_errors_is_capped() -> None:
     assert len(structural.validation_errors(Whole, value, "")) == ERRORS_MAX
 
 
-def test_unknown_fields_are_found_at_any_depth() -> None:
-    value = {"parts": [{"name": "a", "nmae": "b"}], "free": {"x": 1}, "labels": {"x": "y"}, "prats": []}
-    assert structural.unknown_fields(Whole, value, "spec") == ["spec.parts[0].nmae", "spec.prats"]
-
-
 def test_reports_of_msgspec_become_field_errors() -> None:
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.convert({"parts": [{"name": 5}]}, Whole)

@@ -25,16 +25,8 @@ async def test_mesh_compatibility_version_defaults_from_settings_and_is_kept_if_
     assert [each["field"] for each in refused.json["invalid_parameters"]] == ["compatibility"]
 
 
-async def test_unknown_fields_warn_under_kuma_2_14_and_are_rejected_under_3_0(api: Api) -> None:
-    spec = {
-        "targetRef": {"kind": "Mesh"},
-        "to": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s", "idleTimeuot": "1s"}}],
-    }
+async def test_some_labels_and_names_are_only_rejected_under_kuma_3_0(api: Api) -> None:
     documents = {
-        "/meshes/{}/meshtimeouts/t": (
-            {"type": "MeshTimeout", "spec": spec},
-            "spec.to[0].default.idleTimeuot",
-        ),
         "/meshes/{}/meshretries/r": (
             {"type": "MeshRetry", "labels": {"kuma.io/service": "x"}, "spec": RETRY},
             'labels["kuma.io/service"]',
@@ -69,12 +61,14 @@ async def test_generated_resources_can_be_written_back(api: Api) -> None:
     assert answer.status == 201, answer.text
 
 
-async def test_a_misspelled_mesh_field_is_accepted_with_a_warning_under_kuma_2_and_3(api: Api) -> None:
+async def test_a_misspelled_mesh_field_is_rejected_under_kuma_2_and_3(api: Api) -> None:
     for version in ("2.14", "3.0"):
         answer = await api.put(
             f"/meshes/m{version[0]}", MESH | {"name": f"m{version[0]}", "compatibility": version, "mTls": {}}
         )
-        assert answer.status == 201 and "mTls" in answer.json["warnings"][0]
+        assert answer.json["invalid_parameters"] == [
+            {"field": "mTls", "reason": "unknown field; did you mean mtls?"}
+        ]
 
 
 @pytest.mark.parametrize("version", ["2.14", "3.0"])

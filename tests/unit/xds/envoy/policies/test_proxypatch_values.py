@@ -65,7 +65,7 @@ def test_an_invalid_patch_value_is_rejected_with_field_and_reason(
 
 
 def test_an_unknown_field_in_a_patch_value_gives_a_warning_and_no_error() -> None:
-    """As with Kuma. They must not keep the rest of the patch from being applied."""
+    """In a copy or a stored patch, it must not keep the rest from being applied."""
     spec = patch("cluster", "Patch", "connectTimeuot: 5s\nconnectTimeout: 5s")
     assert list(proxypatch_values.validation_errors(spec)) == []
     (warning,) = proxypatch_values.warnings(spec)
