@@ -13,13 +13,14 @@ from mesh.policy.matching.targetref import consider, matched
 from mesh.policy.metadata import Meta
 from mesh.policy.values import Item, TargetRef, elements, target_of
 from mesh.reader import Reader
+from mesh.resource import SERVICE_TAG
 
 Sni = dict[str, str] | None
 """The `sni` matcher of the one external service that a question is about; None if any server name will do."""
 
 
 def admitting(policies: Sequence[Item], spiffe_ids: Collection[str], sni: Sni = None) -> list[Item]:
-    """Return an inbound's permissions that may admit a caller. Conditions on tags count as met."""
+    """Return an inbound's permissions that may admit a caller. Conditions on tags, but its service, count as met."""
     if any(lists_caller(policy, spiffe_ids, "deny", sni=sni) for policy in policies):
         return []
     if any(policy.spec.get("rules") for policy in policies):
@@ -27,8 +28,16 @@ def admitting(policies: Sequence[Item], spiffe_ids: Collection[str], sni: Sni = 
     return [
         policy
         for policy in policies
-        if any(entry["default"].get("action") != "Deny" for entry in elements(policy, "from"))
+        if any(
+            entry["default"].get("action") != "Deny" and _may_select(entry["targetRef"], spiffe_ids)
+            for entry in elements(policy, "from")
+        )
     ]
+
+
+def _may_select(clients: TargetRef, spiffe_ids: Collection[str]) -> bool:
+    service = clients.get("name") or (clients.get("tags") or {}).get(SERVICE_TAG)
+    return not service or any(spiffe_id.endswith(f"/{service}") for spiffe_id in spiffe_ids)
 
 
 def lists_caller(policy: Item, spiffe_ids: Collection[str], *actions: str, sni: Sni = None) -> bool:
@@ -63,6 +72,16 @@ class TargetPermissions:
                     self._applied_here |= names
                 else:
                     self._applied_elsewhere |= names
+
+    def of_future_inbounds(self, policies: Sequence[Item]) -> list[list[Item]]:
+        """Return the permissions that will apply to the target's instances which are not running now."""
+        in_force = [policy for policy in policies if not policy.meta.shadow]
+        mesh_wide = [policy for policy in in_force if _selects_all(target_of(policy))]
+        if not _selects_all(self._target):
+            same = [policy for policy in in_force if target_of(policy) == self._target]
+            return [] if self.inbounds else [[*mesh_wide, *same]]
+        applied = self._applied_here
+        return [mesh_wide, *([*mesh_wide, policy] for policy in in_force if policy.meta.name not in applied)]
 
     def is_dedicated(self, policy: Item) -> bool:
         """Return whether a permission is meant for this target, so that changing it affects no other service."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -30,13 +30,15 @@ from mesh.proxies.callers import (
     sharing_accounts,
     workloads_by_account,
 )
+from mesh.proxies.coverage import has_mtls
 from mesh.proxies.external_access import may_connect
 from mesh.proxies.identity import account_in
-from mesh.resource import ORIGIN, SERVICE_TAG
+from mesh.resource import ORIGIN, SERVICE_TAG, Resource
 from mesh.view import View
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError, HarmfulWrite
+from raftmesh.cli.identity.views import view_of
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import output_option, reason_option
@@ -80,6 +82,7 @@ def allow(
 
     It writes a MeshTrafficPermission with the caller's SPIFFE ID. In a zone, it applies to the services of that zone;
     on Global, to those of all zones. The permission for an external service applies at the egresses.
+    A removal fails, and changes nothing, if another permission would still allow the call.
     """
     service, separator, zone = caller.partition("@")
     if not service or (separator and not zone):
@@ -153,7 +156,9 @@ def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: boo
             f"on Global, the caller needs a zone; specify {service}@ZONE, or run this in its zone"
         )
     own_zone = "" if mode == "global" else client.request(GET_GLOBAL_LINK).zone
-    view = _view_of(client, mesh)
+    view = view_of(
+        client, mesh, "MeshIdentity", "MeshTrust", "MeshService", "MeshExternalService", PERMISSION
+    )
     if own_zone:
         server = server and full_name(view, mesh, server)
     if zone in ("", own_zone):
@@ -195,14 +200,6 @@ def _target_of(view: View, *, mesh: str, server: str, zone: str, remove: bool) -
         return {"kind": "MeshSubset", "tags": {SERVICE_TAG: server}}
 
 
-def _view_of(client: Client, mesh: str) -> View:
-    client.index()  # the replica must not be behind
-    documents = [client.get("Mesh", mesh).document]
-    for kind in ("MeshIdentity", "MeshTrust", "MeshService", "MeshExternalService", "Dataplane", PERMISSION):
-        documents += client.list(kind, mesh=mesh)
-    return View.of(map(decode, documents))
-
-
 def _confirm_side_effects(grant: _Grant, *, yes: bool) -> None:
     """Raise HarmfulWrite if the permission would allow the calls from or to other services, too. With --yes, warn."""
     service = grant.caller.partition("@")[0]
@@ -241,7 +238,7 @@ def _confirm_side_effects(grant: _Grant, *, yes: bool) -> None:
 
 
 def _addition(client: Client, grant: _Grant) -> Put:
-    """Return the write that allows the caller. Raises CommandError if it would overwrite other rules."""
+    """Return the write that allows the caller. Raises CommandError if it overwrites other rules, or is overruled."""
     matches = [{"spiffeID": {"type": "Exact", "value": spiffe_id}} for spiffe_id in grant.ids]
     if grant.sni:
         matches = [match | {"sni": grant.sni} for match in matches]
@@ -258,10 +255,19 @@ def _addition(client: Client, grant: _Grant) -> Put:
                 f"`raftmesh edit meshtrafficpermission {grant.name} --mesh {grant.mesh}`"
             )
     inbounds = TargetPermissions(grant.view, grant.mesh, grant.target).inbounds
-    applied = {policy.meta.display_name: policy for policies in inbounds for policy in policies}
-    for name, policy in applied.items():
-        if lists_caller(policy, grant.ids, "deny", sni=grant.sni):
-            warn(f'{PERMISSION} "{name}" denies {grant.caller}, and takes precedence; edit or delete it')
+    denials = [
+        {
+            policy.meta.display_name
+            for policy in policies
+            if lists_caller(policy, grant.ids, "deny", sni=grant.sni)
+        }
+        for policies in inbounds
+    ]
+    for name in sorted(set().union(*denials)):
+        denial = f'{PERMISSION} "{name}" denies {grant.caller}, and takes precedence; edit or delete it'
+        if all(denials):
+            raise CommandError(f"nothing was written: {denial}")
+        warn(denial)
     head = {"type": PERMISSION, "mesh": grant.mesh, "name": grant.name, "labels": {ORIGIN: grant.origin}}
     return Put({**head, "spec": spec}, if_version=version)
 
@@ -300,24 +306,34 @@ def _removal(client: Client, grant: _Grant) -> list[Operation]:
         else:
             operations.append(Delete(PERMISSION, grant.mesh, name, stored.version))
             del afterwards[name]
-    wider = set()
-    for policies in permissions.inbounds:
-        kept = [
-            item_of(afterwards[policy.meta.name]) for policy in policies if policy.meta.name in afterwards
-        ]
-        wider |= {f'"{policy.meta.display_name}"' for policy in admitting(kept, grant.ids, grant.sni)}
     call = f"{grant.caller} call {grant.server or 'other services'}"
-    still_allowed = (
-        f"{PERMISSION} {', '.join(sorted(wider))} still lets {call}; "
-        "edit or delete it at the control plane where it was written"
-    )
-    if not operations:
+    if not has_mtls(grant.view, grant.mesh):
         raise CommandError(
-            "nothing was removed: " + (still_allowed if wider else f"no {PERMISSION} lets {call}")
+            f'nothing was removed: mesh "{grant.mesh}" has no mTLS, so no permission can stop a call; '
+            "enable it first (`raftmesh docs kuma/mtls`)"
         )
-    if wider:
-        warn(still_allowed)
+    if wider := _still_allowing(grant, permissions, afterwards):
+        raise CommandError(
+            f"nothing was removed: {PERMISSION} {', '.join(wider)} still lets {call}; "
+            "first edit or delete it, at the control plane where it was written"
+        )
+    if not operations:
+        raise CommandError(f"nothing was removed: no {PERMISSION} lets {call}")
     return operations
+
+
+def _still_allowing(
+    grant: _Grant, permissions: TargetPermissions, afterwards: Mapping[str, Resource]
+) -> list[str]:
+    """Return the quoted names of the permissions that admit the caller after its removal."""
+    kept = {name: item_of(resource) for name, resource in afterwards.items()}
+    inbounds = [
+        [kept[policy.meta.name] for policy in policies if policy.meta.name in kept]
+        for policies in permissions.inbounds
+    ]
+    inbounds += permissions.of_future_inbounds(list(kept.values()))
+    allowing = (policy for policies in inbounds for policy in admitting(policies, grant.ids, grant.sni))
+    return sorted({f'"{policy.meta.display_name}"' for policy in allowing})
 
 
 def _write(client: Client, operations: Sequence[Operation], safeguards: Safeguards, reason: str) -> Written:

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import chain
 
 import click
 
+from mesh.documents.codec import decode
 from mesh.kinds.proxies.pods import readable_address, readable_name
+from mesh.policy.binding import BINDABLE_KINDS, TLS
+from mesh.policy.matching.targetref import matched
+from mesh.proxies.coverage import has_mtls, permissive_ports
+from mesh.proxies.identity import caller_name
 from mesh.resource import ORIGIN, SERVICE_TAG
+from mesh.view import View
+from mesh.wording import some_of
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError, HarmfulWrite
+from raftmesh.cli.identity.views import view_of
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import show, warn
 from raftmesh.cli.parameters import output_option, reason_option
@@ -66,17 +75,12 @@ def tls(
         return 0
     services = [tag for name in services for tag in _tags_of(name, state)]
     documents = [_policy(mesh, service, mode.title()) for service in dict.fromkeys(services)]
+    _require_effect(view_of(client, mesh, "MeshIdentity", *BINDABLE_KINDS), documents, mode)
     operations = [Put(document) for document in documents]
     planned = check_write(client, operations, {}, yes=safeguards.yes)
     if mode == "strict" and not safeguards.yes and not planned.ended_calls_total:
         _require_known_callers(state, services)
     written = safeguards.transact(client, operations, planned, reason or f"{mode} mTLS")
-    for port in client.request(GET_PLAINTEXT, params={"mesh": mesh}).ports:
-        if port.service in services and port.mode != mode.title():
-            raise CommandError(
-                f"{readable_name(port.service)}:{port.port} is still {port.mode.lower()}, because another policy takes "
-                "precedence or the mesh has no mTLS; see `raftmesh get meshtlses` and `raftmesh mesh status`"
-            )
     effect = "only mTLS" if mode == "strict" else "mTLS and plaintext, and is not protected"
     known = {port.service for port in state.ports}
     lines = [
@@ -90,6 +94,28 @@ def tls(
 def _tags_of(name: str, state: Plaintext) -> list[str]:
     """Return the service tag of each port of a Kubernetes Service called NAME.NAMESPACE; any other name as it is."""
     return sorted({port.service for port in state.ports if readable_name(port.service) == name}) or [name]
+
+
+def _require_effect(view: View, documents: Sequence[Document], mode: str) -> None:
+    """Raise CommandError unless these policies would give the ports of their services this mode."""
+    policies = [decode(document) for document in documents]
+    after, _ = view.with_changes(view.index, [(policy.key, policy) for policy in policies])
+    services = {policy.spec.target_ref.tags[SERVICE_TAG] for policy in policies}
+    for server in after.list("Dataplane"):
+        for inbound in server.spec.networking.inbound:
+            service = inbound.service or caller_name(server)
+            if service not in services or (inbound.port in permissive_ports(after, server)) == (
+                mode != "strict"
+            ):
+                continue
+            cause = "the mesh has no mTLS; see `raftmesh docs kuma/mtls`"
+            if has_mtls(after, server.mesh):
+                applied = chain.from_iterable(matched(after, server, TLS).by_endpoint.values())
+                names = {item.meta.name for item in applied} - {policy.name for policy in policies}
+                cause = f"{some_of(sorted(names)) if names else 'a binding policy'} takes precedence; edit or delete it"
+            raise CommandError(
+                f"nothing was written: {readable_name(service)}:{inbound.port} would not become {mode}, because {cause}"
+            )
 
 
 def _require_known_callers(state: Plaintext, services: Sequence[str]) -> None:

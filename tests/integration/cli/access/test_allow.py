@@ -96,3 +96,54 @@ async def test_a_permission_does_not_apply_to_direct_connections(api: Api, cli: 
     await with_external_services(api, cli, **{"direct.raftmesh.io/web": "true"})
     assert "directly" in (await cli("mesh", "allow", "web", "--to", "pay", api=api)).err
     assert "directly" not in (await cli("mesh", "allow", "cart", "--to", "pay", api=api)).err
+
+
+async def with_database(api: Api, cli: Cli) -> None:
+    await create_mesh(api, cli, "web", "db")
+    selector = {"dataplaneTags": {"kuma.io/service": "db"}}
+    service = policy("MeshService", "db", selector=selector, ports=[{"port": 5432}])
+    assert (await api.put("/meshes/default/meshservices/db", service)).status == 201
+
+
+async def permission_names(api: Api) -> set[str]:
+    return {item["name"] for item in (await api.get("/meshes/default/meshtrafficpermissions")).json["items"]}
+
+
+async def test_a_removal_fails_while_another_permission_allows_the_call(api: Api, cli: Cli) -> None:
+    await with_database(api, cli)
+    for arguments in (("allow", "web", "--to", "db"), ("allow", "web"), ("init", "--allow-all")):
+        assert (await cli("mesh", *arguments, api=api)).status == 0
+
+    async def refusal(*arguments: str) -> str:
+        before = await permission_names(api)
+        ran = await cli("mesh", "allow", "web", "--remove", *arguments, api=api)
+        assert (ran.status, ran.out, await permission_names(api)) == (1, "", before)
+        return ran.err
+
+    assert '"allow-all", "web-to-all" still lets web call db' in await refusal("--to", "db")
+    await api.delete("/meshes/default/dataplanes/db")
+    assert '"allow-all", "web-to-all" still lets web call db' in await refusal("--to", "db")
+    await api.delete("/meshes/default/meshtrafficpermissions/allow-all")
+    assert '"web-to-db" still lets web' in await refusal()
+
+
+async def test_a_permission_that_a_denial_overrides_is_not_written(api: Api, cli: Cli) -> None:
+    await with_database(api, cli)
+    everybody = {"spiffeID": {"type": "Prefix", "value": ""}}
+    denial = policy(PERMISSION, "closed", rules=[{"default": {"deny": [everybody]}}])
+    identity = (await api.get("/meshes/default/meshidentities/main")).json
+    everybody["spiffeID"]["value"] = f"spiffe://{identity['status']['trustDomain']}/"
+    assert (await api.put("/meshes/default/meshtrafficpermissions/closed", denial)).status == 201
+    ran = await cli("mesh", "allow", "web", "--to", "db", api=api)
+    assert (ran.status, '"closed" denies web' in ran.err) == (1, True)
+    assert await permission_names(api) == {"closed"}
+
+
+async def test_strict_mtls_that_another_policy_overrides_is_not_written(api: Api, cli: Cli) -> None:
+    await create_mesh(api, cli, "db")
+    target = {"kind": "MeshSubset", "tags": {"kuma.io/service": "db"}}
+    opening = policy("MeshTLS", "open", targetRef=target, rules=[{"default": {"mode": "Permissive"}}])
+    assert (await api.put("/meshes/default/meshtlses/open", opening)).status == 201
+    ran = await cli("mesh", "tls", "strict", "db", "--yes", api=api)
+    assert (ran.status, "open takes precedence" in ran.err) == (1, True), ran.err
+    assert (await api.get("/meshes/default/meshtlses")).json["total"] == 1
